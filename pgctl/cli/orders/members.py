@@ -47,6 +47,8 @@ class MemberResult(NamedTuple):
     outcome: RequestOutcome
     text: str = ""
     status: int | None = None
+    body: str = ""
+    """The whole answer, of which `text` is the first line."""
 
 
 def request(member: Member, method: str, path: str, body: Mapping[str, object] | None = None) -> ApiCall:
@@ -164,17 +166,18 @@ def read_answer(answer: CallResult) -> MemberResult:
     if answer.response is None:
         outcome = RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE
         return MemberResult(name, RequestOutcome.REFUSED if answer.refused else outcome, answer.problem)
-    status, text = answer.response.status, answer.response.text.strip().split("\n", 1)[0][:2000]
+    status, body = answer.response.status, answer.response.text
+    text = body.strip().split("\n", 1)[0][:2000]
     if status in (401, 403):
         check = next((each for words, each in _TO_CHECK if words in text), "ctl.authentication" if status == 401 else "")
         hint = f" (check {check} in the configuration)" if check else ""
-        return MemberResult(name, RequestOutcome.REFUSED, f"{text or status}{hint}", status)
+        return MemberResult(name, RequestOutcome.REFUSED, f"{text or status}{hint}", status, body)
     if status == 202:
-        return MemberResult(name, RequestOutcome.SCHEDULED, text, status)
+        return MemberResult(name, RequestOutcome.SCHEDULED, text, status, body)
     if status < 300:
-        return MemberResult(name, RequestOutcome.DONE, text, status)
+        return MemberResult(name, RequestOutcome.DONE, text, status, body)
     outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
-    return MemberResult(name, outcome, text or f"answered {status}", status)
+    return MemberResult(name, outcome, text or f"answered {status}", status, body)
 
 
 def exit_code(results: Sequence[MemberResult]) -> ExitCode:

@@ -37,22 +37,20 @@ def rejected_parameters(
     parameters = postgresql_section.changed_parameters(*sections)
     if not parameters:
         return ()
-    body = {"postgresql": parameters}
-    requests = [member_orders.request(member, "POST", schema.CONFIG, body) for member in cluster.members]
+    results = member_orders.send(context, cluster.members, "POST", schema.CONFIG, {"postgresql": parameters}, 5.0)
     members_of: dict[RejectedParameter, list[str]] = {}
     answers = 0
-    found = context.client.call_all(requests, budget=context.budget(5.0))
-    for answer in found:
-        rejected = schema.read_rejected(answer.response.text) if answer.response else None
+    for result in results:
+        rejected = schema.read_rejected(result.body)
         answers += rejected is not None
         for each in rejected or ():
-            members_of.setdefault(each, []).append(answer.call.name)
+            members_of.setdefault(each, []).append(result.member)
     sentences = [
         f"{each}" if len(names) == answers else f"{each} (on {', '.join(names)})" for each, names in members_of.items()
     ]
     if not answers:
-        patroni = [answer.response for answer in found if answer.response and answer.response.status == 501]
-        refusals = [result.text for result in map(member_orders.read_answer, found) if result.status]
+        patroni = any(result.status == 501 for result in results)
+        refusals = [result.text for result in results if result.status]
         why = "they run Patroni" if patroni else next(iter(refusals), "no agent answered")
         context.warn(f"the members did not check whether their servers can take these parameters: {why}")
     return tuple(sentences)

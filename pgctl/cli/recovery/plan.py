@@ -8,7 +8,6 @@ from typing import NamedTuple
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import members as member_orders
-from pgctl.cli.orders.members import RequestOutcome
 from pgctl.cli.output import times
 from pgctl.cli.recovery import follow
 from pgctl.errors import PgctlError, UsageError
@@ -119,13 +118,10 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
 
 
 def _backups(context: CommandContext, member: Member) -> BackupList:
-    request = member_orders.request(member, "POST", schema.BACKUPS)
-    (answer,) = context.client.call_all([request], budget=context.budget(_ARCHIVE_ANSWERS))
-    found = schema.read_backups(answer.response.text) if answer.response and answer.response.status == 200 else None
+    result = member_orders.call(context, member, "POST", schema.BACKUPS, timeout=_ARCHIVE_ANSWERS)
+    found = schema.read_backups(result.body) if result.status == 200 else None
     if found is None:
-        result = member_orders.read_answer(answer)
-        old = result.outcome is RequestOutcome.FAILED and result.status == 501
-        why = "its agent is too old for this" if old else result.text
+        why = "its agent is too old for this" if result.status == 501 else result.text
         raise PgctlError(f"{member.name} does not tell which backups there are", detail=why)
     return found
 

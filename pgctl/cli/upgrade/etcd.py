@@ -9,11 +9,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import members as member_orders
 from pgctl.cli.orders.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Member
 from pgctl.model.values import json_values
 from pgctl.model.values.votes import EtcdHost
 from pgctl.rest import schema
-from pgctl.rest.client import ApiCall, CallResult
 
 _LOOK = 10.0
 _RESTART = 95.0
@@ -24,9 +22,8 @@ Hosts = Mapping[str, EtcdHost]
 
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
     """What the members' hosts have. Nothing with a store elsewhere, and from older agents."""
-    calls = [_request(member, dry_run=True) for member in cluster.members]
-    answers = context.client.call_all(calls, budget=context.budget(_LOOK))
-    found = {answer.call.name: _read_host(answer) for answer in answers}
+    results = member_orders.send(context, cluster.members, "POST", schema.RESTART_ETCD, {"dry_run": True}, _LOOK)
+    found = {result.member: _read_host(result) for result in results}
     return {name: each for name, each in sorted(found.items()) if each.installed or each.problem}
 
 
@@ -64,8 +61,7 @@ def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
         assert member is not None, "only members were asked"
         context.sent_requests[:] = [f"restart of etcd on {member.name}"]
         context.print_status(f"restarting etcd on {', then '.join(names)}")
-        calls = [_request(member, dry_run=False)]
-        (answer,) = context.client.call_all(calls, budget=context.budget(_RESTART))
+        answer = member_orders.call(context, member, "POST", schema.RESTART_ETCD, {"dry_run": False}, _RESTART)
         results.append(_result(answer))
         context.print_message(member_orders.describe(results[-1]))
         if results[-1].outcome not in SUCCESSFUL:
@@ -73,20 +69,15 @@ def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
     return results
 
 
-def _request(member: Member, *, dry_run: bool) -> ApiCall:
-    return member_orders.request(member, "POST", schema.RESTART_ETCD, {"dry_run": dry_run})
-
-
-def _read_host(answer: CallResult) -> EtcdHost:
+def _read_host(result: MemberResult) -> EtcdHost:
     """Empty from an agent that does not know the request."""
-    result = member_orders.read_answer(answer)
-    if result.outcome is RequestOutcome.DONE and answer.response:
-        return json_values.record(EtcdHost, json_values.load(answer.response.text))
+    if result.outcome is RequestOutcome.DONE:
+        return json_values.record(EtcdHost, json_values.load(result.body))
     return EtcdHost() if result.status in _UNKNOWN else EtcdHost(problem=f"{result.member}: {result.text}")
 
 
-def _result(answer: CallResult) -> MemberResult:
-    result, host = member_orders.read_answer(answer), _read_host(answer)
+def _result(result: MemberResult) -> MemberResult:
+    host = _read_host(result)
     if result.outcome is not RequestOutcome.DONE:
         return result
     if host.problem or host.running != host.installed:

@@ -14,7 +14,6 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 from pgctl.model.upgrade import HostReport
 from pgctl.rest import schema
-from pgctl.rest.client import CallResult
 
 _AGENT = 305.0
 """Seconds for an agent, which gives itself 120."""
@@ -101,13 +100,12 @@ def read_hosts(context: CommandContext, cluster: Cluster, to: int | None = None)
     """What each member's host has of the version `to`, None: of the one that runs; or why its agent does not say."""
     members = sorted(health.with_silent(cluster), key=lambda member: member.name)
     body: Mapping[str, object] = {} if to is None else {"to": to}
-    calls = [member_orders.request(member, "POST", schema.UPGRADE_CHECK, body) for member in members]
-    return {answer.call.name: _report(answer) for answer in context.client.call_all(calls, budget=context.budget(_AGENT))}
+    results = member_orders.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT)
+    return {result.member: _report(result) for result in results}
 
 
-def _report(answer: CallResult) -> HostReport | str:
-    result = member_orders.read_answer(answer)
+def _report(result: member_orders.MemberResult) -> HostReport | str:
     if result.status == 501:
         return "it runs Patroni, or an older pgctl"
-    report = schema.read_host_report(answer.response.text) if answer.response and result.status == 200 else None
+    report = schema.read_host_report(result.body) if result.status == 200 else None
     return report or result.text or str(result.outcome)
