@@ -50,10 +50,8 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
             context: CommandContext = click.get_current_context().obj
             return function(context, **context.complete(name, parameters))
 
-        own = vars(run).pop("__click_params__", [])  # in the order of help these come before ours
-        shared = group(run)
-        vars(output_format()(shared) if formatted else shared)["__click_params__"] += own
-        return click.command(name)(run)
+        made = click.command(name)(run)
+        return group(output_format()(made) if formatted else made)
 
     return decorate
 
