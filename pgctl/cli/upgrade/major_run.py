@@ -1,6 +1,6 @@
 """Orders an upgrade, or the way back from one, and follows it through the store. Another run goes on with that."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import members as member_orders
@@ -12,7 +12,6 @@ from pgctl.cli.views import cluster as cluster_view
 from pgctl.errors import ExitCode, PgctlError
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import MemberName
 from pgctl.model.upgrade import BACK, IN_PLACE, Step, UpgradePlan
 from pgctl.rest import schema
 
@@ -25,22 +24,12 @@ _BACK_WITHIN = 15.0
 
 def order(context: CommandContext, cluster: Cluster, body: Mapping[str, object]) -> None:
     """Raises PgctlError when the leader's agent refuses."""
-    if first := body.get("first"):  # who may never stream again is for the leader's agent to refuse
-        _await(context, cluster.scope, lambda now: health.is_streaming(now.member(MemberName(str(first)))), _BACK_WITHIN)
+    if first := str(body.get("first") or ""):  # if it does not stream in time, the leader's agent refuses
+        deadline = context.deadline(_BACK_WITHIN)
+        context.read_until(cluster.scope, deadline, lambda now: health.is_streaming(now.member(first)), _LOOK_AGAIN)
     result = _ask(context, cluster, "POST", body)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
         raise PgctlError(f"{cluster.leader_name} did not begin the upgrade", detail=result.text)
-
-
-def _await(context: CommandContext, scope: str, done: Callable[[Cluster], bool], within: float) -> Cluster | None:
-    """The cluster once it is so; None if that takes longer."""
-    deadline, now = context.deadline(within), context.read_cluster(scope)
-    while not done(now):
-        if context.clock.now() >= deadline:
-            return None
-        context.wait_for_change(now, context.time_left(deadline, _LOOK_AGAIN))
-        now = context.read_cluster(scope)
-    return now
 
 
 def check_way_back(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
@@ -130,7 +119,8 @@ def _end_way_back(context: CommandContext, cluster: Cluster) -> Cluster:
     def follows(now: Cluster) -> bool:
         return now.upgrade.to > 0 and now.upgrade.keeper == "" and plan.keeper not in major.missing(now)
 
-    if (ended := _await(context, cluster.scope, follows, _LONGEST)) is None:
+    ended = context.read_until(cluster.scope, context.deadline(_LONGEST), follows, _LOOK_AGAIN)
+    if not follows(ended):
         raise PgctlError(f"{plan.keeper} is no standby yet", hint="`pgctl list` shows why; then run the same command again.")
     context.sent_requests.clear()
     return ended

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from pgctl.cli.commands.order import upgrade
+from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import members
 from pgctl.cli.upgrade import checks, databases, major, major_run
 from pgctl.cli.upgrade.reading import Database, Reading, Row
@@ -482,6 +483,8 @@ def test_who_can_make_room_for_the_new_version_gets_it() -> None:
 
 class Waiting:
     """A command's context whose store shows these clusters, one after another; each wait takes a second."""
+
+    read_until = CommandContext.read_until
 
     def __init__(self, *readings: Cluster) -> None:
         self.readings, self.clock, self.time = list(readings), self, 0.0
