@@ -128,6 +128,17 @@ def _may_lead(members: Iterable[Member]) -> bool:
     return any(is_streaming(member) and not member.tags.nofailover for member in members)
 
 
+def forecast_under_way(cluster: Cluster) -> Forecast:
+    """Returns the forecast of a command that would only follow the upgrade, or the return, that is under way."""
+    plan = cluster.upgrade
+    step = (
+        f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command would follow that, and order nothing."
+    )
+    return Forecast(
+        "return" if plan.returns else "upgrade", (step,), WritesWait("no longer than without it"), "nothing more"
+    )
+
+
 def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Forecast:
     """What is kept of former versions, and would be removed."""
     plan, steps = cluster.upgrade, list[str]()

@@ -119,3 +119,17 @@ def test_to_go_back_takes_a_former_version_that_follows(prod: FakeCluster) -> No
     ordered = prod.run("upgrade", "--back", "--force")
     assert ordered.exit_code == 1 and "it is too late" in ordered.stderr
     assert ("POST", "/upgrade", {"way": "back"}) in [(verb, path, body) for verb, path, body in prod.agent("a").asked]
+
+
+@pytest.mark.parametrize(
+    ("plan", "words"),
+    [(KEPT._replace(step=Step.FOLLOWING), ("--to", "17")), (KEPT.turned(Step.FOLLOWING), ("--back",))],
+)
+def test_a_dry_run_does_not_follow_an_upgrade_that_is_under_way(
+    prod: FakeCluster, plan: UpgradePlan, words: tuple[str, ...]
+) -> None:
+    """Following ends with ALTER EXTENSION and ANALYZE."""
+    prod.put("upgrade", json.loads(write_upgrade(plan)))
+    tried = prod.run("--timeout", "2", "upgrade", *words, "--dry-run")
+    assert tried.exit_code == 0 and "already on its way" in tried.stdout, tried.output
+    assert prod.run("--timeout", "0.5", "upgrade", *words).exit_code == 3

@@ -92,7 +92,7 @@ def upgrade(
     if to is None:
         return _finish(context, found, login, dry_run=look_only, force=force)
     if not check and found.upgrade.open and found.upgrade.to == to:
-        return major_run.follow(context, found, login)
+        return _follow(context, found, login, dry_run)
     if found.upgrade.keeper and found.upgrade.to != to:
         raise RequestRefused(
             f"{found.upgrade.keeper} keeps PostgreSQL {found.upgrade.former}, for {found.scope} to go back to",
@@ -106,6 +106,13 @@ def upgrade(
         return context.print_output(render(reading, checks.obstacles(reading)))
     way = Way.IN_PLACE if in_place else Way.LIVE
     return _major(context, found, reading, login, way, way_back, dry_run=dry_run, force=force)
+
+
+def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
+    """Follows an upgrade that is under way. A dry run only reports it, because following also updates extensions."""
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, major.forecast_under_way(cluster)))
+    return major_run.follow(context, cluster, login)
 
 
 def _major(
@@ -143,17 +150,17 @@ def _agree(context: CommandContext, plan: Forecast, question: str, refused: str,
 
 
 def _back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
-    """Follows a cluster that is on the way already."""
-    under_way = cluster.upgrade.open and cluster.upgrade.returns
-    if not under_way:
-        roomy = ways_back.roomy(read.read_hosts(context, cluster))
-        plan = ways_back.forecast(cluster, roomy)
-        plan = plan._replace(problems=plan.problems or major_run.check_way_back(context, cluster))
-        if dry_run:
-            return context.print_output(forecast.render(cluster.scope, plan))
-        question, hint = f"Return {cluster.scope} to its former major version?", "`pgctl list` shows the members."
-        _agree(context, plan, question, "nothing was changed", hint, force=force)
-        major_run.order(context, cluster, {"way": BACK, **({"copies": list(roomy)} if roomy else {})})
+    """Returns the cluster to its former major version, or follows a return that is under way."""
+    if cluster.upgrade.open and cluster.upgrade.returns:
+        return _follow(context, cluster, Login(None, None), dry_run)
+    roomy = ways_back.roomy(read.read_hosts(context, cluster))
+    plan = ways_back.forecast(cluster, roomy)
+    plan = plan._replace(problems=plan.problems or major_run.check_way_back(context, cluster))
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, plan))
+    question, hint = f"Return {cluster.scope} to its former major version?", "`pgctl list` shows the members."
+    _agree(context, plan, question, "nothing was changed", hint, force=force)
+    major_run.order(context, cluster, {"way": BACK, **({"copies": list(roomy)} if roomy else {})})
     return major_run.follow(context, context.read_cluster(cluster.scope), Login(None, None))
 
 
