@@ -51,8 +51,9 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tu
             )
         return [(member.name, member.api_url or "") for member in target.select_members(cluster, names)], None
     except StoreUnreachable as error:
-        api_urls = without_store.api_urls(without_store.last_cluster(context, context.scope(None)) or {})
-        if not api_urls:
+        scope = context.configuration().scope
+        api_urls = without_store.api_urls(without_store.last_cluster(context, scope) or {}) if scope else {}
+        if not api_urls or (words and words[0] not in (scope, *api_urls)):  # the first word may be another cluster
             raise
         named = set(words) & api_urls.keys()
         return [(name, url) for name, url in api_urls.items() if name in named or not named], error
