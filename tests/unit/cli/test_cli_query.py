@@ -126,6 +126,8 @@ def test_a_file_that_is_not_there(prod: FakeCluster) -> None:
         (Decimal("1.50"), "1.50"),
         (Decimal("20"), 20),
         (Decimal("NaN"), "NaN"),
+        (float("nan"), "NaN"),
+        ([1.5, float("-inf")], [1.5, "-Infinity"]),
         (Decimal(2**70), str(2**70)),
         (datetime(2030, 1, 1, tzinfo=UTC), "2030-01-01T00:00:00+00:00"),
         (date(2030, 1, 1), "2030-01-01"),

@@ -1,6 +1,7 @@
 """`pgctl query`: run SQL on a member."""
 
 import json
+import math
 from collections.abc import Callable, Sequence
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -125,6 +126,8 @@ def to_json_value(value: object) -> object:
     """Numbers stay numbers where JSON keeps their digits; what JSON does not have becomes text."""
     if isinstance(value, Decimal):
         return int(value) if value == value.to_integral_value() and abs(value) < 2**53 else str(value)
+    if isinstance(value, float) and not math.isfinite(value):
+        return json.dumps(value)  # NaN, Infinity and -Infinity, as PostgreSQL spells them
     if isinstance(value, (datetime, date, time)):
         return value.isoformat()
     if isinstance(value, (memoryview, bytes)):
