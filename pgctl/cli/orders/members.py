@@ -35,7 +35,8 @@ SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutc
 NO_ADDRESS = "the address of its API is not known: look at pgctl-agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
 _LOOK_EVERY = 1.0
-_LONGEST = 7 * 86400.0
+LONGEST = 7 * 86400.0
+"""Seconds to wait for a copy or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
 _PATIENCE = 90.0
 """Seconds without an answer, or without a beginning, after which a member is not waited for any longer."""
 
@@ -91,7 +92,7 @@ def follow(
 
     Returns the results by name. The outcome of a member that stays silent, or does not begin, is unknown.
     """
-    deadline, waiting = context.deadline(_LONGEST), {str(member.name): member for member in members}
+    deadline, waiting = context.deadline(LONGEST), {str(member.name): member for member in members}
     results: dict[str, MemberResult] = {}
     heard = dict.fromkeys(waiting, context.clock.now())
     while waiting:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import members as member_orders
 from pgctl.cli.orders import switchover
-from pgctl.cli.orders.members import Progress, RequestOutcome
+from pgctl.cli.orders.members import LONGEST, Progress, RequestOutcome
 from pgctl.cli.output import times
 from pgctl.errors import ExitCode, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.model import health
@@ -79,6 +79,7 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
     command that tries it once more. Raises PgctlError.
     """
     heard = busy = context.clock.now()
+    deadline = context.deadline(LONGEST)
     while True:
         (explanation,) = member_orders.explain(context, member)
         if job := member_orders.job(explanation):
@@ -95,6 +96,8 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
             raise PgctlError(f"the recovery was cut short, and {member.name} goes on with today's data", hint=hint)
         if context.clock.now() - heard > _PATIENCE:
             raise OutcomeUnknown(f"the agent of {member.name} does not answer any more")
+        if context.clock.now() >= deadline:
+            raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery goes on", detail=job)
         context.clock.sleep(_INTERVAL)
 
 
@@ -122,8 +125,9 @@ def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: dat
 
 
 def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
-    """However long their copies take. Those that were silent before are not waited for."""
-    while True:
+    """Waits until the standbys stream again, except those that were silent before. Raises OutcomeUnknown."""
+    deadline = context.deadline(LONGEST)
+    while context.clock.now() < deadline:
         try:
             now = context.read_cluster(before.scope)
         except StoreUnreachable:
@@ -143,3 +147,4 @@ def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
             job = member_orders.job(*member_orders.explain(context, member))
             context.print_progress(member.name, job or "; ".join(member.problems) or member.state)
         context.wait_for_change(now, _INTERVAL)
+    raise OutcomeUnknown("the wait for the standbys timed out", hint="`pgctl list` shows how far they are.")

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import members as member_orders
-from pgctl.cli.orders.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.orders.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.orders.monitor import ClusterMonitor
 from pgctl.cli.session import Login
 from pgctl.cli.upgrade import afterwards, major
@@ -15,8 +15,6 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import BACK, IN_PLACE, Step, UpgradePlan
 from pgctl.rest import schema
 
-_LONGEST = 7 * 86400.0
-"""Seconds: a copy of a large cluster takes its time, and Ctrl-C ends the wait without any harm."""
 _LOOK_AGAIN = 5.0
 _BACK_WITHIN = 15.0
 """Seconds in which a standby streams again after its primary was restarted."""
@@ -53,7 +51,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     """Until all other members follow again, or the upgrade is given up."""
     ordered = cluster.upgrade
     context.sent_requests.append(f"the upgrade, which goes on; `{_again(cluster.scope, ordered)}` follows it")
-    started, deadline, tended = context.clock.now(), context.deadline(_LONGEST), ordered.returns
+    started, deadline, tended = context.clock.now(), context.deadline(LONGEST), ordered.returns
     monitor = ClusterMonitor(context, cluster, started, lambda now: _phases(now, ordered))
     while True:
         now = monitor.read()
@@ -119,7 +117,7 @@ def _end_way_back(context: CommandContext, cluster: Cluster) -> Cluster:
     def follows(now: Cluster) -> bool:
         return now.upgrade.to > 0 and now.upgrade.keeper == "" and plan.keeper not in major.missing(now)
 
-    ended = context.read_until(cluster.scope, context.deadline(_LONGEST), follows, _LOOK_AGAIN)
+    ended = context.read_until(cluster.scope, context.deadline(LONGEST), follows, _LOOK_AGAIN)
     if not follows(ended):
         raise PgctlError(f"{plan.keeper} is no standby yet", hint="`pgctl list` shows why; then run the same command again.")
     context.sent_requests.clear()

@@ -1,14 +1,14 @@
 """How far a recovery is, by what the member says."""
 
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 import pytest
 
+from pgctl.cli.context import CommandContext
 from pgctl.cli.orders.members import RequestOutcome
 from pgctl.cli.recovery import follow, plan
 from pgctl.cli.recovery.plan import RecoveryPlan
-from pgctl.errors import PgctlError
+from pgctl.errors import OutcomeUnknown, PgctlError
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags
@@ -95,11 +95,34 @@ class Said:
         return [self]
 
 
+class Impatient(CommandContext):
+    """A command with --timeout 60, whose cluster never changes."""
+
+    def deadline(self, timeout=0):
+        return self.clock.now() + 60
+
+    def read_cluster(self, name=None):
+        return THREE
+
+    def wait_for_change(self, cluster, longest):
+        self.clock.sleep(longest)
+
+
+def told(**explanation):
+    context = Impatient()
+    context.clock, context.client = FakeClock(), Said(**explanation)
+    return context
+
+
+@pytest.mark.timeout(20)
+def test_the_waits_of_a_recovery_keep_to_the_timeout():
+    with pytest.raises(OutcomeUnknown, match="timed out"):
+        follow.wait_alone(told(job={"name": "recover"}), member("a"), "1", "`pgctl recover`")
+    with pytest.raises(OutcomeUnknown, match="timed out"):
+        follow._wait_for_standbys(told(), THREE)
+
+
 def test_the_wait_for_an_only_member_has_an_end():
-
-    def told(**explanation):
-        return SimpleNamespace(clock=FakeClock(), print_progress=print, client=Said(**explanation))
-
     done, failed = ({"what": "recover", "at": "2", "failed": why} for why in ("", "no WAL"))
     follow.wait_alone(told(deeds=[done]), member("a"), "1", "`pgctl recover`")
     with pytest.raises(PgctlError, match="goes on with today's data: no WAL"):
