@@ -141,7 +141,7 @@ def from_document(document: Any, directory: str) -> Plan:
     except (KeyError, TypeError):
         raise ConfigError(
             f'"{directory}" holds a demo.json that this version cannot read',
-            hint="Use --fresh to start again, or --dir for another directory.",
+            hint="Delete that directory to start again, or use --dir for another one.",
         ) from None
 
 

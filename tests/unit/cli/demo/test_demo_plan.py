@@ -31,8 +31,9 @@ def test_a_plan_survives_its_record() -> None:
     ],
 )
 def test_a_record_of_something_else_is_refused(document: object) -> None:
-    with pytest.raises(ConfigError, match="cannot read"):
+    with pytest.raises(ConfigError, match="cannot read") as refused:
         plans.from_document(document, "/d")
+    assert "--fresh" not in refused.value.hint, "it needs the record to know what to delete"
 
 
 def test_a_record_that_was_moved_has_its_new_place() -> None:
