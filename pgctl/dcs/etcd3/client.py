@@ -48,12 +48,15 @@ class Etcd3Client:
         """Member → when the last request was sent that it answered with a majority's consent."""
 
     def log_in_with(self, access: EtcdOptions) -> None:
-        """Other credentials, certificates and addresses, from the next request on. Raises ConfigError for unusable TLS
-        files.
+        """Uses these credentials, certificates and addresses from the next request on. Raises ConfigError for TLS files.
+
+        Learnt members are kept unless the addresses change, because the configured member may have been replaced.
         """
         last, self._http = self._http, Http(access.tls, clock=self._clock)
-        self._access, self._token, self._cluster = access, "", ""
-        self._endpoints.give(access.urls)
+        if (access.urls, access.learn_members) != (self._access.urls, self._access.learn_members):
+            self._endpoints.give(access.urls)
+            self._cluster, self._prefixes = "", {}
+        self._access, self._token = access, ""
         last.close()
 
     def call(self, path: str, body: Document, *, end: Instant, repeatable: bool) -> Document:

@@ -57,6 +57,9 @@ class Server:
     def stream(self, method, target, *, timeout, body=None, headers=None):
         return Watching(self.clusters[target[: len(A)]])
 
+    def close(self):
+        pass
+
 
 def knowing(server, token):
     """A client that asks this server, with the token that it has."""
@@ -82,3 +85,16 @@ def test_a_stranger_gets_no_password():
     with pytest.raises(NotSent, match="not known to be of the same etcd cluster"):
         client._learn_members(B, f"{B}/v3", SOON)
     assert server.told == [A]
+
+
+def test_a_reload_keeps_the_learnt_members_unless_the_addresses_change():
+    """The configured member may have been replaced long ago."""
+    server = Server({A: "1", B: "1"})
+    client = knowing(server, "")
+    client._learn_members(A, f"{A}/v3", SOON)
+    client.log_in_with(EtcdOptions((A,), learn_members=True, username="u", password="new"))
+    assert client._endpoints.urls == (A, B)
+    client._http = server
+    client._learn_members(B, f"{B}/v3", SOON)
+    client.log_in_with(EtcdOptions((LEARNER,), learn_members=True, username="u"))
+    assert client._endpoints.urls == (LEARNER,)
