@@ -32,8 +32,10 @@ class Znode(NamedTuple):
 Watch = Callable[[Any], None]
 
 
-def node_of(data: bytes, stat: Any) -> Znode:
-    return Znode(data.decode("utf-8", "replace"), Revision(stat.mzxid), stat.version, stat.ephemeralOwner, stat.numChildren)
+def node_of(data: bytes | None, stat: Any) -> Znode:
+    """`data` is None for a node that was created without any, as zkCli does."""
+    value = (data or b"").decode("utf-8", "replace")
+    return Znode(value, Revision(stat.mzxid), stat.version, stat.ephemeralOwner, stat.numChildren)
 
 
 def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mapping[str, Znode], Revision]:

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 from kazoo.exceptions import SASLException
@@ -9,6 +10,7 @@ from kazoo.security import make_acl
 
 from pgctl.dcs.zookeeper import client as zookeeper_client
 from pgctl.dcs.zookeeper import options as zookeeper_options
+from pgctl.dcs.zookeeper import tree
 from pgctl.errors import ConfigError
 
 WITHOUT = """
@@ -114,3 +116,9 @@ def test_without_kazoo_it_is_said_what_to_install() -> None:
 @pytest.mark.parametrize(("said", "look"), [("Missing SASL support", "install pure-sasl"), ("denied", "sasl_options and")])
 def test_a_refused_login_says_what_to_look_at(said: str, look: str) -> None:
     assert look in zookeeper_client.hint_for(SASLException(said))
+
+
+def test_a_node_without_data_is_an_empty_key() -> None:
+    """zkCli's `create /path` stores null, which kazoo returns as None."""
+    stat = SimpleNamespace(mzxid=7, version=0, ephemeralOwner=0, numChildren=0)
+    assert tree.node_of(None, stat).value == ""
