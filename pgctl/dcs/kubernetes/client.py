@@ -70,8 +70,11 @@ class KubernetesClient:
         """Raises ConfigError; StoreUnreachable when a person could not log in. An agent logs in with its first request."""
         self._load = partial(credentials.read_access, options, service_account=service_account)
         self._clock = clock
-        self._retriable_codes = frozenset(int(str(code)) for code in _as_list(options.get("retriable_http_codes")))
-        self._bypass = bool(options.get("bypass_api_service"))
+        try:
+            self._retriable_codes = frozenset(map(int, json_values.listed(options.get("retriable_http_codes"))))
+        except ValueError as error:
+            raise ConfigError("kubernetes.retriable_http_codes is not a list of numbers") from error
+        self._bypass = json_values.flag(options.get("bypass_api_service"))
         self._logging_in = threading.Lock()
         self._credential: PluginCredential | None = None
         self._given, self._read_at = self._load(), clock.now()
@@ -266,7 +269,3 @@ def _is_object(document: Document) -> bool:
 def _seconds(text: str | None) -> Seconds:
     """The seconds of a Retry-After; one second if it is missing or a date."""
     return Seconds(min(float(text), 60.0) if text and text.isdigit() else 1.0)
-
-
-def _as_list(value: object) -> list[object]:
-    return value if isinstance(value, list) else [] if value in (None, "") else [value]

@@ -95,9 +95,11 @@ class ObservedCluster:
         listed = {metadata.ref: metadata for metadata in objects}
         for metadata in listed.values():
             self.note(metadata, now)
-        for ref in [ref for ref in self._objects if ref.resource == resource and ref not in listed]:
+        with self._lock:
+            missing = [ref for ref in self._objects if ref.resource == resource and ref not in listed]
+            self._note_version(resource, version)
+        for ref in missing:
             self.note_removed(ref, version)
-        self._note_version(resource, version)
 
     def begin_again(self) -> None:
         """Another store answers than before, whose versions begin again: every lead is timed from now on."""

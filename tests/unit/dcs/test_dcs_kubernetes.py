@@ -2,6 +2,7 @@
 
 import base64
 import json
+import threading
 from pathlib import Path
 
 import pytest
@@ -222,6 +223,27 @@ def test_a_list_takes_away_what_is_not_in_it() -> None:
     assert set(book.keys(Instant(0))) == {"config"} and book.newest_version("configmaps") == 8
 
 
+def test_a_watch_may_add_an_object_while_a_list_is_noted() -> None:
+    book = ObservedCluster(MAPS)
+    watch = threading.Thread(target=book.note, args=(thing("prod-failover", 9, {"member": "b"}), Instant(0)))
+
+    class Interrupting(str):
+        """A resource that lets the watch run when it is first compared."""
+
+        __hash__ = str.__hash__
+
+        def __eq__(self, other: object) -> bool:
+            if watch.ident is None:
+                watch.start()
+                watch.join(0.2)
+            return str.__eq__(self, other)
+
+    book.note(thing("prod-sync", 5, {"leader": "a"}), Instant(0))
+    book.note_list(Interrupting("configmaps"), [], 8, Instant(0))
+    watch.join()
+    assert set(book.keys(Instant(0))) == {"failover"} and book.newest_version("configmaps") == 9
+
+
 # --- labels ---
 
 
@@ -348,6 +370,14 @@ def test_without_any_way_in_it_is_said_what_to_do() -> None:
     with pytest.raises(ConfigError, match="no way to the Kubernetes API server") as caught:
         credentials.read_access({"kubeconfig": "/nowhere"})
     assert "set KUBECONFIG" in caught.value.hint
+
+
+def test_options_of_the_client_may_be_texts(tmp_path: Path) -> None:
+    options = {**kubeconfig(tmp_path, token="t"), "retriable_http_codes": "418, 423", "bypass_api_service": "false"}
+    client = kubernetes_client.KubernetesClient(options, StillClock())
+    assert (client._retriable_codes, client._bypass) == ({418, 423}, False)
+    with pytest.raises(ConfigError, match="retriable_http_codes"):
+        kubernetes_client.KubernetesClient({**options, "retriable_http_codes": ["5xx"]}, StillClock())
 
 
 def test_servers_behind_the_service() -> None:
