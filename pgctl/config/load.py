@@ -143,8 +143,11 @@ def _from_path(path: str, faults: list[Fault]) -> dict[str, Any]:
     """One file's mapping, or that of a directory's .yml and .yaml files: later names win."""
     if not os.path.isdir(path):
         return _from_file(path, faults)
-    names = sorted(name for name in os.listdir(path) if name.endswith((".yml", ".yaml")))
-    files = [f"{path}/{name}" for name in names if stat.S_ISREG(os.stat(f"{path}/{name}").st_mode)]
+    try:
+        names = sorted(name for name in os.listdir(path) if name.endswith((".yml", ".yaml")))
+        files = [f"{path}/{name}" for name in names if stat.S_ISREG(os.stat(f"{path}/{name}").st_mode)]
+    except OSError as error:
+        raise ConfigError(f"cannot read {error.filename}", detail=error.strerror or "") from error
     if not files:
         raise ConfigError(f"no .yml or .yaml file in {path}")
     first, *others = (_from_file(name, faults) for name in files)

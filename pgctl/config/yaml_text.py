@@ -1,7 +1,8 @@
-"""YAML text → plain values, by PyYAML. Pure.
+"""Reads YAML with PyYAML's C loader, and adds three checks that PyYAML lacks. Pure.
 
-An alias may stand for a part of any size, also for one that is made of aliases: a few lines can mean more than fits into
-memory. So their size is added up before any value is made.
+- Nesting is limited, because the C loader of some builds recurses without a limit and would crash the process.
+- Aliases are limited, because a few lines of nested aliases can expand to more than fits into memory.
+- A repeated key is reported. PyYAML would silently drop the first value.
 """
 
 from typing import Any, NamedTuple
@@ -12,7 +13,8 @@ from pgctl.config import text_files
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # where PyYAML comes without libyaml, its slower one
 _LARGEST = 1_000_000
-"""Letters, and values, that the aliases of a text may stand for."""
+"""The most characters and values that the aliases of a text may expand to."""
+_DEEPEST = 500
 
 
 class Repeated(NamedTuple):
@@ -37,6 +39,7 @@ def load(text: str, repeated: list[Repeated] | None = None) -> Any:
     of other values the last one counts.
     """
     try:
+        _check_depth(text)
         node = yaml.compose(text, _LOADER)
         if node is None:
             return None
@@ -50,6 +53,14 @@ def load(text: str, repeated: list[Repeated] | None = None) -> Any:
         raise ValueError("it is nested too deeply") from error
     except (AttributeError, IndexError, KeyError) as error:  # PyYAML's, for a text such as `!!bool x`
         raise ValueError("a value is not of the type that its tag names") from error
+
+
+def _check_depth(text: str) -> None:
+    depth = 0
+    for event in yaml.parse(text, _LOADER):
+        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+        if depth > _DEEPEST:
+            raise _Refused("it is nested too deeply")
 
 
 def _size(node: Any, sizes: dict[Any, int]) -> int:

@@ -36,10 +36,8 @@ def read_options(section: str, options: Mapping[str, object]) -> EtcdOptions:
         (options[name] for name in ("proxy", "hosts", "host", "url") if options.get(name) and not by_dns), None
     )
     scheme, port = str(options.get("protocol") or "http"), str(options.get("port") or _PORT)
-    parts = [
-        urlsplit(address if "://" in address else f"{scheme}://{address}") for address in json_values.listed(configured)
-    ]
     try:
+        parts = [urlsplit(each if "://" in each else f"{scheme}://{each}") for each in json_values.listed(configured)]
         urls = tuple(f"{url.scheme}://{addresses.join(_host(url), url.port or int(port))}" for url in parts)
     except ValueError as error:
         raise ConfigError(f"{section}: {error}", hint="Write endpoints as host:port or http://host:port.") from error

@@ -533,3 +533,17 @@ def test_the_run_directory_belongs_to_the_data_directory(tmp_path: Path) -> None
     assert local.run_dir("", str(data), {"RUNTIME_DIRECTORY": "/run/y:/run/z"}).startswith("/run/y/data-")
     if not os.access("/run/pgctl", os.W_OK):
         assert local.run_dir("", str(tmp_path / "new" / "data"), {}) == str(tmp_path / "new" / "data.run")
+
+
+def test_deep_nesting_is_an_error_and_no_crash() -> None:
+    """In a process of its own, because some builds of libyaml have no limit and would overflow the stack."""
+    code = "from pgctl.config import yaml_text; yaml_text.load('[' * 100_000)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "nest" in done.stderr.splitlines()[-1]
+
+
+def test_a_broken_link_in_a_directory_is_named(tmp_path: Path) -> None:
+    written(tmp_path / "a.yml", BASE)
+    (tmp_path / "b.yml").symlink_to("missing")
+    with pytest.raises(ConfigError, match="cannot read .*b.yml"):
+        local.read(str(tmp_path), {})

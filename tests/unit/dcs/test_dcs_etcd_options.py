@@ -53,3 +53,8 @@ def test_dns_counts_before_hosts_and_a_proxy_before_dns() -> None:
     proxied = {"srv": "prod.example", "proxy": "http://p:2379"}
     assert etcd_options.srv_domain(proxied) == ("", "")
     assert etcd_options.read_options("etcd3", proxied).urls == ("http://p:2379",)
+
+
+def test_an_address_without_its_closing_bracket_is_a_configuration_error() -> None:
+    with pytest.raises(ConfigError):
+        etcd_options.read_options("etcd3", {"host": "[::1"})
