@@ -16,7 +16,7 @@ from consul import base
 from pgctl.clock import Clock
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.consul import messages
-from pgctl.dcs.consul.messages import ConsulEntry, ConsulListing, Operation
+from pgctl.dcs.consul.messages import Listing, Operation
 from pgctl.dcs.consul.options import ConsulOptions
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.errors import NoReply, StoreUnreachable
@@ -52,25 +52,23 @@ class ConsulClient:
         self._access, self._watch_http = access, Http(access.tls, clock=self._clock)
         last.close()
 
-    def read_prefix(self, prefix: str, *, end: Instant) -> ConsulListing:
-        """All rows whose key starts with `prefix`, consistently.
+    def read_prefix(self, prefix: str, *, end: Instant) -> Listing:
+        """Reads all keys that start with `prefix`, consistently.
 
-        Consul silently leaves out what the token may not read. So when nothing is there, one key is read by its name:
-        that it refuses.
+        Consul silently omits keys that the token may not read. So if the result is empty, one key is read by name, which
+        Consul refuses with an error.
         """
         listing = self._read(prefix, end, recurse=True)
-        if not listing.entries:
-            self.read_key(prefix, end=end)
+        if not listing[1]:
+            self.exists(prefix, end=end)
         return listing
 
-    def read_key(self, key: str, *, end: Instant) -> ConsulEntry | None:
-        """One key, consistently."""
-        return next(iter(self._read(key, end).entries), None)
+    def exists(self, key: str, *, end: Instant) -> bool:
+        """Whether the key exists, by a consistent read."""
+        return bool(self._read(key, end)[1])
 
-    def wait_for_change(self, prefix: str, since: Revision, budget: Seconds) -> ConsulListing:
-        """As `read_prefix` with the configured consistency: once something changed after `since`, or just before `budget`
-        ends.
-        """
+    def wait_for_change(self, prefix: str, since: Revision, budget: Seconds) -> Listing:
+        """Reads the keys with the configured consistency, once one changes after `since` or just before `budget` ends."""
         wait = f"{max(1, int((budget - _ANSWER_MARGIN) * 16 / 17 * 1000))}ms"
         end, how = Instant(self._clock.now() + budget), self._access.consistency
         return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=how)
@@ -123,9 +121,10 @@ class ConsulClient:
         self._watch_http.abort()
         self._http.close()
 
-    def _read(self, key: str, end: Instant, http: Http | None = None, **how: object) -> ConsulListing:
+    def _read(self, key: str, end: Instant, http: Http | None = None, **how: object) -> Listing:
         how = {"consistency": "consistent", **how}
-        return messages.read_listing(*self._ask(lambda agent: base.Consul.KV(agent).get(key, **how), end, http=http))
+        listing: Listing = self._ask(lambda agent: base.Consul.KV(agent).get(key, **how), end, http=http)
+        return listing
 
     def _put(self, path: str, body: Mapping[str, object], end: Instant, callback: Any = base.CB.bool()) -> Any:
         return self._ask(lambda agent: agent.put(callback, path, data=json.dumps(body)), end)

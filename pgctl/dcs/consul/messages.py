@@ -6,41 +6,26 @@ Keys here are absolute, without a leading slash. Source: developer.hashicorp.com
 import base64
 import json
 import re
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
+from pgctl.dcs.store import Item, Snapshot
 from pgctl.errors import NoReply, NotSent
 from pgctl.model.cluster import Revision
 from pgctl.model.values.json_values import fields, number, rows
 from pgctl.units import Seconds
 
 Operation = Mapping[str, object]
+Listing = tuple[object, object]
+"""What python-consul returns for a read: Consul's index, and the entries or None."""
 
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _DENIED = ("permission denied", "missing node registration")
 _REFUSED = (*_DENIED, "acl not found", "unknown token", "rpc rate limit exceeded")
 _NOT_BEGUN = ("no cluster leader", "failed to get conn", "no known consul servers")
 """Errors that Consul gives before it proposes anything to its log; after any other status 500 it may have done so."""
-
-
-@dataclass(frozen=True, slots=True)
-class ConsulEntry:
-    """One key as read; `session` is empty where none holds it."""
-
-    key: str
-    value: str
-    revision: Revision
-    session: str
-
-
-class ConsulListing(NamedTuple):
-    """Rows below a prefix; `revision` is where a blocking query may continue."""
-
-    entries: tuple[ConsulEntry, ...]
-    revision: Revision
 
 
 class TtlBounds(NamedTuple):
@@ -76,19 +61,20 @@ def _b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def read_listing(index: object, parsed: object) -> ConsulListing:
-    """Converts python-consul's result of a reading, in which values are bytes, and None if they are empty."""
-    entries = rows(parsed if isinstance(parsed, list) else [parsed])
-    return ConsulListing(tuple(map(_row, entries)), Revision(number(index)))
+def read_snapshot(listing: Listing, prefix: str, sessions: Container[str]) -> Snapshot:
+    """The keys below `prefix`; those that one of `sessions` holds are ours.
 
-
-def _row(entry: Mapping[str, object]) -> ConsulEntry:
-    """Bytes that are no UTF-8 are replaced: a document of another program must not stop us."""
-    value = entry.get("Value")
-    text = value.decode("utf-8", "replace") if isinstance(value, bytes) else ""
-    return ConsulEntry(
-        str(entry.get("Key", "")), text, Revision(number(entry.get("ModifyIndex"))), str(entry.get("Session") or "")
-    )
+    python-consul returns values as bytes, and empty ones as None. Invalid UTF-8 is replaced, so that another program's
+    document cannot stop us.
+    """
+    index, entries = listing
+    items = {}
+    for entry in rows(entries):
+        if key := str(entry.get("Key", "")).removeprefix(prefix):  # the prefix itself can be a key too
+            value = entry.get("Value")
+            text = value.decode("utf-8", "replace") if isinstance(value, bytes) else ""
+            items[key] = Item(text, Revision(number(entry.get("ModifyIndex"))), str(entry.get("Session")) in sessions)
+    return Snapshot(items, Revision(number(index)))
 
 
 def check_renewed(parsed: object, session: str) -> None:

@@ -57,10 +57,9 @@ from pgctl.dcs.consul import messages
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import ConsulLease, Sessions
-from pgctl.dcs.consul.messages import ConsulEntry, ConsulListing
 from pgctl.dcs.consul.service import ConsulService
 from pgctl.dcs.lease_turn import Grant, LeasedStore
-from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, WriteResult
+from pgctl.dcs.store import Applied, Listener, Rejected, Snapshot, WriteResult
 from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
 from pgctl.units import Instant, Seconds
@@ -99,11 +98,7 @@ class ConsulStore(LeasedStore[Sessions]):
             self._service.note_outage()
             raise
         self._service.catch_up(end=end)
-        mine = self._sessions.session_ids()
-        items = {
-            key: Item(entry.value, entry.revision, entry.session in mine) for key, entry in self._entries(current).items()
-        }
-        self._last = Snapshot(items, current.revision)
+        self._last = messages.read_snapshot(current, self._base, self._sessions.session_ids())
         return self._last
 
     def _change(
@@ -115,7 +110,7 @@ class ConsulStore(LeasedStore[Sessions]):
             change = messages.delete(path) if value is None else messages.put(path, value, self._unique_flags())
             answer = self._client.transact([*compare, change], end=end)
         else:
-            if expected.get(key) == store.ABSENT and self._client.read_key(path, end=end):  # the reading matters: see 4.
+            if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):  # the reading matters: see 4.
                 return store.COMPARISON_FAILED
             session = grant.id.leader if key == keys.LEADER else grant.id.member
             lock = messages.lock(path, value, session, self._unique_flags())
@@ -147,19 +142,16 @@ class ConsulStore(LeasedStore[Sessions]):
                     return
                 self._service.note_outage()
                 raise
-            since = max(listing.revision, Revision(1))  # it may fall, after a restore: then counting begins again
+            found = messages.read_snapshot(listing, self._base, ())
+            since = max(found.revision, Revision(1))  # it may fall, after a restore: then counting begins again
             if not self._closed.is_set():
-                comparison.tell({key: entry.revision for key, entry in self._entries(listing).items()})
+                comparison.tell({key: item.revision for key, item in found.items.items()})
             if end - self._clock.now() < _SHORTEST_QUERY:
                 self._closed.wait(max(0.0, end - self._clock.now()))
 
     def close(self) -> None:
         self._closed.set()
         self._client.close()
-
-    def _entries(self, listing: ConsulListing) -> Mapping[str, ConsulEntry]:
-        """Name below the cluster's path → entry. The path itself can be a key too."""
-        return {entry.key.removeprefix(self._base): entry for entry in listing.entries if entry.key != self._base}
 
     def _unique_flags(self) -> int:
         """No two writes alike: see `messages.put`."""

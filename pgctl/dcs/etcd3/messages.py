@@ -6,11 +6,12 @@ absolute. Source: etcd.io/docs/v3.5/dev-guide/api_grpc_gateway.
 
 import base64
 import json
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import NamedTuple
 
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
+from pgctl.dcs.store import Item, Snapshot
 from pgctl.errors import NoReply, NotSent
 from pgctl.model.cluster import Revision
 from pgctl.model.values import json_values
@@ -40,15 +41,6 @@ _PLAIN = {
     ),
 }
 """What etcd says without JSON, what that means, and what to do."""
-
-
-class KeyValue(NamedTuple):
-    """One key as read; `lease` 0: none."""
-
-    key: str
-    value: str
-    revision: Revision
-    lease: int
 
 
 class WatchMessage(NamedTuple):
@@ -89,9 +81,13 @@ def member(reply: Document) -> str:
     return str(mapping(reply.get("header")).get("member_id", ""))
 
 
-def key_values(reply: Document) -> tuple[KeyValue, ...]:
-    """The keys in the answer to a range request."""
-    return tuple(map(_key_value, rows(reply.get("kvs"))))
+def read_snapshot(reply: Document, prefix: str, leases: Container[int]) -> Snapshot:
+    """The keys below `prefix` in the answer to a range request; those on one of `leases` are ours."""
+    items = {}
+    for row in rows(reply.get("kvs")):
+        revision, mine = Revision(number(row.get("mod_revision"))), number(row.get("lease")) in leases
+        items[unb64(row.get("key")).removeprefix(prefix)] = Item(unb64(row.get("value")), revision, mine)
+    return Snapshot(items, header_revision(reply))
 
 
 def is_at(key: str, revision: Revision) -> dict[str, object]:
@@ -174,9 +170,3 @@ def api_prefix(version: Document) -> str | None:
     if not major.isdigit() or (at := (int(major), number(minor.split(".")[0]))) < (3, 3):
         return None
     return "/v3beta" if at < (3, 4) else "/v3"
-
-
-def _key_value(row: Document) -> KeyValue:
-    return KeyValue(
-        unb64(row.get("key")), unb64(row.get("value")), Revision(number(row.get("mod_revision"))), number(row.get("lease"))
-    )

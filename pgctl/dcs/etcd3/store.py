@@ -18,7 +18,7 @@ from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
-from pgctl.dcs.store import Applied, Item, Listener, Snapshot, WriteResult
+from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
 from pgctl.dcs.streams import Opened, Streams
 from pgctl.errors import NoReply, PgctlError
 from pgctl.model.cluster import Revision
@@ -102,12 +102,7 @@ class Etcd3Store(LeasedStore[int]):
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         reply = self._client.call("/kv/range", messages.prefix_range(self._base), end=self._end(budget), repeatable=True)
-        mine = self._lease.ids()
-        items = {
-            key.key[len(self._base) :]: Item(key.value, key.revision, key.lease in mine)
-            for key in messages.key_values(reply)
-        }
-        return Snapshot(items, messages.header_revision(reply))
+        return messages.read_snapshot(reply, self._base, self._lease.ids())
 
     def _change(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
