@@ -1,8 +1,13 @@
-"""Requests to a Consul agent through python-consul, over our own pool: deadlines, retries, typed answers. Knows no key.
+"""Requests to a Consul agent through python-consul, with deadlines and retries. Only this module imports the library.
 
-python-consul knows what each endpoint takes and gives. Its transport is not used: it has no timeouts, and puts the token
-into URLs. Nor is its client, which would take address and token from the environment, whatever was configured. `_Agent`
-takes the place of both. Only this module sees the library.
+python-consul builds the requests and parses the answers. Version 1.1 cannot do the following, so it is done here:
+
+- Its transport has no timeout, so a frozen agent would block a renewal for ever. It also cannot tell whether a failed write
+  was sent, cannot interrupt a blocking query, and puts the token into URLs. `_Agent` sends through `net.Http` instead.
+- Its `Consul` class lets CONSUL_HTTP_ADDR and CONSUL_HTTP_TOKEN override the configuration, and sends transactions without
+  the datacenter. So the endpoint classes are used without it.
+- `Session.create` rejects a ttl below ten seconds, even if the agent allows it, and `Catalog.register` has no NodeMeta.
+  These two requests are built here.
 """
 
 import json
@@ -81,19 +86,13 @@ class ConsulClient:
         return answer
 
     def register_node(self, name: str, *, end: Instant) -> None:
-        """Puts a node into the catalogue that no agent speaks for; nothing changes where it is there.
-
-        python-consul's own `register` knows no NodeMeta, which is where an operator learns whose it is.
-        """
+        """Adds a node without an agent to the catalog, unless it is there. Its NodeMeta tells operators what it is for."""
         meta = {"purpose": "PostgreSQL's leaders keep their locks here: do not deregister"}
         node = {"Node": name, "Address": "127.0.0.1", "NodeMeta": meta, "Datacenter": self._access.dc}
         self._put("/v1/catalog/register", node, end)
 
     def create_session(self, body: Mapping[str, object], *, end: Instant) -> str:
-        """Its id. One whose answer was lost ends by itself, with nothing on it.
-
-        python-consul's own `create` insists on a ttl of ten seconds, whatever the agent allows.
-        """
+        """Returns the session's id. If the answer is lost, the session expires without keys."""
         return str(self._put("/v1/session/create", body, end, base.CB.json(is_id=True)))
 
     def renew_session(self, session: str, *, end: Instant) -> None:
@@ -108,8 +107,8 @@ class ConsulClient:
         self._ask(lambda agent: base.Consul.Session(agent).destroy(session), end)
 
     def register(self, service: Mapping[str, object], *, end: Instant) -> None:
-        """Puts a service into the agent's care. python-consul's own `register` knows too few fields of a check."""
-        self._put("/v1/agent/service/register", service, end)
+        """Registers a service with the agent; `service` holds the arguments of python-consul's `register`."""
+        self._ask(lambda agent: base.Consul.Agent.Service(agent).register(**service), end)
 
     def deregister(self, service: str, *, end: Instant) -> None:
         """A service that is not there is no error."""

@@ -82,7 +82,7 @@ def service_id(section: StoreSection) -> str:
 
 
 def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping[str, object] | None:
-    """What is sent to the agent; None when the member's document lacks an address. Pure."""
+    """The arguments of python-consul's `register`; None if the member's document lacks an address. Pure."""
     tags = _ROLES.get(member.role)
     address = addresses.host_port(member.conn_url or "")
     if tags is None or address is None or not member.api_url:
@@ -97,13 +97,13 @@ def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping
         check["TLSServerName"] = str(name)
     host, port = address
     return {
-        "ID": service_id(section),
-        "Name": service_name(section.scope),
-        "Address": host,
-        "Port": port,
-        "Tags": [*json_values.listed(section.options.get("service_tags")), *tags],
-        "EnableTagOverride": True,
-        "Check": check,
+        "service_id": service_id(section),
+        "name": service_name(section.scope),
+        "address": host,
+        "port": port,
+        "tags": [*json_values.listed(section.options.get("service_tags")), *tags],
+        "enable_tag_override": True,
+        "check": check,
     }
 
 

@@ -1,11 +1,16 @@
-"""Requests to etcd's v2 API through python-etcd, over our own pool: deadlines, retries, typed answers. Knows no key.
+"""Requests to etcd's v2 API through python-etcd, with deadlines and retries. Only this module imports the library.
 
-python-etcd's client knows what to send and how to read the answers. Its transport is not used: it repeats requests without
-an end, and does not work with today's urllib3. `_Client` sends in its place. Only this module sees the library.
+python-etcd builds the reads and writes, and parses their answers and errors. Version 0.4.5 cannot do the following, so it
+is done here:
+
+- Its transport repeats a write whose answer was lost, so an applied write can look like a failed comparison. Its timeout is
+  per socket operation, not per request. `_Client` sends through `net.Http` instead, and `Endpoints` chooses the server.
+- Its `watch` cannot be interrupted, and cannot tell a quiet cluster from a frozen server. `open_watch` opens a stream.
+- Its `machines` always uses that transport, and its `members` swallows every exception, even Ctrl-C. `_learn` asks instead.
+
 Source: etcd.io/docs/v2.3/api, errorcode.
 """
 
-import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -223,7 +228,7 @@ def _check_comparison(said: Mapping[str, object], status: int) -> None:
     code = number(said.get("errorCode"))
     if code in _NOT_AS_EXPECTED:
         return
-    text = " ".join(str(said[name]) for name in ("message", "cause") if said.get(name)) or f"status {status}"
+    text = " ".join(str(said[name]) for name in ("message", "cause") if said.get(name)).strip()[:200] or f"status {status}"
     hint = _LOGIN if status in (401, 403) else ""
     outcome = client_errors.outcome_of_status(status)
     if any(words in text.lower() for words in _NOT_BEGUN):
@@ -263,14 +268,5 @@ class _Client(etcd.Client):  # type: ignore[misc]
         self.status = response.status
         self.index = int(response.headers.get("x-etcd-index", "0"))
         self._check_cluster(self._url, response.headers.get("x-etcd-cluster-id", ""))
-        if response.status not in (200, 201):
-            etcd.EtcdError.handle(_payload(response.body) | {"status": response.status})
-        return SimpleNamespace(status=response.status, data=response.body, getheaders=lambda: response.headers)
-
-
-def _payload(body: bytes) -> dict[str, object]:
-    try:
-        document = json.loads(body)
-    except ValueError:
-        document = None
-    return document if isinstance(document, dict) else {"message": body.decode("utf-8", "replace").strip()[:200]}
+        answer = SimpleNamespace(status=response.status, data=response.body, getheaders=lambda: response.headers)
+        return self._handle_server_response(answer)

@@ -141,13 +141,13 @@ def test_what_a_member_is_registered_as() -> None:
         MemberName("a"), "postgres://[::1]:5433/postgres", "https://10.0.0.1:8008/patroni", "running", "standby_leader"
     )
     assert consul_service.registration(service, member, Seconds(30)) == {
-        "ID": "My_Prod.1/a",
-        "Name": "my-prod-1",
-        "Address": "::1",
-        "Port": 5433,
-        "Tags": ["blue", "standby-leader"],
-        "EnableTagOverride": True,
-        "Check": {
+        "service_id": "My_Prod.1/a",
+        "name": "my-prod-1",
+        "address": "::1",
+        "port": 5433,
+        "tags": ["blue", "standby-leader"],
+        "enable_tag_override": True,
+        "check": {
             "HTTP": "https://10.0.0.1:8008/standby-leader",
             "Interval": "5s",
             "DeregisterCriticalServiceAfter": "150s",
