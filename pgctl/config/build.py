@@ -1,4 +1,4 @@
-"""A document → typed sections. Pure: it opens nothing, and gathers every fault."""
+"""Builds the typed sections from a configuration document, and collects every fault. Pure."""
 
 import os.path
 import re
@@ -33,12 +33,12 @@ _WATCHDOG = {
 _NOT_HERE = "has no effect in a member's own file: use pgctl edit-config or, for a new cluster, bootstrap.dcs"
 _SECTIONS = ("log", "restapi", "ctl", "postgresql", "watchdog", "pgctl")
 _HEADER = re.compile(r"(?!(?i:connection|content-length|transfer-encoding)$)[-!#$%&'*+.^_`|~0-9A-Za-z]+")
-"""RFC 9110, 5.6.2, but for those that say where a reply ends."""
+"""A header name (RFC 9110, 5.6.2), except for the headers that say where a response ends."""
 _UNSUPPORTED = {
     "exhibitor": "List ZooKeeper's own servers in zookeeper.hosts.",
     "raft": "Move the cluster to another store, such as etcd3, first.",
 }
-"""Stores that there is a section for, and what to do instead."""
+"""Unsupported stores, and what to do instead."""
 _TOKENS = {"original": "Original", "minimal": "Minimal", "productonly": "ProductOnly"}
 
 
@@ -46,7 +46,7 @@ T = TypeVar("T")
 
 
 def _written(reader: Reader, section: str, kind: type[T]) -> Callable[..., T]:
-    """Makes a section, whose fields are called like its keys: those that are not given are read, or have their default."""
+    """Returns a constructor for a section. Fields that it is not given are read from the keys of the same name."""
 
     def make(**given: object) -> T:
         missing = kind.__annotations__.keys() - given
@@ -60,9 +60,9 @@ def _written(reader: Reader, section: str, kind: type[T]) -> Callable[..., T]:
 
 
 def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], str], home: str) -> Configuration:
-    """All sections. `run_dir` gives the run directory, by `pgctl.run_dir` and the data directory; `home` is that of pgpass.
+    """Builds all sections. The result is valid only if no error was added to `reader`.
 
-    The answer is only of use when no fault that is an error was added.
+    `run_dir` computes the run directory from `pgctl.run_dir` and the data directory. `home` is the default place of pgpass.
     """
     for section in _SECTIONS:
         reader.section(section)
@@ -88,7 +88,7 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
 
 
 def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
-    """What the command line needs; a store that is absent is None, one that cannot be used is a fault."""
+    """Builds what the command line needs. A missing store is None; an unusable one is a fault."""
     named = any(isinstance(reader.raw(kind), Mapping) for kind in table.STORES)
     superuser = "postgresql.authentication.superuser"
     return CtlConfiguration(
@@ -102,7 +102,7 @@ def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
 
 
 def store(reader: Reader) -> StoreSection:
-    """The first of the stores that are configured; none at all is a fault."""
+    """Returns the first configured store. It is a fault if there is none."""
     kinds = [kind for kind in table.STORES if isinstance(reader.raw(kind), Mapping)]
     if len(kinds) > 1 and "raft" in kinds:
         kinds.remove("raft")
@@ -129,7 +129,7 @@ def store(reader: Reader) -> StoreSection:
 
 
 def ctl(reader: Reader) -> CtlSection:
-    """How to call members; what is not said of it is taken from `restapi`."""
+    """Builds the section `ctl`. Missing values come from `restapi`."""
     place = "ctl.authentication" if any(reader.pair("ctl.authentication")) else "restapi.authentication"
     verify = reader.text("ctl.verify").lower()
     if verify not in ("", "ca", "full"):
@@ -146,7 +146,7 @@ def ctl(reader: Reader) -> CtlSection:
 
 
 def _api_url(reader: Reader) -> str:
-    """Where this host's agent answers; empty when the document names no single address."""
+    """The URL of this host's agent; empty if the document names no single address."""
     address = addresses.split(reader.text("restapi.connect_address") or reader.text("restapi.listen"), 8008)
     if address is None or address[0] in ("*", "0.0.0.0", "::"):
         return ""
@@ -214,7 +214,7 @@ def _account(reader: Reader, place: str) -> Credentials:
 
 
 def _connect_address(reader: Reader, section: str, default: int, hosts: tuple[str, ...], port: int) -> str:
-    """The configured address, else the one listened on; a fault if other hosts cannot use that."""
+    """The configured address, or else the listen address. Adds a fault if other hosts cannot use that."""
     place = f"{section}.connect_address"
     if (pair := _one_of_several(reader, place, default) or reader.address(place, default)) is not None:
         return addresses.join(*pair)
@@ -228,7 +228,7 @@ def _connect_address(reader: Reader, section: str, default: int, hosts: tuple[st
 
 
 def _one_of_several(reader: Reader, place: str, default: int) -> tuple[str, int] | None:
-    """The first of `host,host:port`, with a warning; None where there are not several."""
+    """Returns the first host of `host,host:port` and adds a warning; None unless there are several."""
     first, *others = [each.strip() for each in reader.text(place).split(",")]
     pairs = [addresses.split(each, default) for each in (first, *others)]
     if not others or (found := pairs[0]) is None or (last := pairs[-1]) is None:
@@ -239,7 +239,7 @@ def _one_of_several(reader: Reader, place: str, default: int) -> tuple[str, int]
 
 
 def postgres(reader: Reader, home: str) -> PostgresSection:
-    """How to reach and run this host's server; `home` is that of pgpass. Faults are added to the reader."""
+    """Builds the section `postgresql`. `home` is the default place of pgpass. Faults are added to the reader."""
     hosts, port = _listen(reader)
     proxy = reader.address("postgresql.proxy_address", 5432)
     data_dir = _absolute(reader.needed("postgresql.data_dir"))
@@ -261,7 +261,7 @@ def postgres(reader: Reader, home: str) -> PostgresSection:
 
 
 def _absolute(path: str) -> str:
-    """The path as PostgreSQL spells it, which compares paths as texts. An empty one stays empty, as that is a fault."""
+    """Normalizes a path, because PostgreSQL compares paths as text. An empty path stays empty: it is a fault."""
     return os.path.abspath(path) if path else ""
 
 
@@ -277,7 +277,7 @@ def _listen(reader: Reader) -> tuple[tuple[str, ...], int]:
 
 
 def _credentials(reader: Reader, role: str, older: str = "") -> Credentials:
-    """`authentication.<role>`, else the section's older place. Keys that are not known are left out."""
+    """Reads `authentication.<role>`, or else the older key. Unknown keys are dropped."""
     place = f"postgresql.authentication.{role}"
     if older and not reader.section(place):
         place = f"postgresql.{older}"
@@ -337,7 +337,7 @@ def _log(reader: Reader) -> LogSection:
 
 
 def _mode(reader: Reader) -> int | None:
-    """YAML reads 0644 as octal by itself; a text, such as from a variable, is octal too, and so is 644, which is no mode."""
+    """Reads `log.mode`. YAML itself reads 0644 as octal. A string is octal too, and so is 644, which is no decimal mode."""
     value = reader.raw("log.mode")
     if value is None or value == "":
         return None

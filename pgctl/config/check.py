@@ -1,6 +1,6 @@
-"""All faults of a configuration at once, each with its place. Pure but for the questions put to `machine`.
+"""Finds all faults of a configuration, each with its place. Only `machine` does I/O.
 
-Errors keep the agent from working as configured; warnings are keys without effect, above all misspelt ones.
+An error keeps the agent from working as configured. A warning is about a key without effect, usually a misspelt one.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,7 +15,7 @@ from pgctl.model import addresses, settings, sync
 from pgctl.model.values import postgresql_section
 
 _MANY = 3
-"""Sections that are named where a key could belong to several."""
+"""The most sections that a hint names for a misplaced key."""
 _LOCAL_HOSTS = frozenset({"127.0.0.1", "0.0.0.0", "*", "::1", "localhost", ""})
 _NEEDED = (
     "restapi.connect_address",
@@ -40,9 +40,9 @@ def faults(
     machine: ThisMachine | None = None,
     listen_ports: bool = True,
 ) -> tuple[Fault, ...]:
-    """Every fault of `document` after those `known`, in the order of the table; errors before warnings.
+    """Returns the `known` faults and those of `document`, errors before warnings.
 
-    Without `machine` nothing is asked of this host. `listen_ports` False: ports may be in use, as by a running member.
+    Without `machine` the host is not examined. With `listen_ports` False the ports may be in use, as by a running member.
     """
     reader = Reader(document, list(known))
     configuration = build.configuration(reader, source="", run_dir=lambda named, _: named, home="")
@@ -59,7 +59,7 @@ def faults(
 
 
 def name_fault(name: str, data_dir: str, machine: ThisMachine) -> Fault | None:
-    """A name under which PostgreSQL cannot know a standby: an error for a new member, which can still have another."""
+    """Checks that PostgreSQL can identify a standby by this name. It is an error only for a new member."""
     why = sync.name_fault(name)
     if not why:
         return None
@@ -69,7 +69,7 @@ def name_fault(name: str, data_dir: str, machine: ThisMachine) -> Fault | None:
 
 
 def _needed(reader: Reader, configuration: Configuration) -> None:
-    """What other members and tools need; addresses of this host alone are fine only where the store is of one host too."""
+    """Checks the keys that other members and tools need. Local addresses are allowed only with the embedded store."""
     for place in _NEEDED:
         reader.needed(place)
     for role in ("replication", "superuser"):
@@ -95,14 +95,14 @@ def _store_addresses(reader: Reader, store: StoreSection) -> None:
 
 
 def _shapes(reader: Reader) -> None:
-    """Reads every key, which finds those of a wrong type. `postgresql_section` knows more of the server's own."""
+    """Reads every key to find values of a wrong type. `postgresql_section` checks the keys of `postgresql`."""
     for key in table.TABLE:
         if key.place.rpartition(".")[0] != "postgresql":
             reader.shaped(key.place, key.shape)
 
 
 def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
-    """Warnings for keys that no table has, at any depth above a key of free content."""
+    """Warns of unknown keys at any depth, except below keys whose content is free."""
     known = {key.place[len(prefix) :].split(".")[0] for key in table.TABLE if key.place.startswith(prefix)}
     dynamic = set(settings.BY_NAME) | {name for row in settings.TABLE for name in row.older}
     for key, value in section.items():
@@ -116,7 +116,7 @@ def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
 
 
 def _home(key: str, prefix: str) -> str:
-    """The section where a key belongs that was written at another level; empty when it is not known."""
+    """The section that a misplaced key belongs to; empty if it is not known."""
     places = [each.place.rpartition(".")[0] for each in table.TABLE if each.place.endswith(f".{key}")]
     homes = [place for place in places if place.startswith(prefix) and place.split(".")[0] not in table.STORES]
     return homes[0] if homes and prefix else " or ".join(homes[:_MANY])
@@ -169,7 +169,7 @@ def _socket_directories(reader: Reader, machine: ThisMachine) -> list[str]:
 
 
 def _data_directory(reader: Reader, path: str, machine: ThisMachine) -> None:
-    """Absent, empty, or a server's."""
+    """Checks that the data directory is absent, empty, or PostgreSQL's."""
     entries = machine.entries(path) if path else None
     if entries and not ({"PG_VERSION"} <= entries and entries & {"pg_wal", "pg_xlog"}):
         reader.fault(
@@ -182,4 +182,4 @@ def _data_directory(reader: Reader, path: str, machine: ThisMachine) -> None:
 _FREE = frozenset({"tags", "bootstrap", "raft", "postgresql"}) | {
     key.place for key in table.TABLE if key.shape in ("mapping", "any", "options", "list")
 }
-"""Places below which keys have any name, or are checked elsewhere."""
+"""Places whose keys may have any name, or are checked elsewhere."""

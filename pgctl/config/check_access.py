@@ -1,4 +1,4 @@
-"""Faults of passwords, and of an API without access control. Pure."""
+"""Checks passwords and the API's access control. Pure."""
 
 from collections.abc import Iterator
 
@@ -10,11 +10,11 @@ PLACEHOLDER = "FIXME"
 _IN_CONNINFO = (
     "is readable in primary_conninfo, for members of pg_monitor and in the server's log: use a key without a password"
 )
-"""PostgreSQL logs a setting that a reload changes. No file that a standby reads can hold this password instead."""
+"""PostgreSQL logs a setting that a reload changes, and a standby cannot read this password from a file."""
 
 
 def faults(configuration: Configuration, *, works: bool = False) -> Iterator[Fault]:
-    """Passwords that are none, or that cannot be sent: errors, but for a member that `works` without them. And a warning."""
+    """Yields faults of passwords and warnings about access control. A bad password is an error unless the member `works`."""
     rest, ctl, postgres = configuration.rest, configuration.ctl, configuration.postgres
     passwords = dict(configuration.secrets)
     for name in table.ROLES:
@@ -34,7 +34,7 @@ def faults(configuration: Configuration, *, works: bool = False) -> Iterator[Fau
 
 
 def password_fault(password: str) -> str:
-    """What is wrong with a password, which is never shown; empty when nothing is."""
+    """Describes what is wrong with a password, without showing it; empty if nothing is."""
     if password == PLACEHOLDER:
         return f"is still {PLACEHOLDER}: choose a password"
     if password != password.rstrip("\r\n"):

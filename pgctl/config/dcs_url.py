@@ -1,8 +1,8 @@
-"""The command line's URL of a store → a store section. Pure.
+"""Parses the store URL of the command line into a store section. Pure.
 
-`[scheme://][user:password@][host[,host...]][:port][/namespace][?option=value&...]`, `sqlite:///path`, and
-`kubernetes://[namespace][?labels=name=value,...]`. Without a scheme the port tells, and etcd3 is meant when it does
-not: etcd 3.6 no longer offers the old API. Options are those of the section, such as `cacert` or `token`.
+The forms are `[scheme://][user:password@][host[,host...]][:port][/namespace][?option=value&...]`, `sqlite:///path` and
+`kubernetes://[namespace][?labels=name=value,...]`. Without a scheme the port decides. The default is etcd3, because etcd 3.6
+no longer has the old API. Options are those of the section, such as `cacert` or `token`.
 """
 
 from collections.abc import Mapping
@@ -53,8 +53,10 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
 
 
 def _in_zookeeper(path: str, namespace: str, document: Mapping[str, object]) -> str:
-    """The namespace as a whole path. `path` may be that below which the document's own `hosts` keep everything: a connect
-    string that is copied from there finds the same cluster.
+    """Returns the namespace as a full path.
+
+    If `path` is the chroot of the document's `hosts`, the namespace is appended. So a connect string copied from there finds
+    the same cluster.
     """
     written = document.get("zookeeper")
     chroot = addresses.split_connect_string(written.get("hosts"))[1].strip("/") if isinstance(written, Mapping) else ""
@@ -86,7 +88,7 @@ def _hosts(netloc: str, url: str) -> list[tuple[str, int | None]]:
 
 
 def _kept(kind: str, document: Mapping[str, object]) -> dict[str, object]:
-    """The options of the document's section of this kind but those that say where the store is."""
+    """The options of the document's section of this kind, without its addresses."""
     for name in _FAMILY.get(kind, (kind,)):
         options = document.get(name)
         if isinstance(options, Mapping):
@@ -96,7 +98,7 @@ def _kept(kind: str, document: Mapping[str, object]) -> dict[str, object]:
 
 
 def _from_urls(kind: str, options: Mapping[str, object]) -> dict[str, object]:
-    """What the section's own addresses say beside the place: TLS, user and password."""
+    """The options that the section's URLs imply: TLS, user and password."""
     options_from_urls: dict[str, object] = {}
     written = [options.get(name) for name in ("url", "proxy", "hosts", "host")]
     for text in (str(place) for value in written for place in (value if isinstance(value, list) else [value])):

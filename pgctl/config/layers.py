@@ -1,4 +1,4 @@
-"""One configuration laid over another: files by their names, then variables. Pure."""
+"""Merges one layer of configuration over another. Pure."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -7,11 +7,11 @@ from pgctl.config import table
 from pgctl.model.values import merge
 
 ADDRESSES = frozenset({"host", "hosts", "url", "proxy", "srv", "discovery_srv", "srv_domain"})
-"""Options that say where a store is, each by itself."""
+"""Options that each give a store's address."""
 
 
 def lay_over(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
-    """Mappings merge, lists and scalars replace, null deletes. A store's address replaces those of any other name."""
+    """Mappings merge, lists and scalars replace, null deletes. A store's address replaces all its address options."""
     kept = dict(below)
     for name in table.STORES:
         options, given = below.get(name), above.get(name)

@@ -1,7 +1,7 @@
-"""Files and environment → a document, and what the command line needs of it: the only reader of both.
+"""Reads the configuration from files and the environment. No other module reads them.
 
-Layers, weakest first: the file (or the .yml and .yaml files of a directory, by name), then the environment. Mappings
-merge, lists and scalars replace, null deletes. Without a file the environment stands alone. Opens no connection.
+The environment overrides the file. For a directory, its .yml and .yaml files are read in the order of their names. Mappings
+merge, lists and scalars replace, and null deletes. Without a file only the environment counts.
 """
 
 import os
@@ -41,9 +41,9 @@ def load_ctl(
     insecure: bool = False,
     environment: Mapping[str, str] | None = None,
 ) -> CtlConfiguration:
-    """What the command line needs. A named path that is missing is an error; default paths are tried in silence.
+    """Loads the command line's configuration. A named file must exist; a default one need not.
 
-    A URL replaces where the store is, and keeps TLS files and credentials of its kind. Raises ConfigError.
+    A URL replaces the store's address, and keeps the TLS files and credentials of that kind of store. Raises ConfigError.
     """
     environment = dict(os.environ) if environment is None else environment
     text, source, _ = ctl_document(path, environment)
@@ -64,14 +64,14 @@ def load_ctl(
 def ctl_document(
     path: str | None, environment: Mapping[str, str] | None = None
 ) -> tuple[dict[str, Any], str, tuple[Fault, ...]]:
-    """As `document`, of the configuration that the command line takes: the one at `path`, else the first there is."""
+    """As `document`, for the command line: reads `path`, or else the first default file that exists."""
     environment = dict(os.environ) if environment is None else environment
     named = next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
     return document(path or named or _default_path(), environment)
 
 
 def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str, Any], str, tuple[Fault, ...]]:
-    """The merged document (may be empty), where it came from, and what is wrong with the files and variables themselves.
+    """Returns the merged document, which may be empty, its source, and the faults of the files and variables themselves.
 
     Raises ConfigError.
     """
@@ -92,9 +92,9 @@ def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str
 
 
 def with_platform_settings(text: dict[str, Any], environment: Mapping[str, str], *, agent: bool) -> dict[str, Any]:
-    """The document with what Kubernetes tells a pod, or KUBECONFIG a person, about where its API server is.
+    """Adds the location of the Kubernetes API server, from a pod's variables or from KUBECONFIG.
 
-    `bypass_api_service` is for agents: a command asks the API service, once.
+    Only agents keep `bypass_api_service`: a command asks the API service, once.
     """
     section = text.get("kubernetes")
     if not isinstance(section, Mapping):
@@ -105,7 +105,7 @@ def with_platform_settings(text: dict[str, Any], environment: Mapping[str, str],
 
 
 def take_environment() -> Mapping[str, str]:
-    """The environment, from which pgctl's own variables are removed: no child process is to see their secrets."""
+    """Returns the environment, and removes pgctl's variables from the process so that no child sees their secrets."""
     inherited = dict(os.environ)
     for name in inherited:
         if variables.recognised(name):
@@ -114,13 +114,13 @@ def take_environment() -> Mapping[str, str]:
 
 
 def child_environment(**more: str) -> Mapping[str, str]:
-    """The environment for a program that takes the place of this one: without pgctl's own variables, and with `more`."""
+    """The environment for a program that replaces this one: without pgctl's variables, and with `more`."""
     take_environment()
     return {**os.environ, **more}
 
 
 def environment() -> Mapping[str, str]:
-    """Variables that the command line may look at: libpq's, and those by which people state preferences."""
+    """The variables that the command line may read: libpq's, and the user's preferences."""
     return {
         name: value
         for name, value in os.environ.items()
@@ -140,7 +140,7 @@ def _default_path() -> str | None:
 
 
 def _from_path(path: str, faults: list[Fault]) -> dict[str, Any]:
-    """One file's mapping, or that of a directory's .yml and .yaml files: later names win."""
+    """Reads a file, or merges a directory's .yml and .yaml files; later names win."""
     if not os.path.isdir(path):
         return _from_file(path, faults)
     try:
@@ -195,7 +195,7 @@ def _mapping(text: str, source: str, faults: list[Fault]) -> dict[str, Any]:
 
 
 def _with_account(section: Any) -> Any:
-    """A section whose `auth: name:password`, the older form, stands as `authentication`."""
+    """Converts the older form `auth: name:password` to `authentication`."""
     if not isinstance(section, dict) or not section.get("auth"):
         return section
     username, _, password = str(section["auth"]).partition(":")

@@ -1,6 +1,6 @@
-"""The local configuration of an agent: in typed sections. Reads by way of `load`.
+"""Loads an agent's configuration into typed sections.
 
-It stands apart from `load` because the command line needs a tenth of it.
+It is separate from `load` because the command line needs little of it.
 """
 
 import hashlib
@@ -14,9 +14,9 @@ from pgctl.errors import ConfigError
 
 
 def read(path: str | None, environment: Mapping[str, str]) -> Configuration:
-    """The configuration of this host. Raises ConfigError, whose detail lists every fault with its place.
+    """Reads this host's configuration. Raises ConfigError, whose detail lists every fault with its place.
 
-    `environment` is what `load.take_environment` answered at start.
+    `environment` is what `load.take_environment` returned at start.
     """
     document, source, faults = load.document(path, environment)
     if not document:
@@ -33,10 +33,10 @@ def read(path: str | None, environment: Mapping[str, str]) -> Configuration:
 
 
 def run_dir(named: str, data_dir: str, environment: Mapping[str, str]) -> str:
-    """The run directory of a data directory, whatever cluster and member are called: the fence's records guard that server.
+    """Returns the run directory of a data directory. Creates nothing.
 
-    Below `named`, else systemd's directory, else /run/pgctl; where none of them can be, beside the data directory, since
-    no program tidies up there as in /tmp. Nothing is created here.
+    It does not depend on the names of cluster and member, because the fence's records guard the server. It is below `named`,
+    systemd's directory or /run/pgctl. Otherwise it is beside the data directory, which no program cleans up as it does /tmp.
     """
     real = os.path.realpath(data_dir)
     base = named or environment.get("RUNTIME_DIRECTORY", "").split(":")[0]
@@ -49,7 +49,7 @@ def run_dir(named: str, data_dir: str, environment: Mapping[str, str]) -> str:
 
 
 def _may_create(directory: str) -> bool:
-    """Whether a directory can be made there, with those above it that are missing."""
+    """Whether the directory can be created, with any missing parents."""
     while not os.path.exists(directory):
         directory = os.path.dirname(directory)
     return os.access(directory, os.W_OK)

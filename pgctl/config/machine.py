@@ -1,4 +1,4 @@
-"""This host, as `check` asks about it: ports, programs, directories. Looks only; changes nothing."""
+"""Examines this host for `check`: ports, programs and directories. Changes nothing."""
 
 import os
 import re
@@ -8,22 +8,22 @@ from pathlib import Path
 
 
 def versioned_directories() -> dict[str, int]:
-    """Where distributions keep PostgreSQL's programs, apart for each major version; the newest first."""
+    """The directories where distributions install each major version of PostgreSQL, newest first."""
     found = [*Path("/usr/lib/postgresql").glob("*/bin"), *Path("/usr").glob("pgsql-*/bin")]
     versions = {str(path): int(number.group()) for path in found if (number := re.search(r"\d+", path.parent.name))}
     return dict(sorted(versions.items(), key=lambda each: each[1], reverse=True))
 
 
 def missing_bin_dir() -> str:
-    """What `postgresql.bin_dir` should be here; empty where the search path will do, or nothing is installed."""
+    """The value that `postgresql.bin_dir` needs here; empty if the search path is enough or nothing is installed."""
     return "" if shutil.which("postgres") else next(iter(versioned_directories()), "")
 
 
 class ThisMachine:
-    """What `check` may ask of this host; nothing is changed by asking."""
+    """The questions that `check` asks about this host."""
 
     def port_free(self, host: str, port: int) -> bool:
-        """Whether one could listen there now. An address that cannot be resolved cannot be listened on."""
+        """Whether a program could listen there now; False if the address cannot be resolved."""
         try:
             addresses = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
             family, kind, protocol, _, address = addresses[0]
@@ -35,7 +35,7 @@ class ThisMachine:
         return True
 
     def other_server(self, directory: str, port: int, data_dir: str) -> str:
-        """The data directory of another running server that has the socket of this port there; empty when there is none."""
+        """The data directory of another running server that owns this port's socket; empty if there is none."""
         try:
             with open(f"{directory}/.s.PGSQL.{port}.lock", encoding="utf-8", errors="replace") as lock:
                 process, theirs, *_ = lock.read().split("\n")
@@ -45,11 +45,11 @@ class ThisMachine:
         return theirs if not same and os.path.exists(f"/proc/{process.lstrip('-')}") else ""
 
     def program(self, name: str, directory: str) -> str | None:
-        """Its path, in `directory` or else in the search path."""
+        """The program's path, in `directory` or else in the search path."""
         return shutil.which(name, path=directory or None)
 
     def entries(self, path: str) -> frozenset[str] | None:
-        """Names in a directory; None when there is none. One that may not be read counts as empty."""
+        """The names in a directory; None if it does not exist. An unreadable directory counts as empty."""
         try:
             return frozenset(os.listdir(path))
         except PermissionError:

@@ -1,4 +1,4 @@
-"""A document under a cursor: typed leaves by place, and every fault gathered on the way instead of raised. Pure."""
+"""Reads typed values from a document by their dotted place, and collects faults instead of raising them. Pure."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -20,7 +20,7 @@ class Fault(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """Reads `document`; what cannot be used becomes a Fault and the default."""
+    """Reads `document`. For an unusable value it adds a Fault and returns the default."""
 
     document: Mapping[str, Any]
     faults: list[Fault] = field(default_factory=list)
@@ -32,7 +32,7 @@ class Reader:
         return any(fault.place == place for fault in self.faults)
 
     def raw(self, place: str) -> Any:
-        """The value at a dotted place; None when absent or when a section on the way is no mapping."""
+        """The value at a dotted place; None if it is absent or a section above it is not a mapping."""
         value: Any = self.document
         for name in place.split("."):
             value = value.get(name) if isinstance(value, Mapping) else None
@@ -92,7 +92,7 @@ class Reader:
         return parsed is True
 
     def texts(self, place: str) -> tuple[str, ...]:
-        """A list of texts, or comma text."""
+        """A list of strings, which may also be written with commas."""
         value = self.raw(place)
         if isinstance(value, Mapping):
             self.fault(place, "must be a list")
@@ -112,7 +112,7 @@ class Reader:
         return {key: "" if value is None else str(value) for key, value in self.section(place).items()}
 
     def address(self, place: str, port: int) -> tuple[str, int] | None:
-        """host and port; `*` and no host are both the empty host. None with a fault when it is no address."""
+        """Returns host and port; `*` and no host both give an empty host. A bad address is a fault, and gives None."""
         text = self.text(place)
         pair = addresses.split(f"*{text}" if text.startswith(":") and text.count(":") == 1 else text, port)
         if text and pair is None:
@@ -120,7 +120,7 @@ class Reader:
         return pair and ("" if pair[0] == "*" else pair[0], pair[1])
 
     def pair(self, place: str) -> tuple[str, str]:
-        """username and password of an `authentication`: both or none."""
+        """Returns the username and password of an `authentication`. It is a fault if only one is set."""
         self.section(place)
         username, password = self.text(f"{place}.username"), self.text(f"{place}.password")
         if bool(username) != bool(password):

@@ -1,4 +1,4 @@
-"""The commented sample of the local file, `sample.yaml`: what must be set is, all else is a comment."""
+"""The sample configuration, `sample.yaml`. Required keys are set, and all others are comments."""
 
 import re
 from collections.abc import Callable
@@ -10,7 +10,7 @@ STORE_ADDRESS = "192.0.2.10:2379"
 
 
 def sample(*, bin_dir: str = "", new_password: Callable[[], str] = lambda: PLACEHOLDER) -> str:
-    """YAML that loads as it is."""
+    """Returns the sample as valid YAML."""
     with open(f"{__file__.removesuffix('.py')}.yaml", encoding="utf-8") as file:
         text = re.sub(PLACEHOLDER, lambda _: new_password(), file.read())
     return text.replace("  # bin_dir:", f"  bin_dir: {bin_dir}") if bin_dir else text

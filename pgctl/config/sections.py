@@ -1,6 +1,6 @@
-"""The typed sections of the configuration, of the agent and of the command line. Reads nothing.
+"""The typed sections of the configuration, for the agent and the command line.
 
-Names and defaults are those of the file; secrets are kept here and are never printed: `repr` leaves them out.
+Names and defaults are those of the file. `repr` omits secrets.
 """
 
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ class Credentials(NamedTuple):
     password: str = ""
     options: Mapping[str, str] = {}
     previous_password: str = ""
-    """Counts too, so that it can be changed on one side after the other."""
+    """Accepted too, so that a password can be changed on one side after the other."""
 
     def __repr__(self) -> str:
         return f"Credentials({self.username})"
@@ -74,12 +74,12 @@ class RestSection:
 
     @property
     def asks_for_certificate(self) -> bool:
-        """Changes require a certificate."""
+        """Whether changes require a certificate."""
         return bool(self.certfile) and self.verify_client.lower() in ("required", "optional")
 
     @property
     def knows_requesters(self) -> bool:
-        """Changes require a login."""
+        """Whether changes require a login."""
         return self.asks_for_certificate or bool(self.administrator.username)
 
     @property
@@ -93,7 +93,7 @@ class RestSection:
 
 
 class CtlSection(NamedTuple):
-    """How this program calls members' REST APIs; restapi's credentials and CA already filled in."""
+    """How this program calls members' REST APIs. Defaults from `restapi` are filled in."""
 
     username: str = ""
     password: str = ""
@@ -102,16 +102,16 @@ class CtlSection(NamedTuple):
     insecure: bool = False
     cacert: str = ""
     cacert_of_clients: bool = False
-    """Whether `cacert` is restapi's: the authority of clients may not be that of members, so members do not verify by it."""
+    """Whether `cacert` comes from `restapi`. Members do not verify each other by it: it may be for clients only."""
     certfile: str = ""
     keyfile: str = ""
     keyfile_password: str = ""
     verify: str = ""
-    """`ca`: the authority of members' certificates; `full`: their host names too. Empty: names for commands alone."""
+    """`ca` verifies the issuer of members' certificates, `full` also host names. Empty: only commands verify names."""
 
     @property
     def members_verify(self) -> bool:
-        """Whether members accept only each other's certificates that an authority knows."""
+        """Whether members verify each other's certificates."""
         return bool(self.certfile or self.verify or (self.cacert and not self.cacert_of_clients))
 
     def __repr__(self) -> str:
@@ -119,7 +119,7 @@ class CtlSection(NamedTuple):
 
 
 class StoreSection(NamedTuple):
-    """Which store, and its own options as configured. For `sqlite`: `path` of the file."""
+    """The kind of store, and its options as configured."""
 
     kind: str
     options: Mapping[str, object] = {}
@@ -153,7 +153,7 @@ class PostgresSection:
 
 
 class BootstrapSection(NamedTuple):
-    """How to make a new cluster; absent: this member never initializes one."""
+    """How to create a new cluster. A member without this section never does."""
 
     dcs: Mapping[str, object] = {}
     method: str = "initdb"
@@ -173,7 +173,7 @@ class WatchdogSection(NamedTuple):
 
 
 class AgentSection(NamedTuple):
-    """Who this member is. `run_dir` is where the fence keeps its deadline: never inside the data directory."""
+    """This member's identity. `run_dir` holds the fence's deadline, and is never inside the data directory."""
 
     name: str
     scope: str
@@ -194,9 +194,9 @@ class Configuration(NamedTuple):
     log: LogSection = LogSection()
     source: str = ""
     warnings: tuple[str, ...] = ()
-    """What is not taken as written, in a sentence each, for the log too."""
+    """One sentence for each value that is not used as written."""
     secrets: Mapping[str, str] = {}
-    """Place → password or token, but for those of database roles."""
+    """Place → password or token, except for those of database roles."""
 
     def __repr__(self) -> str:
         return f"Configuration({self.source})"
@@ -210,7 +210,7 @@ class CtlConfiguration(NamedTuple):
     ctl: CtlSection = CtlSection()
     source: str = ""
     api_url: str = ""
-    """The API of this host's own agent, where the file is an agent's: whom to ask when the store does not answer."""
+    """The API of this host's agent, if the file is an agent's. It is asked when the store does not answer."""
     superuser: tuple[str, str] = ("", "")
     """The name and password with which that agent logs in to PostgreSQL."""
 

@@ -1,7 +1,7 @@
-"""The table of keys of the local file: place, shape, and the environment variable that sets the same.
+"""The keys of the local file: place, shape, and environment variable.
 
-`sample.yaml` says what they mean. Keys of the `postgresql` section stand in `model.postgresql_section`, so that those who
-check the cluster's settings see them too.
+`sample.yaml` explains them. The keys of `postgresql` are in `model.postgresql_section`, because the checks of the cluster's
+settings need them too.
 """
 
 from typing import NamedTuple
@@ -28,17 +28,17 @@ ROLES = ("superuser", "replication", "rewind", "pooler")
 
 
 class ConfigKey(NamedTuple):
-    """`place` is dotted. `variable` is the environment's name without its prefix; empty: there is none."""
+    """`place` is dotted. `variable` is the environment variable without its prefix, or empty."""
 
     place: str
     shape: str
     variable: str = ""
     ignored: str = ""
-    """Why it is accepted, and has no effect here."""
+    """Why the key is accepted but has no effect."""
 
 
 def _keys(section: str, variables: str | None = None, **names: str) -> list[ConfigKey]:
-    """The keys of a section, by their shapes. Variables begin with its name, unless `variables` is another; "": none."""
+    """Lists a section's keys by shape. `variables` is the variables' prefix: by default the section's name, "" for none."""
     prefix = f"{section}_".replace(".", "_").upper() if variables is None else variables
     return [
         ConfigKey(f"{section}.{name}", shape, f"{prefix}{name.upper()}" if prefix else "")

@@ -1,4 +1,4 @@
-"""Text that people have written, as their editors save it; and where a YAML text goes wrong, in words. Pure."""
+"""Decodes text files as editors save them, and explains YAML errors. Pure."""
 
 import codecs
 
@@ -8,11 +8,11 @@ _ODD_LETTERS = {
     "\u00a0": "a no-break space, which YAML takes for a letter: type a blank in its place",
     "`": "a backquote: quotes around the value, or remove a fence that was copied with the text",
 }
-"""What is often behind a text that is no YAML."""
+"""Characters that often cause a YAML error."""
 
 
 def decode(data: bytes) -> str:
-    """UTF-8, or what a byte-order mark says. Raises ValueError that names the line, for no other encoding is certain."""
+    """Decodes UTF-8, or the encoding of a byte-order mark. Raises ValueError with the line; no encoding is guessed."""
     encoding = next((encoding for mark, encoding in _MARKS if data.startswith(mark)), "utf-8")
     try:
         return data.decode(encoding)
@@ -23,7 +23,7 @@ def decode(data: bytes) -> str:
 
 
 def explain_yaml(error: Exception, text: str) -> str:
-    """Line, column and reason, without the line itself: it may hold a secret."""
+    """Returns line, column and reason. The line itself is omitted, because it may hold a secret."""
     mark = getattr(error, "problem_mark", None)
     problem = getattr(error, "problem", None) or "it cannot be parsed"
     if mark is None:

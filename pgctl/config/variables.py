@@ -1,7 +1,7 @@
-"""Environment variables → the document they stand for. Pure: `load` alone reads the environment.
+"""Converts environment variables to a configuration document. Pure: only `load` reads the environment.
 
-PGCTL_ and PATRONI_ prefix the same names; PGCTL_ wins. An empty variable counts as unset. One name has more under PGCTL_:
-PGCTL_LOGFORMAT may also be `text` or `json`, and then sets log.type.
+The prefixes PGCTL_ and PATRONI_ take the same names, and PGCTL_ wins. An empty variable counts as unset. PGCTL_LOGFORMAT may
+also be `text` or `json`, and then sets log.type.
 """
 
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ from pgctl.units import parse_bool, parse_bytes
 
 PREFIXES = ("PATRONI_", "PGCTL_")
 WHOLE = ("PGCTL_CONFIGURATION", "PATRONI_CONFIGURATION")
-"""A whole YAML document in a variable, the first one that is set."""
+"""Variables that hold a whole YAML document. The first that is set is used."""
 
 _FORMATS = {"json": "json", "text": "plain", "plain": "plain"}
 
@@ -60,7 +60,7 @@ def _take(
 
 
 def parse(text: str, shape: str) -> object:
-    """`text` as a value of `shape`; a list may be comma text, a mapping may lack its braces. Raises ValueError."""
+    """Parses `text` as `shape`. A list may omit its brackets, and a mapping its braces. Raises ValueError."""
     if shape == "number":
         return parse_bytes(text)
     if shape == "boolean":
@@ -78,7 +78,7 @@ def parse(text: str, shape: str) -> object:
 
 
 def _list(text: str) -> object:
-    """A YAML list, or comma text, where an address may begin with a bracket."""
+    """Parses a YAML list, or else items with commas: an IPv6 address may begin with a bracket."""
     bare = not text.lstrip().startswith(("[", "-"))
     try:
         return _checked(yaml_text.load(f"[{text}]" if bare else text), list, text)

@@ -1,6 +1,6 @@
 """Reads YAML with PyYAML's C loader, and adds three checks that PyYAML lacks. Pure.
 
-- Nesting is limited, because the C loader of some builds recurses without a limit and would crash the process.
+- Nesting is limited, because some builds of libyaml have no limit and would overflow the stack.
 - Aliases are limited, because a few lines of nested aliases can expand to more than fits into memory.
 - A repeated key is reported. PyYAML would silently drop the first value.
 """
@@ -11,14 +11,14 @@ import yaml
 
 from pgctl.config import text_files
 
-_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # where PyYAML comes without libyaml, its slower one
+_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # PyYAML may be built without libyaml
 _LARGEST = 1_000_000
 """The most characters and values that the aliases of a text may expand to."""
 _DEEPEST = 500
 
 
 class Repeated(NamedTuple):
-    """A key that stands twice in one mapping."""
+    """A key that occurs twice in one mapping."""
 
     place: str
     lines: tuple[int, int]
@@ -33,10 +33,10 @@ class _Refused(ValueError):
 
 
 def load(text: str, repeated: list[Repeated] | None = None) -> Any:
-    """The value. Raises ValueError, which tells the line and the column.
+    """Parses the text. Raises ValueError with the line and the column.
 
-    A key that stands twice is an error. With `repeated` it is added there instead: two mappings are then put together, and
-    of other values the last one counts.
+    A repeated key is an error, unless `repeated` is given. Then it is added to that list: two mappings are merged, and of
+    other values the last wins.
     """
     try:
         _check_depth(text)
@@ -64,7 +64,7 @@ def _check_depth(text: str) -> None:
 
 
 def _size(node: Any, sizes: dict[Any, int]) -> int:
-    """Letters and values of a part, with those that its aliases stand for."""
+    """Counts the characters and values of a node, with its aliases expanded."""
     if node not in sizes:
         sizes[node] = -1
         parts = [part for pair in node.value for part in pair] if node.id == "mapping" else node.value
@@ -75,7 +75,7 @@ def _size(node: Any, sizes: dict[Any, int]) -> int:
 
 
 def _join_repeated(node: Any, place: str, repeated: list[Repeated] | None, seen: set[Any]) -> None:
-    """Leaves each key once, in a mapping and in those below it."""
+    """Merges or refuses repeated keys, in this node and below it."""
     if node in seen or node.id == "scalar":
         return
     seen.add(node)

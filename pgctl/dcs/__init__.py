@@ -1,1 +1,1 @@
-"""Coordination stores: where members keep what they agree on. Nothing here knows PostgreSQL."""
+"""The stores in which members keep the cluster's state. Nothing here knows PostgreSQL."""

@@ -1,8 +1,8 @@
-"""What the refusal of a store means for the request that it answers.
+"""Classifies a store's error answers.
 
-A write that may have been made is never called refused: what is not known is UNKNOWN.
+A write that may have been applied is never reported as refused: its outcome is UNKNOWN.
 
-Sources: RFC 9110, 15.5; status 499 is what gRPC's gateway makes of a call that was cancelled (google.rpc.Code CANCELLED).
+Sources: RFC 9110, 15.5. gRPC's gateway answers a cancelled call with status 499 (google.rpc.Code CANCELLED).
 """
 
 from enum import Enum
@@ -22,7 +22,7 @@ class RequestOutcome(Enum):
 
 
 class Refusal(StoreUnreachable):
-    """The store answered that it did not do what was asked, and why; nothing was changed."""
+    """The store refused the request and changed nothing."""
 
     def __init__(self, store: str, text: str, outcome: RequestOutcome = RequestOutcome.REFUSED, hint: str = "") -> None:
         super().__init__(f"{store} refused the request", detail=text, hint=hint)
@@ -41,7 +41,7 @@ def outcome_of_status(status: int) -> RequestOutcome:
 
 
 def error_for(store: str, text: str, outcome: RequestOutcome, hint: str = "") -> NotSent | NoReply | Refusal:
-    """The error by which `retry` knows whether to ask again."""
+    """Returns the error that tells `Endpoints` whether to send the request again."""
     if outcome is RequestOutcome.NOT_DONE:
         return NotSent(f"{store} could not serve the request", detail=text, hint=hint)
     if outcome is RequestOutcome.UNKNOWN:

@@ -1,6 +1,6 @@
-"""A cluster read from any store, and each of its documents written.
+"""Reads a cluster from any store, and writes its documents.
 
-A write is answered or raises as `store` says, and is never repeated here. What only one member may decide is compared with
+A write returns or raises as `store` describes, and is never repeated here. A write that only one member may make compares
 the revision that was read.
 """
 
@@ -28,15 +28,15 @@ from pgctl.model.values import json_values
 from pgctl.units import Seconds, show_bytes
 
 _TELLING = frozenset({keys.LEADER, keys.INITIALIZE, keys.CONFIG, keys.STATUS, keys.HISTORY, keys.FAILOVER, keys.SYNC})
-"""Other programs may keep something below the same path: only what has one of these, or a member, is a cluster."""
+"""A path is a cluster only if it has one of these keys or a member. Other programs may use the same namespace."""
 
 T = TypeVar("T")
 
 
 class ClusterStore:
-    """One cluster in one store. Keeps the last readable settings: an unreadable document leaves them in force.
+    """One cluster in one store. If `/config` is unreadable, the last readable settings stay in force.
 
-    `settings` count until there is a `/config`: those of a cluster that is yet to be made.
+    `settings` apply until `/config` exists, as in a new cluster.
     """
 
     def __init__(self, store: Store, scope: str, settings: Settings | None = None) -> None:
@@ -47,12 +47,12 @@ class ClusterStore:
         """Where a watch may continue after the last reading."""
         self.renewed_after_readings = store.renewed_after_readings
         self.notes: tuple[str, ...] = ()
-        """What the last reading found wrong in the settings and in other documents, in words."""
+        """One sentence for each fault that the last reading found in the settings or another document."""
 
     def read(self, *, budget: Seconds, journal: bool = True) -> Cluster:
-        """The cluster at one instant; a malformed document is read as far as it makes sense, never an error.
+        """Reads the cluster at one instant. A malformed document is read as far as possible, and is not an error.
 
-        `journal` False leaves out the event journal, which is longer than all other documents. Raises StoreUnreachable.
+        With `journal` False the event journal, the longest document, is omitted. Raises StoreUnreachable.
         """
         snapshot = self._store.snapshot(budget=budget)
         text = _value(snapshot, keys.CONFIG)
@@ -77,7 +77,7 @@ class ClusterStore:
         return self._store.hold(name, ttl=ttl, guard=guard, budget=budget)
 
     def reclaim_leader(self, name: str, revision: Revision, *, ttl: Seconds, budget: Seconds) -> WriteResult:
-        """Puts a leader key that names this member, left by an earlier run of its agent, on the present lease."""
+        """Moves a leader key that an earlier run of this agent left to the current lease."""
         return self._store.put(keys.LEADER, name, expect=revision, ttl=ttl, budget=budget)
 
     def renew(self, ttl: Seconds, *, budget: Seconds) -> WriteResult:
@@ -89,7 +89,7 @@ class ClusterStore:
         return self._store.delete(keys.LEADER, expect=revision, budget=budget)
 
     def write_member(self, member: Member, *, ttl: Seconds, budget: Seconds) -> WriteResult:
-        """The member's own key, on its lease."""
+        """Writes the member's key on its lease."""
         return self._store.put(keys.member(member.name), cluster_documents.write_member(member), ttl=ttl, budget=budget)
 
     # --- the cluster's documents ---
@@ -98,7 +98,7 @@ class ClusterStore:
         return self._store.put(keys.STATUS, cluster_documents.write_status(status), budget=budget)
 
     def write_claim(self, claim: TimelineClaim, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """The claim to a timeline; always compared, for that is what makes it one."""
+        """Claims a timeline. The comparison makes the claim exclusive."""
         return self._store.put(keys.PROMOTION, cluster_documents.write_timeline_claim(claim), expect=expect, budget=budget)
 
     def write_history(self, history: History, *, budget: Seconds) -> WriteResult:
@@ -108,17 +108,17 @@ class ClusterStore:
         return self._store.put(keys.FAILSAFE, cluster_documents.write_failsafe(members), expect=expect, budget=budget)
 
     def write_journal(self, journal: Journal, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """The event journal; compared, so that a leader that was replaced meanwhile does not undo its successor's."""
+        """Writes the event journal. It is compared, so that a replaced leader cannot overwrite its successor's."""
         return self._store.put(keys.EVENTS, events.write(journal), expect=expect, budget=budget)
 
     def write_config(
         self, document: Mapping[str, object], *, expect: Revision | None = None, budget: Seconds
     ) -> WriteResult:
-        """The settings. Raises ConfigError for more than the store takes."""
+        """Writes the settings. Raises ConfigError if they are too large for the store."""
         return self._store.put(keys.CONFIG, self.config_text(document), expect=expect, budget=budget)
 
     def config_text(self, document: Mapping[str, object]) -> str:
-        """The settings as they are stored. Raises ConfigError for more than the store takes in one value, or can be read."""
+        """Serializes the settings. Raises ConfigError if they are too large for the store, or too deep to read again."""
         if json_values.too_deep(document):
             deep = f"they are nested more than {json_values.DEEPEST} levels deep"
             raise ConfigError("the cluster's settings could not be read again", detail=deep)
@@ -129,7 +129,7 @@ class ClusterStore:
         raise ConfigError("the cluster's settings are too large", detail=size, hint="Move what is long into a file.")
 
     def write_sync(self, sync: SyncState, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """The synchronous state; one that is not active removes the key."""
+        """Writes the synchronous state, or deletes the key if the state is not active."""
         if sync.active:
             return self._store.put(keys.SYNC, cluster_documents.write_sync(sync), expect=expect, budget=budget)
         if expect == ABSENT:
@@ -139,22 +139,22 @@ class ClusterStore:
     def write_failover_request(
         self, request: FailoverRequest | None, *, expect: Revision | None = None, budget: Seconds
     ) -> WriteResult:
-        """The requested switchover or failover; None clears it by writing `{}`, for no member deletes that key."""
+        """Writes the requested switchover or failover. None clears it by writing `{}`: no member deletes that key."""
         return self._store.put(
             keys.FAILOVER, cluster_documents.write_failover_request(request), expect=expect, budget=budget
         )
 
     def read_tokens(self, *, budget: Seconds) -> tuple[tuple[JoinToken, ...], Revision]:
-        """The tokens by which hosts may join, and the revision to compare when they are written. Raises StoreUnreachable."""
+        """Returns the join tokens, and the revision to compare when writing them. Raises StoreUnreachable."""
         item = self._store.snapshot(budget=budget).items.get(keys.JOIN_TOKENS)
         return ((), ABSENT) if item is None else (join_tokens.read_tokens(item.value), item.revision)
 
     def write_tokens(self, tokens: Iterable[JoinToken], *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Compared: a token counts once."""
+        """Writes the join tokens. They are compared, so that each is used only once."""
         return self._store.put(keys.JOIN_TOKENS, join_tokens.write_tokens(tokens), expect=expect, budget=budget)
 
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """The plan of a major upgrade; compared, for two members may decide on it at once."""
+        """Writes the plan of a major upgrade. It is compared, because two members may decide at once."""
         return self._store.put(keys.UPGRADE, cluster_documents.write_upgrade(plan), expect=expect, budget=budget)
 
     def write_initialize(self, value: str, *, expect: Revision, budget: Seconds) -> WriteResult:
@@ -164,10 +164,10 @@ class ClusterStore:
         return self._store.delete(keys.INITIALIZE, expect=expect, budget=budget)
 
     def remove_cluster(self, *, budget: Seconds) -> int:
-        """Deletes every key under the cluster's path; how many there were.
+        """Deletes every key under the cluster's path, and returns their number. It may be repeated.
 
-        One after another, `initialize` last: a removal cut short never looks like a cluster that was never there. Each
-        step may take the whole budget; it may be repeated.
+        `initialize` is deleted last, so that an interrupted removal never looks like a cluster that never existed. Each
+        deletion may take the whole budget.
         """
         keys_present = self._store.snapshot(budget=budget).items
         for key in sorted(keys_present, key=lambda key: (key == keys.INITIALIZE, key)):
@@ -185,14 +185,14 @@ class ClusterStore:
 def build_cluster(
     scope: str, snapshot: Snapshot, settings: Settings, config: Mapping[str, object] | None, *, journal: bool = True
 ) -> Cluster:
-    """The values of a snapshot. Pure."""
+    """Parses the documents of a snapshot. Pure."""
     items = snapshot.items
 
     def read(key: str, reader: Callable[[str], T], absent: T) -> T:
         return reader(items[key].value) if key in items else absent
 
     named = ((keys.member_name(key), item.value) for key, item in sorted(items.items()))
-    older = read(keys.OPTIME, cluster_documents.read_optime, Status())  # what members before 2.1.0 left
+    older = read(keys.OPTIME, cluster_documents.read_optime, Status())  # written by Patroni before 2.1.0
     return Cluster(
         scope,
         leader=_leader(items.get(keys.LEADER)),
@@ -213,7 +213,7 @@ def build_cluster(
 
 
 def read_clusters(store: Store, *, budget: Seconds) -> tuple[Cluster, ...]:
-    """The clusters of a namespace by name, without their journals, by a store that was opened without a scope.
+    """Reads all clusters of a namespace, sorted by name and without journals. `store` must have no scope.
 
     Raises StoreUnreachable.
     """
@@ -228,7 +228,7 @@ def read_clusters(store: Store, *, budget: Seconds) -> tuple[Cluster, ...]:
 
 
 def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:
-    """Cluster → its items, by their names below its path."""
+    """Groups items by cluster, with keys relative to the cluster's path."""
     found: dict[str, dict[str, Item]] = {}
     for path, item in items.items():
         scope, _, key = path.partition("/")
@@ -238,7 +238,7 @@ def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:
 
 
 def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:
-    """A sentence for each document that cannot be what it was meant to be, and is read as far as it makes sense. Pure."""
+    """Returns one sentence for each document of the wrong kind. Pure."""
     kinds = {
         keys.STATUS: cluster_documents.is_status,
         keys.HISTORY: cluster_documents.is_history,
@@ -270,6 +270,6 @@ def _kept_by_leader(snapshot: Snapshot) -> Mapping[str, object]:
 
 
 def _leader(item: Item | None) -> Leader | None:
-    """The value names the owner; whether it is on our lease is another matter."""
+    """The key's value names the leader, whether or not the key is on our lease."""
     name = None if item is None else cluster_documents.read_leader(item.value)
     return None if item is None or name is None else Leader(name, item.revision, item.mine)

@@ -1,6 +1,6 @@
-"""Several servers of which any one will do, under one deadline. Opens nothing: it is given the call.
+"""Sends a request to one of several equivalent servers, under one deadline. The caller supplies the I/O.
 
-Whether the next one may be asked depends on what became of the last request, which is what the errors of `net` say.
+The errors of `net` tell whether a request was sent, and so whether it may go to the next server.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,13 +14,13 @@ from pgctl.units import Instant, Seconds
 T = TypeVar("T")
 
 Finder = Callable[[Seconds], Sequence[str]]
-"""Where servers are now, found within so many seconds. Raises NotSent when it cannot tell."""
+"""Finds the servers within the given seconds. Raises NotSent if it cannot."""
 
 
 class Endpoints:
-    """The servers of one `store`, which is named in messages. The one that answered last is asked first.
+    """The servers of one store; `store` is its name in messages. The server that answered last is asked first.
 
-    `find` is asked while none is known, and again after no server has answered.
+    `find` is called while no server is known, and again after none has answered.
     """
 
     def __init__(self, store: str, urls: Sequence[str], clock: Clock, find: Finder | None = None) -> None:
@@ -36,16 +36,13 @@ class Endpoints:
         return self._urls
 
     def give(self, urls: Sequence[str]) -> None:
-        """Takes other addresses of the same servers in place of those that were given."""
+        """Replaces the configured addresses, and forgets learnt ones that are not among them."""
         if urls:
             self._given, known = tuple(urls), self._urls
             self._urls = (*(url for url in known if url in urls), *(url for url in urls if url not in known))
 
     def learn(self, urls: Sequence[str]) -> None:
-        """Adds those that are not known yet, last; what was learnt before and is not among them is forgotten.
-
-        Of an empty list nothing is learnt.
-        """
+        """Appends new servers, and forgets learnt ones that are not in `urls`. An empty list is ignored."""
         if not urls:
             return
         kept = tuple(url for url in self._urls if url in self._given or url in urls)
@@ -56,10 +53,10 @@ class Endpoints:
         self._urls = (*(known for known in self._urls if known != url), url)
 
     def until_answered(self, call: Callable[[str, Seconds], T], end: Instant, *, repeatable: bool) -> T:
-        """What `call(url, timeout)` returns for the first server that answers, in as many rounds as there is time for.
+        """Returns `call(url, timeout)` for the first server that answers, in as many rounds as time allows.
 
-        A write that is not harmless twice is sent once: after NotSent every request is tried again, after NoReply only a
-        `repeatable` one. Raises StoreUnreachable; OutcomeUnknown if not `repeatable`. Any other error of `call` comes out.
+        After NotSent any request is tried again; after NoReply only a `repeatable` one. Raises StoreUnreachable, or
+        OutcomeUnknown if not `repeatable`. Other errors of `call` pass through.
         """
         failure: NotSent | NoReply | None = None
         for left in retry.attempts(Seconds(end - self._clock.now()), self._clock):
@@ -75,11 +72,10 @@ class Endpoints:
         raise StoreUnreachable(f"could not reach {self._store}", detail=str(failure), hint=failure.hint) from failure
 
     def ask(self, call: Callable[[str, Seconds], T], *, budget: Seconds, repeatable: bool) -> T:
-        """What `call(url, timeout)` returns for the first server that answers; one deadline for all.
+        """Returns `call(url, timeout)` for the first server that answers, in one round.
 
-        With several left, a server gets its share of the time that is left. After NoReply the next one is asked
-        only if the call is `repeatable`; else it is given all the time, for cutting it short would gain nothing.
-        Raises the last NotSent or NoReply.
+        A `repeatable` call gets an equal share of the remaining time at each server. Any other call gets all of it, because
+        it cannot go to the next server after NoReply. Raises the last NotSent or NoReply.
         """
         deadline = self._clock.now() + budget
         if self._lost and self._find is not None:

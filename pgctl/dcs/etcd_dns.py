@@ -22,7 +22,7 @@ SERVICES = ("etcd-client-ssl", "etcd-client", "etcd-ssl", "etcd", "etcd-server-s
 
 
 def endpoint_finder(section: str, options: Mapping[str, object], clock: Clock) -> Callable[[Seconds], tuple[str, ...]]:
-    """How the client of that section finds its endpoints. Raises ConfigError for unusable TLS files; it itself NotSent."""
+    """Returns a function that finds the endpoints, or raises NotSent. Raises ConfigError for unusable TLS files."""
     domain, suffix = etcd_options.srv_domain(options)
     http = Http(etcd_options.read_options(section, options).tls, clock=clock)
 
@@ -35,7 +35,7 @@ def endpoint_finder(section: str, options: Mapping[str, object], clock: Clock) -
 
 
 def _client_urls(http: Http, peers: Sequence[str], budget: Seconds) -> tuple[str, ...]:
-    """The client addresses of all members, from the first member that answers on its port for peers."""
+    """Asks the members on their peer ports, until one returns the client addresses of all."""
     failure = ""
     for number, peer in enumerate(peers):
         try:
@@ -51,10 +51,10 @@ def _client_urls(http: Http, peers: Sequence[str], budget: Seconds) -> tuple[str
 
 
 def look_up(domain: str, suffix: str, *, budget: Seconds, clock: Clock) -> tuple[tuple[str, ...], bool]:
-    """The places of the first service with records, lowest priority number first, within it the heaviest first; and whether
-    they are for other members of etcd, which know the addresses for clients.
+    """Returns the URLs of the first service that has records, and whether they are peer URLs instead of client URLs.
 
-    Raises NotSent when there is none, or the name servers do not answer within `budget`.
+    They are sorted by priority, then by falling weight. Raises NotSent if there are none, or the name servers do not answer
+    within `budget`.
     """
     deadline, failure = clock.now() + budget, ""
     for number, service in enumerate(SERVICES):

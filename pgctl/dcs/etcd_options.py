@@ -17,9 +17,9 @@ _PORT = 2379
 
 @dataclass(frozen=True, slots=True)
 class EtcdOptions:
-    """Where etcd is and how to log in. `learn_members`: ask it for its other members; not when `urls` are proxies.
+    """Where etcd is and how to log in. Without `urls` it is found by DNS.
 
-    No `urls`: DNS says where it is.
+    `learn_members` asks etcd for its other members. It is off if `urls` are proxies.
     """
 
     urls: tuple[str, ...]
@@ -57,7 +57,7 @@ def read_options(section: str, options: Mapping[str, object]) -> EtcdOptions:
 
 
 def srv_domain(options: Mapping[str, object]) -> tuple[str, str]:
-    """(domain, suffix of the service) under which DNS says where etcd is; without a domain DNS is not asked."""
+    """The domain and service suffix of etcd's SRV records. An empty domain means that DNS is not used."""
     domain = next((options[name] for name in ("srv", "discovery_srv", "srv_domain") if options.get(name)), "")
     return ("", "") if options.get("proxy") else (str(domain), str(options.get("srv_suffix") or ""))
 

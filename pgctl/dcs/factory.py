@@ -1,5 +1,6 @@
-"""Opens the store of a configuration section. A store's module is imported when it is asked for, for loading every client
-library would slow down each command.
+"""Opens the store that a configuration section names.
+
+A store's module is imported on demand, because loading every client library would slow down each command.
 """
 
 import importlib
@@ -25,14 +26,14 @@ _EXTRAS: Mapping[str, str] = {"consul": "consul", "dns": "srv", "etcd": "etcd", 
 
 
 def start_warning(section: StoreSection) -> str:
-    """A limit of this store that an agent logs at start; mostly empty."""
+    """A limit of this store that an agent logs at start; usually empty."""
     return "the embedded store serves members on this host only, and is gone with it" if section.kind == "sqlite" else ""
 
 
 def open_store(section: StoreSection, clock: Clock) -> Store:
-    """The store of one cluster, not yet asked anything; with an empty scope, that of all clusters of the namespace.
+    """Opens the store of one cluster, or of all clusters of the namespace if the scope is empty. Sends no request.
 
-    Raises ConfigError: the kind is unknown, its client library is missing, its options are wrong.
+    Raises ConfigError if the kind is unknown, its client library is missing, or its options are wrong.
     """
     if section.kind not in _STORES:
         supported = ", ".join(sorted(_STORES))
@@ -48,7 +49,7 @@ def open_store(section: StoreSection, clock: Clock) -> Store:
 
 
 def _import(kind: str, name: str) -> Any:
-    """A module of this package, which may need a library. Raises ConfigError that names the extra to install."""
+    """Imports a module of this package. If a library is missing, raises ConfigError with the extra to install."""
     try:
         return importlib.import_module(f"pgctl.dcs.{name}")
     except ModuleNotFoundError as error:

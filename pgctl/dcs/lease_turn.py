@@ -1,16 +1,15 @@
-"""A lease as its holder sees it: whose turn it is to use it, which keys may be on it, and until when to rely on it.
+"""The holder's side of a lease: which thread may use it, which keys are on it, and until when it can be relied on.
 
-What is the same in every store:
+These rules hold for every store:
 
-- A deadline counts from before the request was sent, on this host's boot-time clock: a late answer only shortens it.
-- An answer that never came extends nothing and ends nothing.
-- Only one thread at a time puts keys on the lease or moves them; a renewal may run beside it.
-- The lead ends with the lease that the leader key is on. A member key may be written on a new lease before the end of the
-  old one was noticed; the next renewal then reports that end, and does not count for the old lease.
+- A deadline counts from before the request was sent, on this host's boot-time clock. A late answer only shortens it.
+- A missing answer neither extends nor ends the lease.
+- Only one thread at a time puts keys on the lease or moves them. A renewal may run concurrently.
+- The lead ends with the lease that carries the leader key. A member key may be written on a new lease before the end of the
+  old one is noticed. The next renewal then reports that end, and does not count for the old lease.
 
-Stores that grant leases of a fixed length share `GrantedLease`. A granted length cannot be changed, so for another ttl a new
-lease is granted and each key that is ours is written again on it; the old one is given up when all have certainly moved.
-Until then a key on any of them is ours.
+Stores that grant leases of a fixed length share `GrantedLease`. For another ttl it gets a new lease and writes each of our
+keys again on it. The old lease is given up when all keys have certainly moved. Until then a key on either is ours.
 """
 
 import contextlib
@@ -28,7 +27,7 @@ from pgctl.model.cluster import Revision
 from pgctl.units import Instant, Seconds
 
 Id = TypeVar("Id", bound=Hashable)
-"""What a store calls a lease: a number in etcd, a session in Consul and ZooKeeper."""
+"""A store's id of a lease: a number in etcd, a session in Consul and ZooKeeper."""
 
 LEASE_ENDED = Rejected("the lease has ended")
 
@@ -68,26 +67,28 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         self._changed = threading.Condition()
         """Held to read or change the grants; notified of each change."""
         self._grants: tuple[Grant[Id], ...] = ()
-        """The one in use last; before it those that keys are being moved from."""
+        """The last is in use. Keys are being moved away from the others."""
         self._leads = False
         """Whether the leader key may be on them."""
         self._lead_lost = False
-        """It ended with its lease, and no renewal has said so yet."""
+        """Whether the leader key ended with its lease, and no renewal has reported that yet."""
         self.rewrite: Callable[[Grant[Id], Instant], Mapping[str, Revision]] = lambda grant, end: {}
-        """Writes every key of ours again, on that lease; their revisions then. It is the store's."""
+        """Set by the store: writes all our keys again on that lease, and returns their new revisions."""
 
     @abstractmethod
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[Id]:
-        """Asks the store for a new lease. One whose answer was lost ends by itself, with nothing on it."""
+        """Asks the store for a new lease. If the answer is lost, the lease expires without keys."""
 
     @abstractmethod
     def _renew(self, grant: Grant[Id], ttl: Seconds, end: Instant) -> Seconds | None:
-        """Renews it in the store; for how long no other process can hold its keys, from before this began; None: it has
-        ended."""
+        """Renews the lease in the store. Returns None if it has ended.
+
+        Otherwise returns for how long no other process can hold its keys, counted from before this call.
+        """
 
     @abstractmethod
     def _give_up(self, lease: Id, end: Instant) -> None:
-        """Ends a lease that is not needed any more; if that fails, it ends by itself. Raises nothing."""
+        """Ends a lease that is no longer needed. Raises nothing: after a failure the lease expires."""
 
     def _alive(self) -> tuple[Grant[Id], ...]:
         """The grants that have not ended, as far as is known."""
@@ -100,17 +101,16 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
     def attach(
         self, write: Callable[[Grant[Id], Instant], WriteResult], *, ttl: Seconds, leads: bool, budget: Seconds
     ) -> WriteResult:
-        """What `write` answers, which puts a key on the lease it is given; Applied with the deadline of that lease.
+        """Calls `write`, which puts a key on the lease that it is given. An Applied result gets that lease's deadline.
 
-        `leads`: it is the leader key, and the lease lasts for `ttl` from now on. Else it lasts as long as it would, and
-        `ttl` counts where there is none.
-        A lease that the store turns out not to know any more is replaced, once.
+        With `leads` the key is the leader key, and the lease is extended to `ttl` from now. Otherwise `ttl` applies only to
+        a new lease. If the store no longer knows the lease, it is replaced once.
         """
         with self.turn(budget) as end:
             for _ in range(2):
                 grant = self._lease(ttl, end, extend=leads)
                 if leads:
-                    self._leads = True  # from now on: the answer may be lost, and the key be there all the same
+                    self._leads = True  # set first: the key may be written although the answer is lost
                 try:
                     answer = write(grant, end)
                 except LeaseGone:
@@ -123,14 +123,14 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         raise _new_lease_lost()
 
     def released(self) -> None:
-        """Notes that the leader key is given up, whatever the store makes of it."""
+        """Notes that the leader key is given up, whether or not the store deletes it."""
         with self._changed:
             self._leads = False
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
         """Extends the lease with its keys. Waits for the turn only when `ttl` has changed."""
         grants = self._alive()
-        if self._lead_ended():  # asked after the grants: before a new one is in use it is known
+        if self._lead_ended():  # after `_alive`: the loss is recorded before a new grant is in use
             return LEASE_ENDED
         if len(grants) == 1 and grants[0].ttl == ttl:
             return self._prolong(grants[0], ttl, Instant(self._clock.now() + budget))
@@ -141,20 +141,20 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         return LEASE_ENDED if self._lead_ended() else answer
 
     def _lead_ended(self) -> bool:
-        """Whether the leader's key was lost with its lease; that is said once."""
+        """Whether the leader key was lost with its lease. Returns True once for each loss."""
         with self._changed:
             lost, self._lead_lost = self._lead_lost, False
             self._leads = self._leads and not lost
             return lost
 
     def _lease(self, ttl: Seconds, end: Instant, *, extend: bool) -> Grant[Id]:
-        """The lease as it is, or with `extend` from now on for `ttl`; a new one if it has ended."""
+        """Returns the current lease, or a new one if it has ended. `extend` first extends it to `ttl` from now."""
         if (not extend or isinstance(self._extend(ttl, end), Applied)) and (grants := self._alive()):
             return grants[-1]
         return self._begin(ttl, end)
 
     def _begin(self, ttl: Seconds, end: Instant) -> Grant[Id]:
-        """A new grant, which becomes the one in use."""
+        """Gets a new grant, which becomes the one in use."""
         if not self._alive():  # its keys have ended with it
             self._lead_lost = self._leads
         grant = self._grant(ttl, end)
@@ -173,7 +173,7 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         return self._move_all(grants[-1], end) if isinstance(answer, Applied) and len(grants) > 1 else answer
 
     def _prolong(self, grant: Grant[Id], ttl: Seconds, end: Instant) -> WriteResult:
-        """Renews one grant. Another thread's renewal may have been answered meanwhile: the later deadline counts."""
+        """Renews one grant. If another thread renewed it meanwhile, the later deadline counts."""
         sent = self._clock.now()
         lasting = self._renew(grant, ttl, end)
         if lasting is None:
@@ -204,7 +204,7 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
             self._changed.notify_all()
 
     def _move_all(self, new: Grant[Id], end: Instant) -> WriteResult:
-        """Puts every key of ours on `new` and gives up the other grants; Rejected when not one key was left to move."""
+        """Moves all our keys to `new` and gives up the other grants. Returns Rejected if no key was left to move."""
         try:
             moved = self.rewrite(new, end)
         except LeaseGone as error:
@@ -222,7 +222,7 @@ def _new_lease_lost() -> StoreUnreachable:
 
 
 class LeasedStore(Store, Generic[Id]):
-    """What these stores have in common: one cluster, whose keys are below `base`. A write may put its key on a lease."""
+    """Base class of stores that grant leases. It serves one cluster, whose keys are below `base`."""
 
     def __init__(self, base: str, lease: GrantedLease[Id], clock: Clock) -> None:
         super().__init__(clock)
@@ -258,13 +258,13 @@ class LeasedStore(Store, Generic[Id]):
     def _change(
         self, grant: Grant[Id] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
-        """Writes the key, on that lease or on none, if each of `expected` is at its revision; None removes it.
+        """Writes the key, on `grant` if given, provided that each key of `expected` is at its revision. None deletes it.
 
         Raises LeaseGone.
         """
 
     def _rewrite(self, grant: Grant[Id], end: Instant) -> Mapping[str, Revision]:
-        """See `GrantedLease.rewrite`. Raises StoreUnreachable when a key has just changed: the next renewal looks again."""
+        """See `GrantedLease.rewrite`. Raises StoreUnreachable if a key has just changed; the next renewal tries again."""
         written = {}
         for key, item in self._items(end).items():
             if item.mine:

@@ -1,6 +1,6 @@
-"""Trying again: after 0.1 s, then after pauses twice as long each time up to 1 s, until a budget is spent.
+"""Retries with pauses that double from 0.1 s to 1 s, until a budget is spent.
 
-A little chance is added to every pause, so that members that failed together do not come back together.
+Each pause has random jitter, so that members that failed together do not retry together.
 """
 
 import random
@@ -13,7 +13,7 @@ _FIRST = 0.1
 _LONGEST = 1.0
 _JITTER = 0.8
 _LEAST = 0.1
-"""Seconds that another attempt has at least: with less it would time out, and hide why the last one failed."""
+"""The least time for another attempt. With less it would time out, and hide why the last one failed."""
 
 
 def attempts(budget: Seconds, clock: Clock, chance: Callable[[], float] = random.random) -> Iterator[Seconds]:

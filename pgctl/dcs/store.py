@@ -1,15 +1,15 @@
-"""What every store offers, what it answers, and what an answer means.
+"""The interface of every store, and the meaning of its results.
 
-A write is answered `Applied` or `Rejected` (the comparison failed; nothing was changed), or it raises: `StoreUnreachable`
-when it was certainly not applied, `OutcomeUnknown` when it may have been. No caller may take unknown for yes or for no.
-Reads raise `StoreUnreachable` only.
+A write returns `Applied`, or `Rejected` if its comparison failed and nothing was changed. It raises `StoreUnreachable` if it
+was certainly not applied, and `OutcomeUnknown` if it may have been. Callers must not treat an unknown outcome as success or
+as failure. Reads raise only `StoreUnreachable`.
 
-Every method takes a budget in seconds and ends within it. A store may be used from several threads at once. Keys are
-relative to the cluster's path (`leader`, `members/a`).
+Every method takes a budget in seconds and ends within it. A store is thread-safe. Keys are relative to the cluster's path
+(`leader`, `members/a`).
 
-A lease belongs to one store object (one process): all keys written with a `ttl`, and the leader key that `hold` takes, are
-on it and vanish together when it ends. Its deadline counts from before the request was sent, on this host's boot-time clock:
-a late answer shortens it.
+A lease belongs to one store object, and so to one process. It carries all keys written with a `ttl`, and the leader key that
+`hold` takes. They vanish together when it ends. Its deadline counts from before the request was sent, on this host's
+boot-time clock, so a late answer shortens it.
 """
 
 from abc import ABC, abstractmethod
@@ -39,14 +39,14 @@ class Snapshot(NamedTuple):
 
 
 class Applied(NamedTuple):
-    """The write happened. `revision` is the key's new one; `deadline` is set where the lease is concerned."""
+    """The write happened. `revision` is the key's new revision. `deadline` is the lease's, if the write involved it."""
 
     revision: Revision
     deadline: Instant | None = None
 
 
 class Rejected(NamedTuple):
-    """The comparison failed, or (renew) the lease is gone; nothing was changed. `reason` is for people."""
+    """The comparison failed or, for `renew`, the lease is gone. Nothing was changed. `reason` is for people."""
 
     reason: str
 
@@ -54,7 +54,7 @@ class Rejected(NamedTuple):
 WriteResult = Applied | Rejected
 
 Listener = Callable[[frozenset[str]], None]
-"""Called with the names of keys that changed; with the empty set when any may have."""
+"""Called with the names of the changed keys, or with the empty set if any key may have changed."""
 
 ABSENT = Revision(0)
 """Expect the key not to exist."""
@@ -71,9 +71,10 @@ def held_by(name: str) -> Rejected:
 
 
 class ReadingComparison:
-    """Tells a listener what differs from one reading to the next, for stores whose own watches do not say it.
+    """Reports the keys that differ between readings, for stores whose watches do not name them.
 
-    `last` is the store's last reading: if it is the one at `since`, comparing begins there, else anything may have changed.
+    `last` is the store's last snapshot. If its revision is `since`, comparing starts there. Otherwise anything may have
+    changed.
     """
 
     def __init__(self, last: Snapshot | None, since: Revision, changed: Listener) -> None:
@@ -83,7 +84,7 @@ class ReadingComparison:
             self._before = {key: item.revision for key, item in last.items.items()}
 
     def tell(self, now: Mapping[str, Revision] | None) -> None:
-        """The keys as they are now; None: not known, so that anything may have changed until the next reading."""
+        """Compares the current revisions with the last. None means unknown: anything may change until the next reading."""
         before, self._before = self._before, now
         if before is None or now is None:
             self._changed(frozenset())
@@ -95,9 +96,9 @@ class Store(ABC):
     """One cluster's part of a store. All methods raise StoreUnreachable or OutcomeUnknown, as said above."""
 
     largest_value = 1000 * 1024
-    """Bytes that it takes in one value: ZooKeeper a MB with the rest of the request."""
+    """The most bytes in one value. ZooKeeper allows one MB for the whole request."""
     renewed_after_readings = False
-    """Whether a renewal is one request right after a reading, and two at any other time."""
+    """Whether a renewal takes one request right after a reading, and two at any other time."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -115,50 +116,50 @@ class Store(ABC):
         ttl: Seconds | None = None,
         budget: Seconds,
     ) -> WriteResult:
-        """Writes a value; with `expect` only if the key is at that revision (ABSENT: does not exist).
+        """Writes a value. With `expect` it does so only if the key is at that revision; ABSENT means that it does not exist.
 
-        With `ttl` the key is on the lease, which is granted for that time if there is none; `deadline` is set then. A key
-        that is compared, too, is taken over, as the leader key by an agent that was started again: see `hold`.
+        With `ttl` the key is put on the lease, which is granted for that time if there is none, and `deadline` is set. With
+        both, an existing key moves to our lease. That is how a restarted agent takes over its leader key.
         """
         return self._write(key, value, expect, ttl, budget)
 
     def delete(self, key: str, *, expect: Revision | None = None, budget: Seconds) -> WriteResult:
-        """Removes a key; one already absent is Applied without `expect`, Rejected with it."""
+        """Deletes a key. If it is absent, the result is Applied without `expect` and Rejected with it."""
         if expect == ABSENT:
             return COMPARISON_FAILED
         return self._write(key, None, expect, None, budget)
 
     @abstractmethod
     def hold(self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = NO_GUARD, budget: Seconds) -> WriteResult:
-        """Creates the leader key under the lease if it is absent and every key of `guard` is at its revision, in one step.
+        """Atomically creates the leader key on the lease, if it is absent and every key of `guard` is at its revision.
 
-        A leader key that exists with this very name on this very lease is Applied (a repeated call is harmless).
-        Backends whose transactions span one key check the guards just before, and say so in their docstring.
+        If the key exists with this name on this lease, the result is Applied, so the call may be repeated. Stores without
+        transactions over several keys check the guards separately, and say so in their docstring.
         """
 
     @abstractmethod
     def renew(self, *, ttl: Seconds, budget: Seconds) -> WriteResult:
-        """Extends the lease to `ttl` from now, keeping its keys; `ttl` may differ from before. Rejected: it is gone.
+        """Extends the lease and its keys to `ttl` from now; `ttl` may differ from before. Rejected if there is no lease.
 
-        The only write that may be repeated within a budget. Without a lease it is Rejected.
+        This is the only write that may be repeated within a budget.
         """
 
     @abstractmethod
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        """Calls `changed` with the names of keys that changed after `since`, until the budget ends or `close`.
+        """Calls `changed` with the names of keys that changed after `since`, until the budget ends or `close` is called.
 
-        A lease that ends on its own changes its keys. It may call too often, and with an empty set when it does not
-        know which; it never misses a change that lasts: when continuity is lost it calls with the empty set. Returns early
-        on `close` only; raises StoreUnreachable when the store cannot be asked.
+        The expiry of a lease changes its keys. A watch may call too often, but never misses a lasting change. If it does not
+        know which keys changed, or has lost its place, it passes the empty set. Raises StoreUnreachable.
         """
 
     @abstractmethod
     def close(self) -> None:
-        """Ends watches and connections. The lease is left to expire: to give it up, delete its keys first."""
+        """Ends watches and connections. The lease is left to expire; to give it up, delete its keys first."""
 
     def log_in_with(self, section: StoreSection) -> bool:
-        """Takes the credentials and certificates of a section for the same store, from the next request on, and keeps the
-        lease; False: this kind cannot. Raises ConfigError.
+        """Uses the credentials and certificates of `section`, for the same store, from the next request on.
+
+        The lease is kept. Returns False if this kind of store cannot do that. Raises ConfigError.
         """
         return False
 

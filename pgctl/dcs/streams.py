@@ -1,7 +1,7 @@
-"""Answers of a store that go on while it is watched: one read after another, each from where the last one came to.
+"""Follows a store's watch streams. Each stream continues where the last one ended.
 
-A stream lives thirty seconds at most: a frozen server keeps its connection open and sends nothing, and only opening the next
-one proves that it is not.
+A stream lives for at most thirty seconds. A frozen server keeps its connection open and sends nothing, so only a new stream
+proves that the server is alive.
 """
 
 import threading
@@ -22,7 +22,7 @@ _OPEN_WITHIN = 5.0
 
 
 class Opened(NamedTuple):
-    """A stream of what comes after `at`, and the server that it is from."""
+    """A stream of the changes after `at`, and its server."""
 
     url: str
     stream: Stream
@@ -30,7 +30,7 @@ class Opened(NamedTuple):
 
 
 class Streams:
-    """The streams of one store, which is named in messages. `close` ends them from any thread, for good."""
+    """The streams of one store; `store` is its name in messages. `close` ends them for good, from any thread."""
 
     def __init__(self, store: str, clock: Clock) -> None:
         self._store = store
@@ -48,11 +48,10 @@ class Streams:
         distrust: Callable[[str], None] = lambda url: None,
         longest: int | None = None,
     ) -> None:
-        """Has `note` called with each line and how far it came before; it says how far it comes with it, and 0 where that is
-        no longer known.
+        """Calls `note` with each line and the revision reached so far. It returns the new revision, or 0 if that is lost.
 
-        `begin` opens a stream of what comes after a revision. Its server is distrusted when the stream breaks. `longest`:
-        lines of one stream. Raises StoreUnreachable when streams keep breaking.
+        `begin` opens a stream of the changes after a revision. `distrust` is called with the server of a broken stream.
+        `longest` limits the lines of one stream. Raises StoreUnreachable if streams keep breaking.
         """
         end, broken = self._clock.now() + budget, ""
         for _ in retry.attempts(budget, self._clock):
@@ -62,7 +61,7 @@ class Streams:
                     url, stream, at = begin(at, Seconds(min(left, _OPEN_WITHIN)))
                     self._open.add(stream)
                     try:
-                        if self.closed.is_set():  # meanwhile: `close` may have missed this one
+                        if self.closed.is_set():  # `close` may have missed this stream
                             return
                         for line in islice(stream.lines(Seconds(min(left, _LIFE))), longest):
                             if not (at := note(line, at)):

@@ -1,4 +1,4 @@
-"""When PEM certificates end. The standard library tells it of connections alone, so the field is found in the DER itself.
+"""Reads the expiry of PEM certificates from their DER. The standard library reports it only for connections.
 
 Layout: RFC 5280, section 4.1. Certificate ::= SEQUENCE { tbsCertificate SEQUENCE { [0] version, serialNumber, signature,
 issuer, validity SEQUENCE { notBefore, notAfter }, ... }, ... }
@@ -15,7 +15,7 @@ _FORMATS = {0x17: "%y%m%d%H%M%SZ", 0x18: "%Y%m%d%H%M%SZ"}
 
 
 def ends(text: str) -> tuple[datetime, ...]:
-    """The end of each certificate in a PEM file, in its order. Raises ValueError for one that cannot be read."""
+    """The expiry of each certificate in a PEM file, in order. Raises ValueError if one cannot be read."""
     return tuple(_end(binascii.a2b_base64(found)) for found in _PEM.findall(text))
 
 
@@ -30,7 +30,7 @@ def _end(der: bytes) -> datetime:
 
 
 def _values(der: bytes) -> list[tuple[int, bytes]]:
-    """(tag, content) of the values that stand one after another."""
+    """Splits consecutive DER values into (tag, content)."""
     found, at = [], 0
     while at < len(der):
         tag, size, at = der[at], der[at + 1], at + 2

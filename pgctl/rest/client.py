@@ -1,8 +1,7 @@
-"""Calls to members' REST APIs: one or many at once, under one deadline. Knows no store, keeps no state between calls.
+"""Calls members' REST APIs, one or many at once, under one deadline. Keeps no state between calls.
 
-Each call has a thread of its own, and the caller waits for it until the deadline at most. A member that is silent, a name
-that does not resolve or an answer that comes byte by byte delays no other answer. A thread that is left behind ends by the
-timeouts of its socket, and its result is dropped.
+Each call has its own thread, and the caller waits at most until the deadline. So a silent member, a slow name lookup or a
+trickling answer delays no other call. A thread that is left behind ends by its own timeout, and its result is dropped.
 """
 
 import threading
@@ -28,7 +27,7 @@ _SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
 
 @dataclass(frozen=True, slots=True)
 class ApiCall:
-    """One request. Without `path` the `api_url` is asked as it stands; else its path is replaced."""
+    """One request. `path` replaces the path of `api_url`, if it is given."""
 
     name: str
     api_url: str
@@ -45,8 +44,10 @@ class ApiCall:
 
 @dataclass(frozen=True, slots=True)
 class CallResult:
-    """What became of a call: a response, or why there is none. `unknown`: it may have been carried out all the same.
-    `refused`: the member is there, and does not accept our certificate. `unserved`: its host refuses the connection.
+    """A response, or the `problem` that prevented one.
+
+    `unknown`: the call may have been carried out. `refused`: the member does not accept our certificate. `unserved`: its
+    host refuses the connection.
     """
 
     call: ApiCall
@@ -58,7 +59,7 @@ class CallResult:
 
     @property
     def document(self) -> Mapping[str, object]:
-        """The JSON object that was answered; empty where none was."""
+        """The JSON object of the response; empty if there is none."""
         return json_values.fields(json_values.load(self.response.text)) if self.response else {}
 
 
@@ -82,10 +83,10 @@ class PendingCall(threading.Thread):
 
 
 class MemberClient:
-    """Calls members as this section says: credentials, certificates, whom to trust."""
+    """Calls members with the credentials and certificates of the section `ctl`."""
 
     def __init__(self, section: CtlSection, *, clock: Clock | None = None, requester: str = "") -> None:
-        """`requester` tells who calls, in the header `From`. Raises ConfigError for certificates that cannot be used."""
+        """`requester` is sent in the header `From`. Raises ConfigError for unusable certificates."""
         self._clock = clock or SystemClock()
         self._certfile = section.certfile
         tls = Tls(
@@ -108,14 +109,16 @@ class MemberClient:
 
     @classmethod
     def of_member(cls, section: CtlSection, clock: Clock | None = None) -> "MemberClient":
-        """The client with which members call each other. It verifies chains wherever an authority of members or a client
-        certificate is configured; host names only where `verify` is `full`, for members were never asked to have them right.
+        """Returns the client with which members call each other.
+
+        It verifies certificates if a CA for members or a client certificate is configured. It verifies host names only if
+        `verify` is `full`, because members' certificates never had to match them.
         """
         insecure = section.insecure or not section.members_verify
         return cls(section._replace(insecure=insecure, verify="full" if section.verify == "full" else "ca"), clock=clock)
 
     def adopt(self, other: "MemberClient") -> None:
-        """Calls members as `other` does, from the next call on; calls under way end as they began."""
+        """Uses the settings of `other` from the next call on. Running calls keep the old ones."""
         self._http, self._headers, self._certfile = other._http, other._headers, other._certfile
         self._logins = other._logins
 
@@ -153,14 +156,14 @@ class MemberClient:
         return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional))
 
     def listens(self, conn_url: str, patience: Seconds) -> bool:
-        """Whether the member's server takes connections. It is asked for TLS, of which no session is made."""
+        """Whether the member's PostgreSQL answers connections. It is sent an SSLRequest; no session is opened."""
         place = addresses.host_port(conn_url)
         return place is not None and net.responds(*place, _SSL_REQUEST, patience)
 
     def call_all(
         self, calls: Sequence[ApiCall], *, budget: Seconds, optional: frozenset[str] = frozenset()
     ) -> tuple[CallResult, ...]:
-        """All calls at once; answers in their order, within `budget`. Never raises."""
+        """Makes all calls at once, and returns their results in order within `budget`. Never raises."""
         deadline = Instant(self._clock.now() + budget)
         pending = [self.begin(call, budget=budget) for call in calls]
         needed = [each for call, each in zip(calls, pending, strict=True) if call.name not in optional]
@@ -177,7 +180,7 @@ class MemberClient:
         self._http.close()
 
     def _answer(self, call: ApiCall, deadline: Instant) -> CallResult:
-        """Calls with the password, or with the previous one if that is refused, for then the call had no effect."""
+        """Calls with the password. If that is refused, the call had no effect, and the previous password is tried."""
         first, *others = self._logins
         answer = self._answer_to(call, deadline, first)
         for login in others:
@@ -215,7 +218,7 @@ class MemberClient:
 
 
 def _fault(call: ApiCall) -> str:
-    """Why this URL, which came from the store, cannot be asked; empty when it can."""
+    """Why this URL from the store cannot be called; empty if it can."""
     try:
         parts = urlsplit(call.url)
         usable = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
@@ -226,7 +229,7 @@ def _fault(call: ApiCall) -> str:
 
 
 def _expired(certfile: str, clock: Clock) -> str:
-    """Since when the first certificate of that file counts no more; empty while it does, or cannot be read."""
+    """Says when the file's first certificate expired; empty if it is valid or unreadable."""
     try:
         with open(certfile, encoding="ascii", errors="replace") as file:
             end = certificates.ends(file.read())[0]

@@ -1,4 +1,4 @@
-"""The cluster as one document: what `GET /cluster` answers, and what the command line shows as JSON. Pure."""
+"""Builds the document of `GET /cluster`, which the command line also shows as JSON. Pure."""
 
 from pgctl.model import addresses, health
 from pgctl.model import lsn as lsns
@@ -28,7 +28,7 @@ def cluster(reading: Cluster) -> dict[str, object]:
 
 
 def scheduled_switchover(reading: Cluster) -> dict[str, object]:
-    """The field of that name; nothing where none is scheduled."""
+    """The field `scheduled_switchover`; empty if none is scheduled."""
     request = reading.failover_request
     if request is None or request.scheduled_at is None:
         return {}
@@ -37,7 +37,7 @@ def scheduled_switchover(reading: Cluster) -> dict[str, object]:
 
 
 def role(reading: Cluster, name: str) -> str:
-    """`leader`, `standby_leader`, `sync_standby`, `quorum_standby` or `replica`: never the member's own word."""
+    """Derives `leader`, `standby_leader`, `sync_standby`, `quorum_standby` or `replica`, ignoring the member's own role."""
     if name == reading.leader_name:
         return "standby_leader" if reading.settings.standby_cluster is not None else "leader"
     if reading.settings.synchronous and reading.sync.active and reading.sync.is_standby(name):

@@ -1,6 +1,6 @@
-"""The REST API's paths and status document, for both ends. Knows no socket.
+"""The REST API's paths and documents, for server and client. No I/O.
 
-What a member says of itself is read leniently, for it may run Patroni 4.1.
+A member's status is read leniently, because it may run Patroni 4.1.
 """
 
 from collections.abc import Iterable, Mapping
@@ -52,12 +52,12 @@ MPP: Final = "/mpp"
 SIGTERM: Final = "/sigterm"
 
 ACCEPTED: Final = "Accepted"
-"""The body of the only answer to `POST /failsafe` that is consent."""
+"""The only answer to `POST /failsafe` that means consent."""
 POSITION: Final = "lsn"
 """The header of that answer with the member's position in bytes."""
 
 ASKS_NO_LOGIN: Final = "this member does not ask who sends an order"
-"""Part of a refusal, by which a program that may write to the store knows that this is the way."""
+"""Part of a refusal. It tells a program with write access to the store to write the order there instead."""
 
 READS: Final = ("GET", "HEAD", "OPTIONS")
 
@@ -72,7 +72,7 @@ def endpoint(api_url: str, path: str) -> str:
 
 
 def write_rejected(rejected: Iterable[RejectedParameter]) -> dict[str, object]:
-    """The answer to `POST /config`: what the member's server could not take of these settings."""
+    """The answer to `POST /config`: the parameters that the member's server would reject."""
     return {"rejected": [each._asdict() for each in rejected]}
 
 
@@ -116,7 +116,7 @@ def read_backups(text: str) -> BackupList | None:
 
 
 def read_status(name: str, text: str) -> PeerStatus:
-    """What a body of `/patroni` says; never raises."""
+    """Parses a body of `/patroni`. Never raises."""
     body = json_values.mapping(json_values.load(text))
     if body is None:
         return PeerStatus(name, False, problem="the answer is not a JSON object")
@@ -157,7 +157,7 @@ def read_status(name: str, text: str) -> PeerStatus:
 
 
 def write_wal_end(end: WalEnd | None) -> dict[str, object]:
-    """What a member whose server recovers adds to its status, for those who might lead instead."""
+    """The fields that a member adds to its status while its server recovers, for the other candidates."""
     return {} if end is None else {"wal_end": {"timeline": end.timeline, "location": end.lsn}}
 
 
@@ -169,7 +169,7 @@ def _wal_end(own: Mapping[str, object]) -> WalEnd | None:
 
 
 def _fault(wal: Mapping[str, object] | None) -> str:
-    """Why these positions cannot be compared in a race. A null is not a zero: it may hide the most advanced member."""
+    """Why these positions cannot be compared in a race. A null is not zero: it may hide the most advanced member."""
     if wal is None:
         return "its server does not answer"
     hidden = next((key for key, value in wal.items() if key.endswith("_location") and value is None), None)

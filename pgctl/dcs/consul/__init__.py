@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""Consul as the store. `store` has the proof of its lease."""

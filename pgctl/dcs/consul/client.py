@@ -32,13 +32,13 @@ from pgctl.units import Instant, Seconds
 T = TypeVar("T")
 
 _ANSWER_MARGIN = Seconds(0.5)
-"""What a blocking query may take beyond its wait, to which Consul adds up to a sixteenth."""
+"""Time for a blocking query's answer, beyond its wait and the sixteenth that Consul may add."""
 
 
 class ConsulClient:
-    """One agent; may be used from several threads. Every call ends with its budget.
+    """The client of one Consul agent. Thread-safe; every call ends by its deadline.
 
-    All raise StoreUnreachable, such as Refusal; those that change something, OutcomeUnknown.
+    All methods raise StoreUnreachable, such as Refusal. Those that change something also raise OutcomeUnknown.
     """
 
     def __init__(self, access: ConsulOptions, clock: Clock) -> None:
@@ -47,12 +47,12 @@ class ConsulClient:
         self._clock = clock
         self._http = Http(access.tls, clock=clock)
         self._watch_http = Http(access.tls, clock=clock)
-        """Used for blocking queries alone, so that they can be interrupted."""
+        """Only for blocking queries, so that they can be interrupted."""
         self._endpoints = Endpoints("Consul", [access.url], clock)
         self._closed = False
 
     def log_in_with(self, access: ConsulOptions) -> None:
-        """Another token and other certificates, from the next request on. Raises ConfigError for unusable TLS files."""
+        """Uses this token and these certificates from the next request on. Raises ConfigError for unusable TLS files."""
         last, self._http = self._http, Http(access.tls, clock=self._clock)
         self._access, self._watch_http = access, Http(access.tls, clock=self._clock)
         last.close()
@@ -79,7 +79,7 @@ class ConsulClient:
         return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=how)
 
     def transact(self, operations: Sequence[Operation], *, end: Instant) -> Revision | tuple[str, ...]:
-        """One transaction: the last written key's new revision, or the reasons why nothing was changed. Raises LeaseGone."""
+        """Returns the new revision of the last written key, or the reasons for a rollback. Raises LeaseGone."""
         answer: Revision | tuple[str, ...] = self._ask(lambda agent: _transaction(agent, operations), end, repeatable=False)
         if isinstance(answer, tuple) and any(reason.startswith("invalid session") for reason in answer):
             raise LeaseGone("Consul", answer[0])
@@ -100,7 +100,7 @@ class ConsulClient:
         self._ask(lambda agent: messages.check_renewed(base.Consul.Session(agent).renew(session), session), end)
 
     def prove_leader(self, session: str, *, end: Instant) -> None:
-        """Returns once the server that leads Consul has answered something, having asked a majority whether it does."""
+        """Returns once Consul's leader has answered a read, for which a majority must confirm it."""
         self._ask(lambda agent: base.Consul.Session(agent).info(session, consistency="consistent"), end)
 
     def destroy_session(self, session: str, *, end: Instant) -> None:
@@ -111,7 +111,7 @@ class ConsulClient:
         self._ask(lambda agent: base.Consul.Agent.Service(agent).register(**service), end)
 
     def deregister(self, service: str, *, end: Instant) -> None:
-        """A service that is not there is no error."""
+        """Removes the service. A missing service is not an error."""
         self._ask(lambda agent: base.Consul.Agent.Service(agent).deregister(service), end)
 
     def close(self) -> None:
@@ -131,7 +131,7 @@ class ConsulClient:
     def _ask(
         self, ask: "Callable[[_Agent], Any]", end: Instant, *, repeatable: bool = True, http: Http | None = None
     ) -> Any:
-        """What python-consul makes of the answer. Raises Refusal."""
+        """Runs `ask` with retries, and returns python-consul's result. Raises Refusal."""
 
         def attempt(url: str, timeout: Seconds) -> Any:
             if self._closed:
@@ -148,7 +148,7 @@ class ConsulClient:
 
 
 def _transaction(agent: "_Agent", operations: Sequence[Operation]) -> Revision | tuple[str, ...]:
-    """A transaction that was rolled back is status 409 with its reasons, and no error here."""
+    """Runs a transaction. A rollback (status 409) returns its reasons, and is not an error."""
     try:
         return messages.written_revision(base.Consul.Txn(agent).put(list(operations)))
     except base.ClientError:
@@ -158,7 +158,7 @@ def _transaction(agent: "_Agent", operations: Sequence[Operation]) -> Revision |
 
 
 class _Agent:
-    """What python-consul's endpoints ask their owner for, and its HTTP client: over our pool, the token in a header."""
+    """The client object that python-consul's endpoints need. It sends through `net.Http`, with the token in a header."""
 
     token = None
     dc = None
@@ -189,7 +189,7 @@ class _Agent:
         self.status, self.text = response.status, response.body.decode("utf-8", "replace")
         if self.status >= 300 and self.status < 400:
             raise ValueError("a redirect")
-        # An answer of Consul to a reading has an index, also one that finds nothing; without it, the 404 is another's.
+        # Consul answers every read with an index, even if it finds nothing. A 404 without one is not Consul's.
         index = response.headers.get("x-consul-index")
         return callback(base.Response(self.status, {"X-Consul-Index": index} if index else {}, self.text))
 

@@ -1,4 +1,4 @@
-"""The lease of one process in Consul: a session, or two. How long each protects its keys is proved in `store`."""
+"""The lease of one process in Consul: one or two sessions. `store` proves how long they protect their keys."""
 
 import contextlib
 import logging
@@ -13,14 +13,14 @@ from pgctl.errors import PgctlError, StoreUnreachable
 from pgctl.units import Instant, Seconds, show_seconds
 
 NODE = "pgctl-sessions"
-"""The node in Consul's catalogue that sessions are on. No agent speaks for it, so none takes it away."""
+"""The catalog node that holds the sessions. It has no agent, so no agent can remove it."""
 
 _LOG = logging.getLogger(__name__)
 _DESTROY_WITHIN = Seconds(1.0)
 _WAITS = 2
-"""How many times its ttl Consul waits before it ends a session that is not renewed."""
+"""Consul ends a session that is not renewed after this many times its ttl."""
 _NO_DELAY, _LONGEST_DELAY = Seconds(0.001), Seconds(60.0)
-"""Bounds of a lock delay: 0 means Consul's default of 15 s, and more than a minute counts as a minute."""
+"""Bounds of a lock delay. Consul takes 0 for its default of 15 s, and cuts more than a minute to a minute."""
 
 
 class Sessions(NamedTuple):
@@ -31,7 +31,7 @@ class Sessions(NamedTuple):
 
 
 class ConsulLease(GrantedLease[Sessions]):
-    """`checks`: health checks at the Consul agent here that the sessions depend on, too."""
+    """`checks` are health checks of the local Consul agent. If one fails, the sessions end."""
 
     def __init__(self, client: ConsulClient, clock: Clock, name: str, checks: tuple[str, ...]) -> None:
         super().__init__(clock)
@@ -40,7 +40,7 @@ class ConsulLease(GrantedLease[Sessions]):
         self._checks = checks
         self._bounds = messages.TtlBounds(Seconds(0.0), Seconds(86400.0))
         self._tied = bool(checks)
-        """Whether sessions end with the Consul agent here. It stays so: `_lasting` then holds for earlier sessions, too."""
+        """Whether sessions end with the local Consul agent. Never reset, so `_lasting` holds for older sessions too."""
 
     def session_ids(self) -> frozenset[str]:
         """All sessions of this process."""
@@ -51,23 +51,21 @@ class ConsulLease(GrantedLease[Sessions]):
         return Seconds(min(ttl, _LONGEST_DELAY if tied else _WAITS * self._bounds.longest))
 
     def _session_ttl(self, ttl: Seconds, *, tied: bool) -> Seconds:
-        """The session's TTL. With a lock delay it ends earlier: when a holder that cannot renew it begins to stop its
-        server.
-        """
+        """The session's ttl. A tied session ends earlier: when a holder that cannot renew starts to stop its server."""
         wanted = (ttl * 2 / 3 if tied else ttl) / _WAITS
         return Seconds(min(max(wanted, self._bounds.shortest), self._bounds.longest))
 
     def _replaced_after(self, ttl: Seconds, *, tied: bool) -> str:
-        """How long a lost leader's key may stay out of reach."""
+        """The longest time until a lost leader's key is free."""
         return show_seconds(_WAITS * self._session_ttl(ttl, tied=tied) + (self._lasting(ttl, tied=True) if tied else 0.0))
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[Sessions]:
-        """A free session if Consul allows it; that it does not is logged once, and not tried again."""
+        """Creates a free session if Consul allows it, or else a tied one. A denial is logged once, and is final."""
         denied: Refusal | None = None
         if not self._tied:
             try:
                 self._client.register_node(NODE, end=end)
-            except Refusal as error:  # it may be harmless: an agent with more rights may have registered the node
+            except Refusal as error:  # harmless if an agent with more rights has registered the node
                 denied = error
             try:
                 return self._create(ttl, end, tied=False)
@@ -88,7 +86,7 @@ class ConsulLease(GrantedLease[Sessions]):
         return grant
 
     def _create(self, ttl: Seconds, end: Instant, *, tied: bool) -> Grant[Sessions]:
-        """The bounds of a session's ttl are learnt from a refusal, and logged once. Raises Refusal for any other."""
+        """Creates the sessions. If Consul refuses the ttl, tries again within its bounds. Raises Refusal otherwise."""
         lasting = self._lasting(ttl, tied=tied)
         for _ in range(2):
             sent = self._clock.now()
@@ -110,7 +108,7 @@ class ConsulLease(GrantedLease[Sessions]):
         raise StoreUnreachable("Consul refused a session within the bounds it gave")
 
     def _learn(self, refusal: Refusal, ttl: Seconds, *, tied: bool) -> None:
-        """Raises it when there is nothing to be learnt."""
+        """Takes the bounds of the ttl from the refusal, and logs them. Raises the refusal if it has none."""
         bounds = messages.read_ttl_bounds(refusal.detail) if refusal.outcome is RequestOutcome.TTL_REFUSED else None
         if bounds is None:
             raise refusal
@@ -123,7 +121,7 @@ class ConsulLease(GrantedLease[Sessions]):
         )
 
     def _renew(self, grant: Grant[Sessions], ttl: Seconds, end: Instant) -> Seconds | None:
-        """The server that leads has to prove it first: one that was replaced may answer a renewal that moves nothing."""
+        """Confirms Consul's leader first, because a replaced one may answer a renewal that has no effect."""
         try:
             self._client.prove_leader(grant.id.leader, end=end)
             for session in dict.fromkeys(grant.id):
@@ -134,7 +132,7 @@ class ConsulLease(GrantedLease[Sessions]):
         return self._lasting(ttl, tied=self._tied)
 
     def _in_time(self, grant: Grant[Sessions]) -> bool:
-        """After its deadline Consul may have begun to end the session, and answers as if it had not."""
+        """After the deadline Consul may be ending the session, and still answers as if it were not."""
         return self._clock.now() < grant.deadline
 
     def _give_up(self, lease: Sessions, end: Instant) -> None:

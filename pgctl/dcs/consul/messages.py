@@ -1,6 +1,6 @@
-"""What is sent to Consul and what it answers, as values: operations of a transaction, entries, refusals. Pure.
+"""Builds Consul's transaction operations, and parses its answers and errors. Pure.
 
-Keys here are absolute, without a leading slash. Source: developer.hashicorp.com/consul/api-docs/{kv,session,txn}.
+Keys are absolute, without a leading slash. Source: developer.hashicorp.com/consul/api-docs/{kv,session,txn}.
 """
 
 import base64
@@ -25,7 +25,7 @@ _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, 
 _DENIED = ("permission denied", "missing node registration")
 _REFUSED = (*_DENIED, "acl not found", "unknown token", "rpc rate limit exceeded")
 _NOT_BEGUN = ("no cluster leader", "failed to get conn", "no known consul servers")
-"""Errors that Consul gives before it proposes anything to its log; after any other status 500 it may have done so."""
+"""Errors that Consul returns before it proposes anything to its log. After any other status 500 it may have."""
 
 
 class TtlBounds(NamedTuple):
@@ -36,12 +36,12 @@ class TtlBounds(NamedTuple):
 
 
 def is_at(key: str, revision: Revision) -> Operation:
-    """Check: the key is at that revision; 0: it does not exist."""
+    """An operation that checks that the key is at this revision; 0 means absent."""
     return _kv("check-index", key, Index=revision) if revision else _kv("check-not-exists", key)
 
 
 def put(key: str, value: str, flags: int) -> Operation:
-    """`flags` makes two writes of one value differ: Consul leaves a key's index alone when nothing about it changes."""
+    """`flags` makes two writes of one value differ: Consul keeps a key's index if nothing changes."""
     return _kv("set", key, Value=_b64(value), Flags=flags)
 
 
@@ -84,7 +84,7 @@ def check_renewed(parsed: object, session: str) -> None:
 
 
 def written_revision(reply: object) -> Revision:
-    """The revision that a transaction gave to the last key it wrote; 0 where it only deleted. Raises ValueError."""
+    """The revision of the last key that a transaction wrote; 0 if it only deleted. Raises ValueError."""
     if "Results" not in fields(reply):
         raise ValueError("not a transaction")
     written = [fields(entry["KV"]) for entry in rows(fields(reply)["Results"]) if "KV" in entry]
@@ -104,7 +104,7 @@ def lock_failed(reasons: Iterable[str]) -> bool:
 
 
 def outcome(status: int, text: str) -> RequestOutcome:
-    """The outcome of an error answer, apart from a transaction that was rolled back. Texts decide before numbers."""
+    """Classifies an error answer other than a rollback. The text takes precedence over the status."""
     lowered = text.lower()
     if lowered.startswith("invalid session ttl"):
         return RequestOutcome.TTL_REFUSED
@@ -118,19 +118,19 @@ def outcome(status: int, text: str) -> RequestOutcome:
 
 
 def refusal(status: int, text: str) -> NotSent | NoReply | Refusal:
-    """The error for any other answer."""
+    """The exception for an error answer other than a rollback."""
     text = text.strip() or f"status {status}"
     hint = "Give consul.token a policy that allows it." if "denied" in text.lower() or "acl" in text.lower() else ""
     return client_errors.error_for("Consul", text, outcome(status, text), hint)
 
 
 def is_denial(text: str) -> bool:
-    """Whether a session was refused because of the node that it was to be on."""
+    """Whether a session was refused because of its node."""
     return any(words in text.lower() for words in _DENIED)
 
 
 def read_ttl_bounds(text: str) -> TtlBounds | None:
-    """`Invalid Session TTL '3000000000', must be between [10s=24h0m0s]` → 10 s and a day; None when it says otherwise."""
+    """Parses `Invalid Session TTL '3000000000', must be between [10s=24h0m0s]`; None for any other text."""
     parsed = re.search(r"between \[([^=\]]+)=([^\]]+)\]", text)
     limits = (parse_duration(parsed[1]), parse_duration(parsed[2])) if parsed else (None, None)
     return TtlBounds(*limits) if limits[0] and limits[1] else None  # type: ignore[arg-type]

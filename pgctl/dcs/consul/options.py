@@ -15,7 +15,7 @@ _PORT = 8500
 
 @dataclass(frozen=True, slots=True)
 class ConsulOptions:
-    """`checks` are names of health checks that the session depends on, too; `consistency` is that of watches."""
+    """`checks` names health checks that the session depends on. `consistency` applies to watches only."""
 
     url: str
     token: str = field(default="", repr=False)
@@ -26,9 +26,9 @@ class ConsulOptions:
 
 
 def read_options(options: Mapping[str, object]) -> ConsulOptions:
-    """As Patroni 4.1 takes them: a `url` says it all, `port` wins over one in `host`, and a `cacert` is always verified.
+    """Reads the section as Patroni 4.1 does. Raises ConfigError.
 
-    Raises ConfigError.
+    `url` overrides the other address options, `port` overrides a port in `host`, and `cacert` turns verification on.
     """
     url = str(options.get("url") or "")
     place = url or str(options.get("host") or "127.0.0.1")

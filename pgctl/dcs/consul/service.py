@@ -1,7 +1,7 @@
-"""A member in Consul's catalogue of services: registered with tags and a health check, from the member key it writes.
+"""Registers a member as a Consul service, with tags and a health check taken from its member key.
 
-A convenience for clients and no part of the lease: it is done after the key was written, takes a second at most, and what
-fails is tried again later.
+This helps clients and is not part of the lease. It happens after the key is written and takes at most a second. A failure is
+retried later.
 """
 
 import logging
@@ -20,7 +20,7 @@ from pgctl.units import Instant, Seconds, parse_bool
 
 _LOG = logging.getLogger(__name__)
 _ROLES = {"primary": ("primary", "master"), "replica": ("replica",), "standby_leader": ("standby-leader",)}
-"""Roles of the document that are services → their tags, of which the first is the path of the check as well."""
+"""Role → the service's tags. The first tag is also the path of the check. Other roles are not registered."""
 _WITHIN = Seconds(1.0)
 _PAUSE = Seconds(10.0)
 """Seconds before the next try."""
@@ -35,14 +35,14 @@ class ConsulService:
         self._section = section
         self._clock = clock
         self._registered = parse_bool(section.options.get("register_service")) if section.member else None
-        """False: what an earlier configuration registered is taken away; None: it is not configured, and nothing is done."""
+        """False removes an earlier registration. None means not configured: nothing is done."""
         self._wanted: Mapping[str, object] | None = None
-        """The registration; None: there is to be none."""
+        """The desired registration, or None."""
         self._up_to_date = self._registered is None
         self._retry_at = Instant(0.0)
 
     def member_written(self, member: str, text: str, ttl: Seconds, *, end: Instant) -> None:
-        """A member key was written: registers what follows from it, if it is ours and anything follows."""
+        """Updates the registration after a member key was written, if the key is this member's."""
         if member != self._section.member or self._registered is None:
             return
         before, document = self._wanted, member_document.read_member(member, text)
@@ -54,11 +54,11 @@ class ConsulService:
         self.catch_up(end=end)
 
     def note_outage(self) -> None:
-        """The agent of Consul did not answer. One that starts without its data has forgotten the service."""
+        """Notes that the Consul agent did not answer. If it restarts without its data, it has forgotten the service."""
         self._up_to_date = self._registered is None
 
     def catch_up(self, *, end: Instant) -> None:
-        """Does what is still to be done, if enough time has passed since it failed."""
+        """Sends a pending change, unless the last attempt failed a moment ago."""
         now = self._clock.now()
         if self._up_to_date or now < self._retry_at:
             return
@@ -108,7 +108,7 @@ def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping
 
 
 def service_name(scope: str) -> str:
-    """The cluster's name as DNS may have it: `My_Prod.1` → `my-prod-1`. Pure."""
+    """Converts the cluster's name to a DNS label: `My_Prod.1` → `my-prod-1`. Pure."""
     letters = (
         "-" if char in "._ " else char if char == "-" or char.isascii() and char.isalnum() else f"u{ord(char):04d}"
         for char in scope.lower()

@@ -1,50 +1,49 @@
 """Consul as the store: keys are locked by a session.
 
-No other member leads before the deadline that the holder was given, and its keys are gone, or another's, soon after.
+Claim: no other member leads before the deadline that the holder was given. Soon after it, the holder's keys are free.
 
-A session ends when it is not renewed, and at once when its node leaves Consul's catalogue. A node leaves when its agent is
-stopped in order, and when autopilot or an operator removes one that failed: so the agent beside a healthy primary can end
-its lead, while the primary does not hear of it. Therefore sessions are *free*: on a node of their own (`lease.NODE`) that is
-in the catalogue by name only. No agent speaks for it, and Consul leaves it alone, for it has no `serfHealth` check. Points 1
-to 3 are about those. A session that depends on health checks (`consul.checks`), or whose token may not use that node, has to
-be on the agent's: it is *tied*, and point 4 is about it.
+A session ends when it is not renewed, and at once when its node leaves Consul's catalog. A node leaves when its agent shuts
+down cleanly, and when autopilot or an operator removes a failed one. So the Consul agent beside a healthy primary could end
+its lead without the primary noticing. Therefore sessions are *free*: they belong to a node of their own (`lease.NODE`). That
+node has no agent and no `serfHealth` check, so Consul leaves it alone. Points 1 to 3 are about free sessions. A session must
+be on the agent's node if it depends on health checks (`consul.checks`), or if the token may not use our node. Such a session
+is *tied*; see point 4.
 
-A free session has a ttl of `ttl / 2`, behaviour `delete` and practically no lock delay. Let s be the session's ttl.
+A free session has a ttl of s = `ttl / 2`, the behavior `delete`, and practically no lock delay.
 
-1. *What others see.* Consul ends a session 2 s after its last renewal, as counted by the server that
-   leads: its contract says "not before s, and perhaps later", and its code doubles s on purpose, to be lenient with slow
-   clients. With s = ttl / 2 the keys vanish at `ttl`. Where the agent does not allow so short a session, s is the shortest
-   it allows: the keys stay longer, which costs time, and no safety.
-2. *What the holder relies on.* `ttl`, counted from before it sent anything. That is more than the contract's s, and rests
-   on the doubling of every Consul so far. With s alone the lease of a Patroni member and ours would differ, and a session
-   of `ttl` would make all members wait for twice that. A session's creation goes through Consul's log and starts the timer
-   afterwards; so does every election, with the whole time for each session. Both only add.
-3. *The weak place of a renewal.* It goes to no log: the server that takes itself for the leader resets a timer in memory.
-   One that was suspended, and is leader no more, may answer a renewal that moves nothing. Therefore before each renewal
-   the leader must prove itself: a consistent read is answered only after a majority has confirmed it. Let it be answered by
-   L, sent at p. If L then serves the renewal, the timer was reset after p. If L is deposed before it does, its successor
-   starts every timer again, after p too. So `p + ttl` is safe in both cases.
-   And it must come in time. When a timer runs out, Consul forgets it first and only then writes the session's end into its
-   log; a renewal in between is answered as if all were well, with a new timer, and the session ends all the same. Before
-   the last deadline no timer can have run out; an answer that is later proves nothing. The session is then destroyed, so
-   that its keys are free, and counts as ended.
-4. *Tied sessions* may end at any moment. What protects the holder then is the lock delay: for that long after a session was
-   ended Consul refuses every lock on its keys, whatever program asks. A renewal that was sent at p proves that the session
-   had not ended at p. So the delay is what the holder relies on: `ttl`, and no more than Consul's longest, 60 s.
-   The delay also follows when the host is lost. To win some of that back, the session ends earlier, 2/3 `ttl` after the last
-   renewal: then a holder that cannot renew it begins to stop its server. At a `ttl` of 30 s the lead is free after 50 s.
-   A member key needs no protection, and must be back at once: it is on a second session, without a delay.
-   The leading server checks the delay before it writes the lock into its log. A lock that is asked for while the session's
-   end is on its way there would pass. So a member that wants to lock reads first that the key is gone: then that
-   server knows of the delay. It knows it in memory; one that starts again, from a snapshot made meanwhile, does not.
-5. *By hand.* A member that gives up a key deletes it, and no delay begins. An operator who destroys a free session, or
-   deregisters its node, frees the lead at once, as if he deleted the leader key.
-6. *Clocks.* Consul's timers are monotonic, as ours are. Its servers' wall clocks do not matter.
+1. *What others see.* Consul's leader ends a session 2 × s after its last renewal. The documentation says "not before s, and
+   perhaps later"; the code doubles s on purpose, to be lenient with slow clients. So the keys vanish after `ttl`. If the
+   agent does not allow so short a session, s is its minimum. The keys then stay longer, which costs time but not safety.
+2. *What the holder relies on.* It relies on `ttl`, counted from before it sent anything. That is more than the documented s,
+   and rests on the doubling in every version of Consul so far. Relying on s alone would make our lease differ from a Patroni
+   member's, and a session of `ttl` would make all members wait twice as long. Creating a session goes through Consul's log
+   and starts the timer afterwards. Every election restarts all timers with their full time. Both only add time.
+3. *Renewals.* A renewal skips Consul's log: a server that considers itself the leader resets a timer in memory. A suspended
+   server that is no longer the leader may answer a renewal that has no effect. Therefore a consistent read precedes each
+   renewal; it is answered only after a majority has confirmed the leader. Suppose that read is sent at p and answered by L.
+   If L also serves the renewal, it resets the timer after p. If L is deposed first, its successor restarts every timer, also
+   after p. So `p + ttl` is safe in both cases.
+   The answer must also come in time. When a timer runs out, Consul forgets it first and logs the session's end afterwards. A
+   renewal in between succeeds and gets a new timer, but the session still ends. No timer can run out before the last
+   deadline, so only an answer before it counts. After a later answer the session counts as ended, and is destroyed to free
+   its keys.
+4. *Tied sessions* may end at any moment. The lock delay then protects the holder: for that long after a session's end,
+   Consul refuses every lock on its keys, from any program. A renewal sent at p proves that the session had not ended at p.
+   So the holder relies on the delay, which is `ttl` but at most Consul's limit of 60 s.
+   The delay also applies when the host is lost. To shorten that wait, the session ends 2/3 `ttl` after the last renewal,
+   when a holder that cannot renew starts to stop its server. With a `ttl` of 30 s the lead is free after 50 s. A member key
+   needs no protection and must come back at once, so it is on a second session without a delay.
+   Consul's leader checks the delay before it logs the lock. A lock requested while the session's end is being logged would
+   pass. So a member first reads that the key is gone, and then the leader knows of the delay. The delay is kept in memory: a
+   server that restarts from a snapshot made meanwhile does not know it.
+5. *Deletion.* A member gives up a key by deleting it, which starts no delay. An operator who destroys a free session or
+   deregisters its node frees the lead at once, as by deleting the leader key.
+6. *Clocks.* Consul's timers are monotonic, like ours. The wall clocks of its servers do not matter.
 
-Other programs' locks are respected, and ours by them: a key is taken by `lock`, which fails while a session holds it. A
-leader key that was written without a session protects nothing, so `hold` also requires that there is none. `hold` checks
-absence and guards in the one transaction that locks. Reads are `consistent` whatever is configured: the setting
-`consistency` is that of watches, which only wake the reader.
+pgctl and other programs respect each other's locks: a key is taken by `lock`, which fails while a session holds it. A leader
+key without a session protects nothing, so `hold` also requires that the key is absent. It checks absence and guards in the
+transaction that locks. Reads are always `consistent`. The setting `consistency` applies to watches, which only wake the
+reader.
 """
 
 import threading
@@ -66,7 +65,7 @@ from pgctl.units import Instant, Seconds
 
 _LONGEST_QUERY = 15.0
 _SHORTEST_QUERY = 0.6
-"""What is left of a budget is too short for another query: it is slept through, and the next watch misses nothing."""
+"""With less time left, a watch sleeps instead of sending another query. The next watch misses nothing."""
 
 
 class ConsulStore(LeasedStore[Sessions]):
@@ -76,7 +75,7 @@ class ConsulStore(LeasedStore[Sessions]):
     """Source: developer.hashicorp.com/consul/docs/reference/agent/configuration-file/general, kv_max_value_size."""
 
     def __init__(self, section: StoreSection, clock: Clock) -> None:
-        """Raises ConfigError for wrong options. Nothing is asked yet."""
+        """Raises ConfigError for wrong options. Sends no request."""
         access = consul_options.read_options(section.options)
         self._client = ConsulClient(access, clock)
         self._service = ConsulService(self._client, section, clock)
@@ -110,12 +109,12 @@ class ConsulStore(LeasedStore[Sessions]):
             change = messages.delete(path) if value is None else messages.put(path, value, self._unique_flags())
             answer = self._client.transact([*compare, change], end=end)
         else:
-            if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):  # the reading matters: see 4.
+            if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):  # this read matters: see point 4
                 return store.COMPARISON_FAILED
             session = grant.id.leader if key == keys.LEADER else grant.id.member
             lock = messages.lock(path, value, session, self._unique_flags())
             answer = self._client.transact([*compare, lock], end=end)
-            if isinstance(answer, tuple) and messages.lock_failed(answer):  # on another lease, or another program's
+            if isinstance(answer, tuple) and messages.lock_failed(answer):  # held by another lease or program
                 answer = self._client.transact([*compare, messages.delete(path), lock], end=end)
         if isinstance(answer, tuple):
             if messages.lock_failed(answer):
@@ -128,10 +127,10 @@ class ConsulStore(LeasedStore[Sessions]):
         return Applied(answer)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        """One blocking query after another: each gives the entries as they are once something has changed.
+        """Sends blocking queries in a loop. Each returns all keys once one has changed.
 
-        A query waits fifteen seconds at most: a frozen agent keeps its connection open and answers nothing, so an old query
-        is no proof that nothing changed.
+        A query waits at most fifteen seconds. A frozen agent keeps its connection open, so a silent query does not prove
+        that nothing changed.
         """
         comparison, end = store.ReadingComparison(self._last, since, changed), self._end(budget)
         while not self._closed.is_set() and (left := end - self._clock.now()) > 0:
@@ -143,7 +142,7 @@ class ConsulStore(LeasedStore[Sessions]):
                 self._service.note_outage()
                 raise
             found = messages.read_snapshot(listing, self._base, ())
-            since = max(found.revision, Revision(1))  # it may fall, after a restore: then counting begins again
+            since = max(found.revision, Revision(1))  # the index may fall after a restore
             if not self._closed.is_set():
                 comparison.tell({key: item.revision for key, item in found.items.items()})
             if end - self._clock.now() < _SHORTEST_QUERY:
@@ -154,5 +153,5 @@ class ConsulStore(LeasedStore[Sessions]):
         self._client.close()
 
     def _unique_flags(self) -> int:
-        """No two writes alike: see `messages.put`."""
+        """Makes each write differ: see `messages.put`."""
         return int(self._clock.wall() * 1e6)

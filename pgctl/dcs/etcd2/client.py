@@ -33,17 +33,17 @@ from pgctl.units import Instant, Seconds
 _NO_V2 = "Start etcd with --enable-v2 (3.4 and 3.5 have it), or use the section etcd3."
 _LOGIN = "Look at etcd.username and etcd.password, and at what that user's roles allow."
 _TRIES = 4
-"""Tries of a comparison, as a refresh may come between reading and writing."""
+"""Attempts at a comparison: a refresh may come between the read and the write."""
 _NOT_AS_EXPECTED = (100, 101, 102, 105)
 """Error codes of a comparison that failed: nothing was changed. 102 is a directory."""
 _REFUSED_CODES = (104, 107, 108, 110, *range(200, 211))
-"""Others may come to what was done; 301, of an election, also to what had been proposed already."""
+"""Error codes after which nothing was changed. Others, such as 301 in an election, may follow an applied write."""
 _NOT_BEGUN = ("no leader", "not capable")
 
 
 @dataclass(frozen=True, slots=True)
 class Etcd2Node:
-    """One key as it is. `created` stays while it is refreshed or swapped; `modified` is the index of the last change."""
+    """One key. `created` survives refreshes and swaps; `modified` is the index of the last change."""
 
     key: str
     value: str
@@ -53,7 +53,7 @@ class Etcd2Node:
 
     @property
     def revision(self) -> Revision:
-        """What others compare with: for a key that expires the index at which it was made, which no refresh moves."""
+        """The revision to compare. For an expiring key it is the index of its creation, which a refresh does not change."""
         return self.created if self.expires else self.modified
 
 
@@ -65,16 +65,16 @@ class Etcd2Tree(NamedTuple):
 
 
 ComparedWrite = Callable[[Revision | None], Etcd2Node | None]
-"""A write on condition that the key's last change is at that index (0: it does not exist; None: whatever it is).
+"""A write on condition that the key's last change is at that index (0: the key is absent; None: no condition).
 
-What the key is then; None: the condition did not hold, and nothing was changed.
+It returns the key afterwards, or None if the condition failed and nothing was changed.
 """
 
 
 class Etcd2Client:
-    """May be used from several threads. All methods raise StoreUnreachable; `write` and `delete` also OutcomeUnknown.
+    """Thread-safe. All methods raise StoreUnreachable; `write` and `delete` also raise OutcomeUnknown.
 
-    `index`: as for `ComparedWrite`.
+    The parameter `index` is as for `ComparedWrite`.
     """
 
     def __init__(self, access: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
@@ -89,13 +89,13 @@ class Etcd2Client:
         """The highest index seen."""
 
     def log_in_with(self, access: EtcdOptions) -> None:
-        """Other credentials and certificates, from the next request on. Raises ConfigError for unusable TLS files."""
+        """Uses these credentials and certificates from the next request on. Raises ConfigError for unusable TLS files."""
         last, self._http = self._http, Http(access.tls, clock=self._clock)
         self._access = access
         last.close()
 
     def read_tree(self, directory: str, *, end: Instant) -> Etcd2Tree:
-        """A reading that went through etcd's log: it sees every write acknowledged before it began."""
+        """Reads all keys through etcd's log, so it sees every write acknowledged before it began."""
         answer = self._request(lambda client: client.read(directory, recursive=True, quorum=True), end, repeatable=True)
         if answer is None:
             return Etcd2Tree((), self.index)
@@ -103,7 +103,7 @@ class Etcd2Client:
         return Etcd2Tree(leaves, Revision(answer.etcd_index))
 
     def read_node(self, key: str, *, end: Instant) -> Etcd2Node | None:
-        """One key, in the same way."""
+        """Reads one key through etcd's log."""
         answer = self._request(lambda client: client.read(key, quorum=True), end, repeatable=True)
         return None if answer is None or answer.dir else _node(answer)
 
@@ -113,7 +113,7 @@ class Etcd2Client:
         return self._change(lambda client: client.write(key, value, ttl=ttl, **_condition(index)), end)
 
     def refresh(self, key: str, ttl: int, index: Revision | None, *, end: Instant) -> Etcd2Node | None:
-        """Begins a key's ttl again and wakes no watch. Harmless twice, so it is repeated within the budget."""
+        """Restarts a key's ttl without waking watches. It is idempotent, so it is retried."""
         return self._change(lambda client: client.refresh(key, ttl, **_condition(index)), end, repeatable=True)
 
     def delete(self, key: str, index: Revision | None, *, end: Instant) -> Etcd2Node | None:
@@ -122,9 +122,9 @@ class Etcd2Client:
     def write_compared(
         self, key: str, index: Revision | None, write: ComparedWrite, same: Callable[[Etcd2Node], bool], end: Instant
     ) -> Etcd2Node | None:
-        """What `write(index)` answers; as long as the key is the `same`, tried again with the index it has now.
+        """Returns `write(index)`. If the comparison fails but the key is still the `same`, retries with its current index.
 
-        v2 compares with the index of the last change, which every refresh moves.
+        This is needed because v2 compares the index of the last change, which every refresh moves.
         """
         for _ in range(_TRIES):
             if answer := write(index):
@@ -136,7 +136,7 @@ class Etcd2Client:
         raise StoreUnreachable("etcd is too busy", detail=f"{key} was refreshed each time before it could be compared")
 
     def open_watch(self, directory: str, since: Revision, timeout: Seconds) -> tuple[str, Stream]:
-        """A server, and its answer that comes with the next change after `since`. Raises StoreUnreachable."""
+        """Returns a server and a stream that delivers the next change after `since`. Raises StoreUnreachable."""
         start = {"waitIndex": str(since + 1)} if since else {}
         query = urlencode({"wait": "true", "recursive": "true", **start})
 
@@ -164,7 +164,7 @@ class Etcd2Client:
         return None if answer is None else _node(answer)
 
     def _request(self, call: Callable[[Any], Any], end: Instant, *, repeatable: bool) -> Any:
-        """What python-etcd makes of the answer; None: a comparison failed."""
+        """Runs `call` with retries. Returns python-etcd's result, or None if a comparison failed."""
 
         def attempt(url: str, timeout: Seconds) -> Any:
             client = _Client(self._http, url, self._headers(), timeout, self._check_cluster)
@@ -182,13 +182,13 @@ class Etcd2Client:
         return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
 
     def _check_cluster(self, url: str, cluster: str) -> None:
-        """A server that was learnt must be of the cluster that was asked first. Raises NotSent."""
+        """Checks that a learnt server belongs to the cluster that answered first. Raises NotSent."""
         self._cluster = self._cluster or cluster
         if url not in self._access.urls and cluster != self._cluster:
             raise NotSent(f"{url} is not known to be of the same etcd cluster")
 
     def _learn(self, url: str, timeout: Seconds) -> None:
-        """Now and then, where the other servers of the cluster are; without them it goes on."""
+        """Asks for the cluster's other servers now and then. A failure is ignored."""
         if not self._access.learn_members or self._clock.now() < self._learn_at:
             return
         self._learn_at = Instant(self._clock.now() + etcd_options.LEARN_EVERY)
@@ -204,7 +204,7 @@ class Etcd2Client:
 
 
 def _condition(index: Revision | None) -> dict[str, object]:
-    """As python-etcd takes it."""
+    """The condition as python-etcd's arguments."""
     if index is None:
         return {}
     return {"prevIndex": index} if index else {"prevExist": False}
@@ -221,9 +221,9 @@ def _node(result: Any) -> Etcd2Node:
 
 
 def _check_comparison(said: Mapping[str, object], status: int) -> None:
-    """Raises NotSent, NoReply or StoreUnreachable for any error answer but that of a comparison that failed.
+    """Raises NotSent, NoReply or StoreUnreachable for any error answer except a failed comparison.
 
-    What is not known may have been done.
+    An unknown error may follow an applied write.
     """
     code = number(said.get("errorCode"))
     if code in _NOT_AS_EXPECTED:
@@ -241,7 +241,7 @@ def _check_comparison(said: Mapping[str, object], status: int) -> None:
 
 
 class _Client(etcd.Client):  # type: ignore[misc]
-    """python-etcd's client for one request: over our pool, within one deadline."""
+    """python-etcd's client for one request. It sends through `net.Http`, within one deadline."""
 
     def __init__(
         self, http: Http, url: str, headers: Mapping[str, str], timeout: Seconds, check_cluster: Callable[[str, str], None]
@@ -256,7 +256,7 @@ class _Client(etcd.Client):  # type: ignore[misc]
         self.index = 0
 
     def api_execute(self, path: str, method: str, params: Mapping[str, object] | None = None, timeout: object = None) -> Any:
-        """A successful answer, as urllib3 1 has it; else raises an error of the library."""
+        """Returns a successful answer in the form of urllib3 1, or raises one of python-etcd's errors."""
         form = urlencode(dict(params or {}))
         target = self._url + quote(path, safe="/")
         headers, body = dict(self._own_headers), None

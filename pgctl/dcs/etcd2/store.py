@@ -1,22 +1,20 @@
-"""etcd's v2 API as the store: keys with a ttl of their own. For clusters that still have it; a new one wants `etcd3`.
+"""etcd's v2 API as the store, for existing clusters. New clusters should use `etcd3`.
 
-No other process holds a key of this one before the deadline that it was given, on two conditions that only an operator can
-keep (1 and 5). v2 has neither leases nor transactions over several keys.
+Claim: no other process holds a key of this one before the deadline that it was given. This needs two conditions that only an
+operator can keep (1 and 5). v2 has neither leases nor transactions over several keys; each key has its own ttl.
 
-1. *Time.* A ttl is whole seconds, rounded up. The server that is asked turns it into an instant of its wall clock, and
-   etcd's leader removes the key when its own wall clock says so, looked at twice a second: so late by half a second, and,
-   from before the request was sent, never early, if the servers' clocks agree and do not jump. That is the first
-   condition: their skew must stay below the fence's margin (`ttl / 6`, 1 to 5 s). v3 counts on monotonic clocks.
-2. *Several keys, one lease* is what `Etcd2Lease` makes of it: it refreshes all, in its own order, and counts on the one
-   that ends first.
-3. *Comparing.* v2 compares with the index of the last change, which every refresh moves. A key that expires is therefore
-   known to the others by the index at which it was made. When a comparison fails, the key is read and compared again: a
-   refresh is no change.
-4. *Guards.* `hold` checks them, creates the key, and checks them again: it gives the key back if one has changed. Until
-   then others may see a leader that never was; they do nothing about it but wait. If the second check fails, the outcome
-   is unknown, and the first one is all there was.
-5. *Names.* Processes differ only in what they write. The second condition is that no two members have one
-   name at one time: the agent's guard against a second one of its name is needed more here than elsewhere.
+1. *Time.* A ttl is rounded up to whole seconds. The server that gets the request converts it to a time on its wall clock.
+   etcd's leader checks its own wall clock twice a second, and removes the key then. So a key may expire half a second late.
+   Counted from before the request was sent it never expires early, if the servers' clocks agree and do not jump. The first
+   condition is that their skew stays below the fence's margin (`ttl / 6`, 1 to 5 s). v3 uses monotonic clocks.
+2. *One lease for several keys.* `Etcd2Lease` refreshes all keys in order, and relies on the one that expires first.
+3. *Comparing.* v2 compares the index of the last change, which every refresh moves. So the revision of an expiring key is
+   the index of its creation. When a comparison fails, the key is read and compared again: a refresh is not a change.
+4. *Guards.* `hold` checks them, creates the key, and checks them again. It deletes the key if a guard has changed. Until
+   then others may see a leader that never led, and only wait. If the second check gets no answer, the outcome is unknown and
+   only the first check was made.
+5. *Names.* Processes differ only in what they write. The second condition is that no two members have the same name at the
+   same time. So the agent's check for a duplicate name matters more here than with other stores.
 """
 
 import json
@@ -40,7 +38,7 @@ from pgctl.units import Instant, Seconds
 
 @dataclass(frozen=True, slots=True)
 class LeasedKey:
-    """A key on the lease. `created` 0: sent after the index `sent_after`, not answered."""
+    """A key on the lease. `created` is 0 if its write was sent after the index `sent_after` and not answered."""
 
     value: str
     created: Revision
@@ -52,17 +50,17 @@ class LeasedKey:
 
 
 class Etcd2Lease(LeaseTurn):
-    """The lease of one process, of which etcd v2 has none: each key has a ttl of its own, and all are refreshed together.
+    """Emulates the lease of one process: each key has its own ttl, and all are refreshed together. Keys are absolute.
 
-    The deadline is that of the key that ends first, counted from before the first refresh was sent. When the leader key is
-    gone, or another process made it again, the lease has ended, whatever other keys are still there.
+    The deadline is that of the key that expires first, counted from before the first refresh was sent. The lease ends when
+    the leader key is gone or another process has created it again, whatever other keys remain.
 
-    A refresh carries its ttl, and one that was given up on may still arrive after a newer one, which gave more. So the
-    leader key is refreshed on condition that it is as it was last seen: the late refresh finds it changed.
+    A refresh carries its ttl. One that timed out may still arrive after a newer one that gave more time. So the leader key
+    is refreshed only if it is as last seen, and the late refresh fails.
 
-    A key is ours when it has the index at which etcd made it for us: that stays while a key is refreshed or swapped, and no
-    later key of that name has it. A key whose making was sent and never answered is recognised by its value and by having
-    been made after it was sent. Keys are absolute here.
+    A key is ours if it has the index at which etcd created it for us. That index survives refreshes and swaps, and no later
+    key of that name has it. If the creation was never answered, the key is recognized by its value and by having been
+    created after the request was sent.
     """
 
     def __init__(self, client: Etcd2Client, leader_key: str, clock: Clock) -> None:
@@ -78,7 +76,7 @@ class Etcd2Lease(LeaseTurn):
         return self._deadline
 
     def owns(self, node: Etcd2Node) -> bool:
-        """Whether that key, as read, is on the lease; one whose making was never answered is recognised now."""
+        """Whether this key is on the lease. A key whose creation was never answered is recognized here."""
         with self._state:
             leased = self._keys.get(node.key)
             if leased is None or not leased.matches(node):
@@ -87,7 +85,7 @@ class Etcd2Lease(LeaseTurn):
             return True
 
     def ttl_for_key(self, ttl: Seconds) -> int:
-        """The ttl for another key, in etcd's whole seconds, so that it ends with the lease; begun where there is none."""
+        """The ttl in whole seconds with which a new key ends with the lease. Starts a lease if there is none."""
         now = self._clock.now()
         with self._state:
             if not self._keys or self._deadline <= now:
@@ -96,7 +94,7 @@ class Etcd2Lease(LeaseTurn):
             return max(1, math.ceil(self._deadline - now))
 
     def extend(self, ttl: Seconds, end: Instant) -> None:
-        """The keys that are there, from now on for `ttl`; a lease of that length is begun where there is none."""
+        """Extends the existing keys to `ttl` from now, or starts a lease of that length."""
         sent = self._clock.now()
         if not self._keys or not isinstance(self._refresh(ttl, end), Applied):
             with self._state:
@@ -104,7 +102,7 @@ class Etcd2Lease(LeaseTurn):
                 self._deadline = Instant(sent + ttl)
 
     def write(self, key: str, value: str, ttl: int, index: Revision | None, end: Instant) -> Etcd2Node | None:
-        """Writes a key on the lease, compared as `Etcd2Client.write` does. While the outcome is unknown, it may be ours."""
+        """Writes a key on the lease, compared as in `Etcd2Client.write`. After an unknown outcome the key may be ours."""
         after = self._client.index
         try:
             written = self._client.write(key, value, index, ttl=ttl, end=end)
@@ -129,7 +127,7 @@ class Etcd2Lease(LeaseTurn):
         return self._refresh(ttl, Instant(self._clock.now() + budget))
 
     def _refresh(self, ttl: Seconds, end: Instant) -> WriteResult:
-        """The leader key first: the lease ends with it, so it must not wait behind the others."""
+        """Refreshes the leader key first: the lease ends with it, so it must not wait behind the others."""
         sent = self._clock.now()
         with self._state:
             keys = sorted(self._keys.items(), key=lambda item: item[0] != self._leader_key)
@@ -149,7 +147,7 @@ class Etcd2Lease(LeaseTurn):
         return Applied(last, self._deadline)
 
     def _refresh_key(self, key: str, leased: LeasedKey, ttl: int, end: Instant) -> Etcd2Node | None:
-        """The key, if it is there and ours. Only the member writes its key, so one that was made again will do."""
+        """Returns the key if it exists and is ours. Only its member writes a member key, so a recreated one counts."""
 
         def refresh(index: Revision | None) -> Etcd2Node | None:
             return self._client.refresh(key, ttl, index, end=end) if index else None
@@ -178,7 +176,7 @@ class Etcd2Store(Store):
     """One cluster in etcd v2."""
 
     def __init__(self, section: StoreSection, clock: Clock, find: Finder | None = None) -> None:
-        """`find` where DNS says where etcd is. Raises ConfigError for wrong options. Nothing is asked yet."""
+        """`find` locates etcd by DNS. Raises ConfigError for wrong options. Sends no request."""
         super().__init__(clock)
         self._client = Etcd2Client(etcd_options.read_options("etcd", section.options), clock, find)
         self._base = keys.base_path(section.namespace, section.scope)
@@ -223,7 +221,7 @@ class Etcd2Store(Store):
     def hold(
         self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = store.NO_GUARD, budget: Seconds
     ) -> WriteResult:
-        """The guards are checked just before and once more after: see the theory."""
+        """Checks the guards just before and after the write: see point 4 at the head of this file."""
         path = f"{self._base}/{keys.LEADER}"
         with self._lease.turn(budget) as end:
             self._lease.extend(ttl, end)
@@ -240,15 +238,15 @@ class Etcd2Store(Store):
         return self._lease.renew(ttl, budget)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        """One answer for each change, and none for a refreshed key.
+        """etcd answers once for each change, and not for a refresh.
 
-        etcd keeps the last thousand changes; what is older is gone, and then anything may have changed.
+        It keeps the last thousand changes. If `since` is older, anything may have changed.
         """
 
         def begin(at: Revision, timeout: Seconds) -> Opened:
             url, stream = self._client.open_watch(self._base, at, timeout)
             index = Revision(int(stream.headers.get("x-etcd-index", "0")))
-            if at and index < at:  # another store than before, its count begun again
+            if at and index < at:  # the store was replaced, and its index restarted
                 stream.close()
                 return begin(Revision(0), timeout)
             if not at:
@@ -275,7 +273,7 @@ class Etcd2Store(Store):
         self._client.close()
 
     def _compared(self, key: str, expect: Revision | None, write: ComparedWrite, end: Instant) -> WriteResult:
-        """What became of a write that compares `key` with `expect`."""
+        """Runs a write that compares `key` with `expect`."""
         result = self._client.write_compared(f"{self._base}/{key}", expect, write, lambda node: node.revision == expect, end)
         return Applied(result.revision) if result else store.COMPARISON_FAILED
 
@@ -294,7 +292,7 @@ class Etcd2Store(Store):
         return all(revisions.get(f"{self._base}/{name}", store.ABSENT) == revision for name, revision in guard.items())
 
     def _keep_if_guarded(self, guard: Mapping[str, Revision], created: Etcd2Node, end: Instant) -> bool:
-        """Whether the guards hold now that the key is ours; else it is given back. Raises OutcomeUnknown."""
+        """Checks the guards again now that the key is ours, and deletes it if they fail. Raises OutcomeUnknown."""
         try:
             if self._guards_hold(guard, end):
                 return True

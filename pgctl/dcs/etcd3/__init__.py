@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""etcd 3 as the store. `store` has the proof of its lease."""

@@ -1,9 +1,9 @@
-"""Requests to etcd's v3 JSON gateway on several endpoints: failover, retries, authentication. Knows no key.
+"""Requests to etcd's v3 JSON gateway, with failover between endpoints, retries and authentication.
 
-A request that changes something is sent once: to the next endpoint, or again, only when it certainly did nothing.
+A write is sent again, or to the next endpoint, only if it certainly had no effect.
 
-Where one endpoint is configured, the other members of its cluster are learnt from it. An advertised address may mean another
-host here, so what was learnt must say that it is of the same cluster before it gets a password or is asked anything else.
+If one endpoint is configured, the other members are learnt from it. An advertised address may resolve to a different host
+here. So a learnt member must report the same cluster id before it gets a password or any other request.
 """
 
 import logging
@@ -25,11 +25,11 @@ from pgctl.units import Instant, Seconds
 _LOG = logging.getLogger(__name__)
 _KNOCK_WITHIN = 1.0
 _BY_MAJORITY = ("/kv/range", "/kv/txn", "/lease/grant")
-"""Answered only once a majority has confirmed the leader (a range, because none here is `serializable`)."""
+"""Calls that etcd answers only after a majority has confirmed its leader. No range here is `serializable`."""
 
 
 class Etcd3Client:
-    """May be used from several threads."""
+    """Thread-safe."""
 
     def __init__(self, access: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
         """Raises ConfigError for unusable TLS files."""
@@ -38,14 +38,14 @@ class Etcd3Client:
         self._http = Http(access.tls, clock=clock)
         self._endpoints = Endpoints("etcd", access.urls, clock, find)
         self._prefixes: dict[str, tuple[str, Instant]] = {}
-        """Endpoint → path prefix, and until when that and the endpoint's list of members count as known."""
+        """Endpoint → its path prefix, and when to ask again for that and for its members."""
         self._cluster = ""
-        """Its id, once its members have been listed."""
+        """The cluster's id, once its members have been listed."""
         self._without_http: set[str] = set()
-        """Advertised addresses that have been said to speak gRPC alone."""
+        """Advertised addresses that speak only gRPC, and have been logged."""
         self._token = ""
         self._confirmed: dict[str, Instant] = {}
-        """Member → when the last request was sent that it answered with a majority's consent."""
+        """Member → when the last request in `_BY_MAJORITY` that it answered was sent."""
 
     def log_in_with(self, access: EtcdOptions) -> None:
         """Uses these credentials, certificates and addresses from the next request on. Raises ConfigError for TLS files.
@@ -60,9 +60,9 @@ class Etcd3Client:
         last.close()
 
     def call(self, path: str, body: Document, *, end: Instant, repeatable: bool) -> Document:
-        """The answer of the first endpoint that gives one, tried until the budget ends.
+        """Returns the first answer of any endpoint, trying until `end`.
 
-        Raises StoreUnreachable, such as Refusal; and OutcomeUnknown unless it is `repeatable`.
+        Raises StoreUnreachable, such as Refusal, and OutcomeUnknown unless the call is `repeatable`.
         """
         renewed = False
 
@@ -80,19 +80,19 @@ class Etcd3Client:
         return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
 
     def confirmed(self, member: str | None = None) -> Instant:
-        """When the last request was sent that this member, or any, answered with a majority's consent; 0: none yet."""
+        """When the last request that needs a majority was sent, of those that this or any member answered; 0 if none."""
         known = tuple(self._confirmed.values()) if member is None else (self._confirmed.get(member, Instant(0)),)
         return max(known, default=Instant(0))
 
     def stream(self, path: str, body: Document, *, budget: Seconds) -> tuple[str, Stream]:
-        """An endpoint and its answer that goes on; one round over the endpoints. Raises StoreUnreachable."""
+        """Opens a stream, in one round over the endpoints. Returns the endpoint too. Raises StoreUnreachable."""
         try:
             return self._endpoints.ask(partial(self._open_stream, path, body), budget=budget, repeatable=True)
         except (NotSent, NoReply, Refusal) as error:
             raise StoreUnreachable("etcd cannot be watched", detail=str(error)) from error
 
     def distrust(self, url: str) -> None:
-        """Asks this endpoint last from now on, and authenticates again: a stream may have ended with the token."""
+        """Asks this endpoint last from now on, and authenticates again: the stream may have ended with its token."""
         self._endpoints.distrust(url)
         self._token = ""
 
@@ -100,7 +100,7 @@ class Etcd3Client:
         self._http.close()
 
     def _post(self, url: str, path: str, body: Document, timeout: Seconds) -> Document:
-        """One answer of one endpoint. Raises NotSent, NoReply, Refusal."""
+        """Sends one request to one endpoint. Raises NotSent, NoReply, Refusal."""
         deadline = Instant(self._clock.now() + timeout)
         target, headers = self._address_and_headers(url, path, deadline)
         sent = self._clock.now()
@@ -126,7 +126,7 @@ class Etcd3Client:
         return url, stream
 
     def _address_and_headers(self, url: str, path: str, deadline: Instant) -> tuple[str, Mapping[str, str]]:
-        """The address of a call and its headers. Nothing was asked for yet, so every failure is NotSent."""
+        """Prepares a call. The call itself has not been sent yet, so every failure is NotSent."""
         try:
             prefix, until = self._prefixes.get(url, ("", Instant(0)))
             if self._clock.now() >= until:
@@ -158,7 +158,7 @@ class Etcd3Client:
         self._endpoints.learn([each for each in members if self._speaks_http(each, timeout)])
 
     def _cluster_at(self, base: str, timeout: Seconds) -> str:
-        """The id of the cluster. A watch that is asked for names it in every version, also when it is refused."""
+        """Asks for the cluster's id. In every version the answer to a watch has it, even if the watch is refused."""
         body = json_body({"create_request": {"key": messages.b64("/")}})
         stream = self._http.stream("POST", f"{base}/watch", body=body, timeout=timeout)
         try:
@@ -169,7 +169,7 @@ class Etcd3Client:
             stream.close()
 
     def _list_members(self, base: str, timeout: Seconds) -> tuple[str, tuple[str, ...]]:
-        """As `messages.read_members`; nothing where that is not told. A token ends at each member for itself."""
+        """As `messages.read_members`; empty if etcd does not tell. Tokens expire separately at each member."""
         for known in (self._token, ""):
             token = known or self._authenticate(base, timeout)
             headers = {"authorization": token} if token else {}
@@ -183,7 +183,7 @@ class Etcd3Client:
         return "", ()
 
     def _speaks_http(self, url: str, timeout: Seconds) -> bool:
-        """Whether a member may be asked at this address. One for gRPC alone breaks off; one that is down may come back."""
+        """Whether this address may be used. A gRPC-only address drops the connection; a member that is down may return."""
         if url in self._endpoints.urls:
             return True
         try:
@@ -199,7 +199,7 @@ class Etcd3Client:
         return True
 
     def _authenticate(self, base: str, timeout: Seconds) -> str:
-        """A token; empty when none is needed. Raises NoReply, and Refusal for a wrong password."""
+        """Gets a token; empty if none is needed. Raises NoReply, and Refusal for a wrong password."""
         if not self._access.username:
             return ""
         body = json_body({"name": self._access.username, "password": self._access.password})

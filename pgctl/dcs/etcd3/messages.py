@@ -1,7 +1,7 @@
-"""What is sent to etcd's v3 JSON gateway and what it answers, as values. Pure.
+"""Builds requests for etcd's v3 JSON gateway, and parses its answers. Pure.
 
-Keys and values are base64, 64-bit integers are decimal strings, and an absent number is 0 (proto3 JSON). Keys here are
-absolute. Source: etcd.io/docs/v3.5/dev-guide/api_grpc_gateway.
+Keys and values are base64, 64-bit integers are decimal strings, and an absent number is 0 (proto3 JSON). Keys are absolute.
+Source: etcd.io/docs/v3.5/dev-guide/api_grpc_gateway.
 """
 
 import base64
@@ -20,7 +20,7 @@ Document = Mapping[str, object]
 mapping, number, rows = json_values.fields, json_values.number, json_values.rows
 
 _REFUSED_CODES = frozenset({3, 5, 6, 7, 8, 9, 11, 12, 16})
-"""gRPC codes with which etcd answers before it proposes anything to its log; others may come after."""
+"""gRPC codes that etcd returns before it proposes anything to its log. Others may come afterwards."""
 _NOT_DONE_TEXTS = (
     "etcdserver: no leader",
     "not a primary lessor",
@@ -40,11 +40,11 @@ _PLAIN = {
         "pgctl speaks to etcd's JSON gateway: start etcd without --enable-grpc-gateway=false.",
     ),
 }
-"""What etcd says without JSON, what that means, and what to do."""
+"""etcd's plain-text errors, with their outcome and a hint."""
 
 
 class WatchMessage(NamedTuple):
-    """One message of a watch. `compacted`: changes were missed; `ended`: why the server gave the watch up."""
+    """One message of a watch. `compacted` means that changes were missed; `ended` is why the server cancelled it."""
 
     revision: Revision
     keys: tuple[tuple[str, Revision], ...] = ()
@@ -58,7 +58,7 @@ def b64(text: str) -> str:
 
 
 def unb64(value: object) -> str:
-    """Bytes that are no UTF-8 are replaced: a document of another program must not stop us."""
+    """Decodes base64. Invalid UTF-8 is replaced, so that another program's document cannot stop us."""
     return base64.b64decode(str(value or "")).decode("utf-8", "replace")
 
 
@@ -91,7 +91,7 @@ def read_snapshot(reply: Document, prefix: str, leases: Container[int]) -> Snaps
 
 
 def is_at(key: str, revision: Revision) -> dict[str, object]:
-    """Compare: the key is at that revision; 0: it does not exist."""
+    """A comparison that the key is at this revision; 0 means absent."""
     if revision:
         return {"key": b64(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(revision)}
     return {"key": b64(key), "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
@@ -115,11 +115,10 @@ def read_watch_message(result: Document) -> WatchMessage:
 
 
 def read_answer(status: int, body: bytes) -> Document:
-    """The document of an answer; of one that is a stream, its first `result`. Raises Refusal, NotSent, NoReply.
+    """Parses an answer, or the first `result` of a stream. Raises Refusal, NotSent, NoReply.
 
-    Streams carry their errors with status 200. What is no JSON, or has no header as every answer of etcd has, comes from
-    something in between and leaves the outcome unknown. An absent number is a zero, so `{}` would read as a lease that has
-    ended.
+    Streams carry their errors with status 200. An answer that is not JSON or lacks etcd's header comes from a proxy, and the
+    outcome is unknown. Otherwise `{}` would look like an expired lease, because an absent number is zero.
     """
     try:
         document = mapping(json.loads(body.split(b"\n", 1)[0] if status == 200 else body))
@@ -139,7 +138,7 @@ def read_answer(status: int, body: bytes) -> Document:
 
 
 def _plain_error(status: int, body: bytes) -> NotSent | NoReply | Refusal:
-    """The error for an answer that is no JSON: etcd's own text, or that of a proxy."""
+    """The error for an answer that is not JSON: etcd's own text, or a proxy's."""
     words = body.decode("utf-8", "replace").strip()
     for known, (meaning, hint) in _PLAIN.items():
         if status >= 400 and words.startswith(known):
@@ -148,7 +147,7 @@ def _plain_error(status: int, body: bytes) -> NotSent | NoReply | Refusal:
 
 
 def outcome(code: int, text: str) -> RequestOutcome:
-    """The outcome of a gRPC code and its text. Texts decide before codes: etcd uses some codes for several things."""
+    """Classifies a gRPC error. The text takes precedence, because etcd uses some codes for several things."""
     if any(words in text for words in _TOKEN_TEXTS):
         return RequestOutcome.TOKEN_REFUSED
     if "requested lease not found" in text:
@@ -159,13 +158,13 @@ def outcome(code: int, text: str) -> RequestOutcome:
 
 
 def read_members(reply: Document) -> tuple[str, tuple[str, ...]]:
-    """The cluster's id, and the client addresses that its members advertise, but for learners: they answer nothing."""
+    """Returns the cluster's id and its members' client addresses. Learners are omitted, because they answer nothing."""
     lists = [row.get("clientURLs") for row in rows(reply.get("members")) if not row.get("isLearner")]
     return cluster(reply), tuple(str(url).rstrip("/") for urls in lists if isinstance(urls, list) for url in urls)
 
 
 def api_prefix(version: Document) -> str | None:
-    """`/v3` or its older name, by the cluster's version; None when that is too old or not settled yet."""
+    """`/v3` or its older name; None if the cluster's version is too old or not decided yet."""
     major, _, minor = str(version.get("etcdcluster", "")).partition(".")
     if not major.isdigit() or (at := (int(major), number(minor.split(".")[0]))) < (3, 3):
         return None

@@ -1,8 +1,8 @@
-"""etcd 3 as the store, over its JSON gateway: the default.
+"""etcd 3 as the store, over its JSON gateway. This is the default store.
 
-A process has one lease, on its member key and, if it leads, on the leader key, as Patroni members have it: so both kinds
-share a cluster. `hold` compares absence and guards in one transaction. Its lease is extended in a request before that, so
-that the deadline it answers is a whole ttl.
+A process has one lease. It carries the member key and, for the leader, the leader key. Patroni does the same, so both can
+share a cluster. `hold` compares absence and guards in one transaction. It extends the lease just before, so that the
+deadline is a whole ttl away.
 """
 
 import contextlib
@@ -27,31 +27,31 @@ from pgctl.units import Instant, Seconds
 
 _REVOKE_WITHIN = Seconds(1.0)
 _RECENT = 1 / 12
-"""Part of the ttl by which a renewal may count from earlier, to save a request;"""
+"""The fraction of the ttl for which the leader's renewal may rely on an earlier read, which saves a request."""
 _RECENT_FOLLOWER = 1 / 2
-"""and for a member that does not lead."""
+"""The same for a member that does not lead."""
 
 
 class Etcd3Lease(GrantedLease[int]):
-    """Known by its number. No other process holds its keys before its deadline.
+    """A lease in etcd, identified by its number. No other process holds its keys before its deadline.
 
-    A grant goes through etcd's log, and etcd keeps the lease for at least the ttl that it granted, from when it
-    received the request; the holder counts the same time from before it sent it.
+    A grant goes through etcd's log. etcd keeps the lease for at least the granted ttl from when it received the request. The
+    holder counts the same time from before it sent the request.
 
-    A renewal goes to no log: a server that takes itself for etcd's leader resets a timer in memory. One whose disk
-    hangs does not hear that it was replaced, and goes on renewing what its successor lets expire (etcd 3.4 before .31,
-    3.5 before .13; later ones look first, but not when a member passes the renewal on). So a renewal counts only if the
-    member that answers it has answered, shortly before, a request that needs a majority:
+    A renewal skips that log: a server that considers itself etcd's leader resets a timer in memory. If its disk hangs, it
+    does not learn that it was replaced, and keeps renewing leases that its successor lets expire. This happens in etcd 3.4
+    before .31 and 3.5 before .13. Later versions check first, but not when a member forwards the renewal. So a renewal
+    counts only if the member that answers it has just answered a request that needs a majority.
 
-    Let it be sent at p. When it was answered, the member knew a leader L whom a majority had confirmed after p, and it
-    never goes back to an earlier one. So it is L, or a later leader, that resets the timer. If L still leads, that was
-    after p. If not, its successor was elected after p, and a new leader gives every lease its whole ttl. In both cases
-    no other process can hold the keys before `p + ttl`. A reading that the agent has just made will do for p; else one
-    key is read. That a lease has ended is believed on the same condition.
+    Suppose that request was sent at p. When it was answered, the member knew a leader L that a majority had confirmed after
+    p, and it never returns to an earlier leader. So L or a later leader resets the timer. If L still leads, that was after
+    p. If not, its successor was elected after p, and a new leader gives every lease its whole ttl. In both cases no other
+    process can hold the keys before `p + ttl`. A recent read by the agent serves as that request; otherwise one key is read.
+    An answer that the lease has ended is trusted on the same condition.
     """
 
     def __init__(self, client: Etcd3Client, key: str, clock: Clock) -> None:
-        """`key` is one that may be read."""
+        """`key` is any key that this user may read."""
         super().__init__(clock)
         self._client = client
         self._readable = {"key": messages.b64(key), "count_only": True}
@@ -90,7 +90,7 @@ class Etcd3Store(LeasedStore[int]):
     """`Etcd3Lease` has the proof."""
 
     def __init__(self, section: StoreSection, clock: Clock, find: Finder | None = None) -> None:
-        """`find` where DNS says where etcd is. Raises ConfigError for wrong options. Nothing is asked yet."""
+        """`find` locates etcd by DNS. Raises ConfigError for wrong options. Sends no request."""
         self._client = Etcd3Client(etcd_options.read_options("etcd3", section.options), clock, find)
         base = keys.base_path(section.namespace, section.scope)
         super().__init__(base, Etcd3Lease(self._client, f"{base}/{keys.LEADER}", clock), clock)
@@ -125,7 +125,7 @@ class Etcd3Store(LeasedStore[int]):
         def note(line: bytes, at: Revision) -> Revision:
             message = messages.read_watch_message(messages.read_answer(200, line))
             if message.compacted or message.created and message.revision < at:
-                return Revision(0)  # what we missed was compacted away; or another store than before, its count begun again
+                return Revision(0)  # the missed changes were compacted, or the store was replaced
             if message.ended:
                 raise NoReply("etcd ended the watch", detail=message.ended)
             if message.created and not at:

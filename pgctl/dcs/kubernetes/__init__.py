@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""Kubernetes as the store. `observed` has the proof of its lease."""

@@ -1,10 +1,10 @@
-"""Requests to the Kubernetes REST API: retries, throttling, credentials that change, several servers. Knows no key.
+"""Requests to the Kubernetes REST API, with retries, throttling, changing credentials and several servers.
 
-What an answer means for a write: with 429 it was turned away unread; other answers below 500 are a refusal that changed
-nothing; from 500 on the server gave up on something that it may have done. A Retry-After is kept to.
+Status 429 means that a write was not read. Any other error below 500 is a refusal that changed nothing. From 500 on the
+write may have been applied. Retry-After is honored.
 
-With `bypass_api_service` the servers behind the service are asked directly: a server that hangs then costs its share of a
-request's time, not all of it. Source: kubernetes.io/docs/reference/using-api/api-concepts.
+With `bypass_api_service` the servers behind the service are asked directly. A hanging server then costs only its share of a
+request's time. Source: kubernetes.io/docs/reference/using-api/api-concepts.
 """
 
 import logging
@@ -48,7 +48,7 @@ T = TypeVar("T")
 
 
 class KubernetesRefusal(StoreUnreachable):
-    """The server answers, and changed nothing; asking again does not help. `code` is the HTTP status."""
+    """The server refused the request and changed nothing; a retry does not help. `code` is the HTTP status."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__("Kubernetes refused the request", detail=text, hint=_HINTS.get(code, ""))
@@ -56,7 +56,7 @@ class KubernetesRefusal(StoreUnreachable):
 
 
 class Throttled(NotSent):
-    """Turned away before it was looked at; `after` seconds it may come again."""
+    """The server did not read the request. It may be sent again in `after` seconds."""
 
     def __init__(self, text: str, after: Seconds) -> None:
         super().__init__("Kubernetes asks to wait", detail=text)
@@ -64,10 +64,10 @@ class Throttled(NotSent):
 
 
 class KubernetesClient:
-    """May be used from several threads."""
+    """Thread-safe."""
 
     def __init__(self, options: Section, clock: Clock, *, service_account: str = credentials.SERVICE_ACCOUNT) -> None:
-        """Raises ConfigError; StoreUnreachable when a person could not log in. An agent logs in with its first request."""
+        """Raises ConfigError, or StoreUnreachable if an interactive login fails. An agent logs in at its first request."""
         self._load = partial(credentials.read_access, options, service_account=service_account)
         self._clock = clock
         try:
@@ -87,9 +87,9 @@ class KubernetesClient:
         return self._access.namespace
 
     def call(self, method: str, path: str, end: Instant, *, body: object = None, repeatable: bool = True) -> Document:
-        """The answer of a server, tried until `end`.
+        """Returns a server's answer, trying until `end`.
 
-        Raises StoreUnreachable, such as KubernetesRefusal; OutcomeUnknown unless `repeatable`.
+        Raises StoreUnreachable, such as KubernetesRefusal, and OutcomeUnknown unless the call is `repeatable`.
         """
         self._refresh(self._left(end))
 
@@ -105,7 +105,7 @@ class KubernetesClient:
         return self._logged_in(lambda: self._endpoints.until_answered(send, end, repeatable=repeatable), end)
 
     def stream(self, path: str, end: Instant) -> Stream:
-        """An answer that goes on. Raises StoreUnreachable, such as KubernetesRefusal; Throttled. It is not waited for."""
+        """Opens a stream. Raises StoreUnreachable, such as KubernetesRefusal, or Throttled, for which the caller waits."""
         self._refresh(self._left(end))
 
         def ask() -> Stream:
@@ -122,7 +122,7 @@ class KubernetesClient:
         self._http.close()
 
     def _logged_in(self, ask: Callable[[], T], end: Instant) -> T:
-        """What `ask` returns; it is called again with new credentials if the present ones are refused."""
+        """Returns `ask()`. If the credentials are refused, gets new ones and calls it once more."""
         access = self._access
         try:
             return ask()
@@ -132,7 +132,7 @@ class KubernetesClient:
             self._log_in_again(access, self._left(end))
             return ask()
         except StoreUnreachable:
-            self._read_at = Instant(0)  # the authorities may have changed: they are read before the next call
+            self._read_at = Instant(0)  # the CA may have changed: read it again before the next call
             raise
 
     def _left(self, end: Instant) -> Seconds:
@@ -158,9 +158,10 @@ class KubernetesClient:
         raise NoReply(f"a watch was answered with status {stream.status}")
 
     def _read_response(self, response: Response) -> Document:
-        """The document of an answer. Raises KubernetesRefusal, NotSent, NoReply.
+        """Parses an answer. Raises KubernetesRefusal, NotSent, NoReply.
 
-        What is no object and no Status is not the API server's: a gateway's 404 does not make a leader's object vanish.
+        An answer that is neither an object nor a Status is not the API server's. So a gateway's 404 cannot make the leader's
+        object look deleted.
         """
         document = fields(json_values.load(response.body.decode(errors="replace")))
         if 200 <= response.status < 300 and _is_object(document):
@@ -187,14 +188,14 @@ class KubernetesClient:
             self._connect(access)
 
     def _connect(self, access: KubernetesAccess) -> None:
-        """Begins again, with the certificates of that access."""
+        """Starts over with the server and certificates of `access`."""
         self._http = Http(access.tls, clock=self._clock)
         self._access = access
         self._endpoints = Endpoints("Kubernetes", [access.server], self._clock)
         self._servers_found_at = Instant(0)
 
     def _log_in(self, timeout: Seconds) -> None:
-        """Asks the plugin of the kubeconfig, if there is one, unless its last word still counts. Raises StoreUnreachable."""
+        """Runs the kubeconfig's plugin, if any, unless its last credential is still valid. Raises StoreUnreachable."""
         if self._access.plugin is None:
             return
         with self._logging_in:
@@ -208,7 +209,7 @@ class KubernetesClient:
             self._access, self._credential = access, credential
 
     def _log_in_again(self, refused: KubernetesAccess, left: Seconds) -> None:
-        """Logs in with the present files and programs, unless another thread has done so. Raises StoreUnreachable."""
+        """Reloads the credentials and logs in, unless another thread has done so. Raises StoreUnreachable."""
         with self._logging_in:
             if self._access is refused:
                 self._credential = None
@@ -222,7 +223,7 @@ class KubernetesClient:
         """Reads credentials again once a minute; with the bypass, looks for the servers every few seconds."""
         now = self._clock.now()
         if now - self._read_at > _CREDENTIALS_AGE:
-            with suppress(ConfigError):  # half-written: what we have may still be good, and is tried again in a minute
+            with suppress(ConfigError):  # a half-written file: keep the old credentials for another minute
                 self._read_access()
         self._log_in(budget)
         if self._bypass and now - self._servers_found_at > _SERVERS_AGE:
@@ -230,7 +231,7 @@ class KubernetesClient:
             self._find_servers(Seconds(budget / 3))
 
     def _find_servers(self, timeout: Seconds) -> None:
-        """The servers behind the service, and the service itself last."""
+        """Looks up the servers behind the service. The service itself is asked last."""
         service = self._access.server
         try:
             path = "/api/v1/namespaces/default/endpoints/kubernetes"
@@ -261,7 +262,7 @@ def server_urls(endpoints: Document) -> list[str]:
 
 
 def _is_object(document: Document) -> bool:
-    """An object or a list of them, for each has a version; or what an API offers."""
+    """Whether this is an object or a list, which both have a version, or an API group."""
     version = fields(document.get("metadata")).get("resourceVersion")
     return document.get("kind") == "APIGroup" or str(version).isdigit()
 

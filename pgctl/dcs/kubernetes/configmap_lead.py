@@ -1,16 +1,16 @@
-"""The lead on a Lease, as it is shown to members that look for it on ConfigMaps.
+"""Shows a lead that is held on a Lease to members that look for it on a ConfigMap.
 
-So a cluster can change from one to the other, and back, member by member. Proof that no two members lead meanwhile:
+So a cluster can move between the two, member by member. Proof that no two members lead meanwhile:
 
-- A member that uses ConfigMaps takes the lead by writing its name on `<scope>-leader`, when no name is there or the record
-  beside it stood still for its ttl.
-- A member that uses the Lease first claims the ConfigMap: it writes its name there as well, by the same rules but with a ttl
-  that never ends. Members that use the Lease ignore such a record. Then it takes the Lease, and checks that the claim is
-  still its own; if not, it claims again, or gives the Lease back. Only then does it lead.
-- A claim is removed only by the member that wrote it, after it has led and given the Lease up; the claim's stamp names the
-  writer. So while a member leads by the Lease, the ConfigMap is claimed, and no member can take it.
+- A member that uses ConfigMaps takes the lead by writing its name on `<scope>-leader`. It does so only if no name is there,
+  or the record was unchanged for its ttl.
+- A member that uses the Lease first claims the ConfigMap. It writes its name there by the same rules, but with an endless
+  ttl. Members that use the Lease ignore such a record. Then it takes the Lease, and checks that the claim is still its own.
+  If not, it claims again or releases the Lease. Only then does it lead.
+- Only the writer of a claim removes it, after it has led and released the Lease. The claim's stamp names the writer. So
+  while a member leads by the Lease, the ConfigMap is claimed and no member can take it.
 
-Weak place: when the last member that uses the Lease dies, the others cannot take over; see docs/kubernetes.md.
+Limitation: if the last member that uses the Lease dies, the others cannot take over. See docs/kubernetes.md.
 """
 
 import contextlib
@@ -33,7 +33,7 @@ class ConfigMapLead:
         self._stamp = ""
 
     def claim(self, name: str, end: Instant) -> Rejected | None:
-        """Keeps others off before the Lease is taken; Rejected when one of them leads.
+        """Claims the ConfigMap before the Lease is taken. Returns Rejected if a member leads by the ConfigMap.
 
         Raises StoreUnreachable, OutcomeUnknown.
         """
@@ -50,11 +50,11 @@ class ConfigMapLead:
         return outcome if isinstance(outcome, Rejected) else None
 
     def confirm(self, name: str, end: Instant) -> Rejected | None:
-        """Whether the Lease that was just taken may be used; Rejected: it has to be given back. Raises as `claim`."""
+        """Checks the claim after the Lease was taken. After Rejected the Lease must be released. Raises as `claim`."""
         return None if self._is_ours(self._objects.read(self._object, end)) else self.claim(name, end)
 
     def correct(self, name: str, end: Instant) -> Rejected | None:
-        """Names the leader again, after a race that another member lost; Rejected if another leads by the ConfigMap."""
+        """Restores the leader's claim if a loser of the race overwrote it. Rejected if another leads by the ConfigMap."""
         if self._is_ours(self._objects.observed.metadata(self._object)):
             return None
         with contextlib.suppress(PgctlError):
@@ -62,7 +62,7 @@ class ConfigMapLead:
         return None
 
     def leave(self, end: Instant) -> None:
-        """Lets others take the lead, once the Lease is given up. Where that fails, only those on the Lease can."""
+        """Removes the claim after the Lease was released. If that fails, only members that use the Lease can lead."""
 
         def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
             if not self._is_ours(metadata):

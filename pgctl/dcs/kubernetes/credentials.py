@@ -1,8 +1,7 @@
-"""Where the API server is and how to log in: a pod's service account, or a kubeconfig. Reads files, opens nothing else.
+"""Finds the API server and the credentials, from a pod's service account or from a kubeconfig. Only reads files.
 
-In a pod the platform says where the server is, and keeps token and authorities in files that change while we run; so
-`read_access` is called again and again. Outside, the user's kubeconfig counts, in the context that `kubernetes.context`
-names. A program that it wants to run for logging in is named here, and run at the login.
+In a pod, the files with the token and the CA change at run time, so `read_access` is called repeatedly. Elsewhere the user's
+kubeconfig is used, with the context that `kubernetes.context` names. Its login plugin is only read here; the client runs it.
 """
 
 import base64
@@ -19,12 +18,12 @@ from pgctl.net import Tls, basic
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 _FOR_PLUGINS = "client.authentication.k8s.io/exec"
-"""The extension of a cluster that its plugins are told."""
+"""The cluster extension that is passed to plugins."""
 
 
 @dataclass(frozen=True, slots=True)
 class KubernetesAccess:
-    """`headers` authenticate; where there is a `plugin`, what it says."""
+    """`headers` carry the credentials. With a `plugin` they come from its output."""
 
     server: str
     namespace: str
@@ -34,7 +33,7 @@ class KubernetesAccess:
 
 
 def read_access(options: Section, *, service_account: str = SERVICE_ACCOUNT) -> KubernetesAccess:
-    """How to get in, as the files are now. Raises ConfigError."""
+    """Reads the current server address and credentials. Raises ConfigError."""
     host = str(options.get("service_host") or "")
     token = os.path.join(service_account, "token")
     if host and not options.get("context") and os.path.exists(token):
@@ -102,7 +101,7 @@ def _tls(cluster: Entry, user: Entry, cacert: str) -> Tls:
 
 
 def _pem(entry: Entry, name: str) -> str:
-    """A PEM text that an entry has itself, or in a file that it names. Raises ConfigError."""
+    """Reads PEM text from the entry, or from a file that it names. Raises ConfigError."""
     value, file = entry.fields.get(f"{name}-data"), entry.file(name)
     try:
         return base64.b64decode(str(value)).decode() if value else kubeconfig.text_of(file) if file else ""
@@ -111,7 +110,7 @@ def _pem(entry: Entry, name: str) -> str:
 
 
 def _told_to_plugin(cluster: Entry) -> Mapping[str, object]:
-    """A cluster as a plugin is told of it: with its authorities in the text, and with what is meant for the plugin."""
+    """The cluster as it is passed to a plugin: with its CA inline, and with the plugin's extension."""
     names = ("server", "tls-server-name", "insecure-skip-tls-verify", "proxy-url")
     told = {name: cluster.fields[name] for name in names if cluster.fields.get(name)}
     if authorities := _pem(cluster, "certificate-authority"):

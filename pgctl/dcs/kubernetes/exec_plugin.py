@@ -1,8 +1,8 @@
-"""The program that a kubeconfig names for logging in, as EKS, GKE and AKS want it: run as kubectl runs it.
+"""Runs a kubeconfig's credential plugin as kubectl does. EKS, GKE and AKS need one.
 
-It is told what it needs in KUBERNETES_EXEC_INFO, and prints a token or a certificate, and until when that is good. A person
-may be asked something at a terminal; otherwise it cannot ask, and must end in time.
-Source: kubernetes.io/docs/reference/access-authn-authz/authentication, "client-go credential plugins".
+The plugin gets its input in KUBERNETES_EXEC_INFO, and prints a token or a certificate with its expiry. It may ask questions
+only at a terminal, and must end in time. Source: kubernetes.io/docs/reference/access-authn-authz/authentication, "client-go
+credential plugins".
 """
 
 import json
@@ -28,7 +28,7 @@ _MODES = ("Never", "IfAvailable", "Always")
 
 @dataclass(frozen=True, slots=True)
 class ExecPlugin:
-    """How to run it. `cluster` is what it is told about the cluster, where it wants to know."""
+    """A plugin's command and settings. `cluster` is passed to it if it asks for that."""
 
     command: tuple[str, ...]
     version: str
@@ -43,12 +43,12 @@ class ExecPlugin:
 
     @property
     def interactive(self) -> bool:
-        """Whether a person sits at the terminal, and may be asked."""
+        """Whether the plugin may ask questions at the terminal."""
         return self.mode != "Never" and sys.stdin is not None and sys.stdin.isatty()
 
 
 class PluginCredential(NamedTuple):
-    """What it said. `certificate`: with its key. `expires` is None where it is good until it is refused."""
+    """A plugin's output. `certificate` includes the key. Without `expires` it is valid until it is refused."""
 
     token: str
     certificate: str
@@ -56,7 +56,7 @@ class PluginCredential(NamedTuple):
 
 
 def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None:
-    """The program of a user of a kubeconfig; None without one. Raises ConfigError."""
+    """Reads the plugin of a kubeconfig's user; None if it has none. Raises ConfigError."""
     section = user.fields.get("exec")
     if not section:
         return None
@@ -79,7 +79,7 @@ def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None
 
 
 def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
-    """Asks for a credential. Raises StoreUnreachable, with what the program said last."""
+    """Runs the plugin. Raises StoreUnreachable with its last line of errors."""
     interactive = plugin.interactive
     if plugin.mode == "Always" and not interactive:
         raise _failed(plugin, "it asks a person, and there is no terminal")
@@ -99,7 +99,7 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
     except subprocess.TimeoutExpired as error:
         raise _failed(plugin, f"it did not end within {timeout:.1f} s") from error
     except OSError as error:
-        # A directory in PATH that this user may not read makes a missing program a forbidden one.
+        # An unreadable directory in PATH makes a missing program look like a forbidden one.
         there = shutil.which(plugin.command[0])
         raise _failed(plugin, str(error.strerror).lower() if there else "no such file", plugin.install_hint) from error
     if ended.returncode:

@@ -1,8 +1,8 @@
-"""A user's kubeconfig: one file, or several that are read as one.
+"""Reads a kubeconfig: one file, or several that are merged.
 
-The first file that has a value counts. Clusters, users and contexts are known by their names, and each is taken as a whole
-from the first file that has it; a relative path in it starts where that file is.
-Source: kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig.
+The first file that has a value wins. Each cluster, user and context is taken whole from the first file that has its name. A
+relative path starts at that file's directory. Source:
+kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig.
 """
 
 import os
@@ -18,7 +18,7 @@ _GROUPS = {"clusters": "cluster", "users": "user", "contexts": "context"}
 
 
 class Entry(NamedTuple):
-    """A cluster, user or context, and the file that it stands in."""
+    """A cluster, user or context, and the file that defines it."""
 
     fields: Section
     path: str
@@ -30,9 +30,9 @@ class Entry(NamedTuple):
 
 
 def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
-    """The context of that name, or else the current one, its cluster and its user; an empty one if it names none.
+    """Returns the named or current context, its cluster, and its user, which is empty if the context names none.
 
-    A file that does not exist is left out. Raises ConfigError.
+    Missing files are skipped. Raises ConfigError.
     """
     existing = tuple(path for path in paths if os.path.exists(path))
     if not existing:
@@ -69,7 +69,7 @@ def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
 
 
 def beside(path: str, name: str) -> str:
-    """A file that another one names; a relative name starts where that one is."""
+    """Resolves `name` relative to the directory of the file `path`."""
     return os.path.join(os.path.dirname(os.path.abspath(path)), name)
 
 
@@ -89,7 +89,7 @@ def _mapping(value: object, path: str) -> Section:
 
 
 def _yaml(path: str) -> object:
-    """The document in a file; an empty one for an empty file, which kubectl makes."""
+    """Parses a file. An empty file, which kubectl may create, gives an empty document."""
     try:
         return yaml_text.load(text_of(path), []) or {}
     except ValueError as error:

@@ -1,13 +1,12 @@
-"""Where each key is kept in Kubernetes, and how a value is spelt there. Pure.
+"""Maps keys to Kubernetes objects and annotations. Pure.
 
-Keys are annotations, as Patroni has them: those of the cluster on objects of one kind, ConfigMaps or Endpoints, those of
-members on their pods. A document that Patroni spreads over several annotations (`status`, `sync`, `failover`) is put
-together again for reading. A key that Patroni does not know has an object of its own. The lead alone may be on a Lease
-instead, whose fields are read and written as if they were annotations.
+As with Patroni, keys are annotations. The cluster's keys are on ConfigMaps or on Endpoints, and members' keys are on their
+pods. Patroni spreads `status`, `sync` and `failover` over several annotations; they are joined for reading. A key that
+Patroni does not know has its own object. The lead may be on a Lease instead, whose fields are treated as annotations.
 
-Each write of pgctl leaves a stamp, `pgctl/<key>`, that no other write has: so a write always changes something (else
-Kubernetes would keep the version as it was), a key made again is not the one seen before, and an empty document differs from
-none. Members that leave no stamp are read as well: what they write differs in its text.
+Each write of pgctl leaves a unique stamp, `pgctl/<key>`. So every write changes the object's version, a recreated key
+differs from the old one, and an empty document differs from none. Writes without a stamp are read too, and are told apart by
+their text.
 """
 
 import hashlib
@@ -30,10 +29,11 @@ _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
 }
 """Keys whose fields are annotations of their own."""
 _BY = "by"
-"""Who requested a switchover: left out here. Peers would not take such an annotation away with the others, and it would then
-count for the next request, too."""
+"""The requester of a switchover is not stored. Patroni would not remove that annotation with the others, and it would then
+apply to the next request too.
+"""
 _JSON = frozenset({"optime", "quorum", "slots", "retain_slots"})
-"""Annotations that are texts here and something else in the document."""
+"""Annotations that hold JSON instead of a plain string."""
 _KEYS_ON: Mapping[str, tuple[str, ...]] = {
     "leader": (keys.LEADER, keys.STATUS, keys.FAILSAFE),
     "config": (keys.CONFIG, keys.INITIALIZE, keys.HISTORY),
@@ -45,7 +45,7 @@ _OBJECT_OF = {key: suffix for suffix, on_object in _KEYS_ON.items() for key in o
 _PREFIX = "pgctl/"
 _KEY_ANNOTATION = f"{_PREFIX}key"
 _RECORD = ("ttl", "acquireTime", "renewTime", "transitions")
-"""The annotations that say how the lead is held; beside them stands who holds it."""
+"""The annotations that describe the leader's lease. The holder's name is beside them."""
 _FIELD_OF: Mapping[str, str] = {
     keys.LEADER: "holderIdentity",
     "ttl": "leaseDurationSeconds",
@@ -73,7 +73,7 @@ class ObjectRef(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ObjectMetadata:
-    """An object as read; `version` is its resourceVersion, a number as every Kubernetes on etcd has it."""
+    """An object as read. `version` is its resourceVersion, which is a number in every Kubernetes on etcd."""
 
     ref: ObjectRef
     version: int
@@ -82,13 +82,13 @@ class ObjectMetadata:
     uid: str = ""
     """Changes when the object is deleted and made again."""
     pod: Mapping[str, object] = field(default_factory=dict, compare=False, repr=False)
-    """All that a pod says; empty for other objects."""
+    """The whole document of a pod; empty for other objects."""
 
 
 class StoredKey(NamedTuple):
-    """One key on an object. Two with the same `identity` are the same write.
+    """One key on an object. Two keys with the same `identity` come from the same write.
 
-    `lease_record`: who leads, and for how long; it changes with each renewal. Other keys have none.
+    Only the leader key has a `lease_record`. It says who leads and for how long, and changes with each renewal.
     """
 
     value: str
@@ -112,7 +112,7 @@ class Layout:
     labels: Texts
     scope_label: str
     leases: bool = False
-    """The lead is on a Lease, and all else as without."""
+    """Whether the lead is on a Lease. All other keys stay where they are."""
 
     @property
     def resource(self) -> str:
@@ -120,7 +120,7 @@ class Layout:
 
     @property
     def resources(self) -> tuple[str, ...]:
-        """The resources in the order of reading, so that a reader that sees what a leader wrote also sees that it leads."""
+        """The resources in reading order. A reader that sees a leader's writes then also sees that it leads."""
         return (self.resource, "leases") if self.leases else (self.resource,)
 
     @property
@@ -147,7 +147,7 @@ class Layout:
         return self.scope.replace("/", "-")
 
     def stored_keys(self, metadata: ObjectMetadata) -> Mapping[str, StoredKey]:
-        """The keys on a thing, as they are called below the cluster's path."""
+        """The keys on an object, named relative to the cluster's path."""
         if metadata.ref.resource == "pods":
             text = metadata.annotations.get("status")
             stored = (
@@ -164,7 +164,7 @@ class Layout:
         return {f"{metadata.labels.get(self.scope_label, '')}/{key}": one for key, one in stored.items()}
 
     def possible_keys(self, metadata: ObjectMetadata) -> tuple[str, ...]:
-        """The keys that may stand on an object of the cluster."""
+        """The keys that this object may carry."""
         scope = self._base or metadata.labels.get(self.scope_label, "").replace("/", "-")
         if metadata.ref.name == scope:
             return _KEYS_ON["leader"]
@@ -174,9 +174,9 @@ class Layout:
 
 
 def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | None]:
-    """Annotations that make `key` hold `value`, or with None be absent; None takes an annotation away.
+    """The annotations that set `key` to `value`, or delete it if `value` is None. None removes an annotation.
 
-    Of a lead that is taken away the record stays, as Patroni leaves it: the next holder counts on from there.
+    As with Patroni, the record of a released lead stays, and the next holder continues its count.
     """
     if keys.member_name(key) is not None:
         return {"status": value, f"{_PREFIX}member": None if value is None else stamp}
@@ -186,15 +186,15 @@ def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | 
         return {**stamped, **named, _annotation_name(key): value}
     fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
     document = _spread(value, _SPREAD_KEYS[key])
-    text = value if document is None else None  # a text that is no such document is kept whole
+    text = value if document is None else None  # any other text is stored whole
     return {**stamped, f"{_PREFIX}{key}.text": text, **fields, **(document or {})}
 
 
 def lead_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | None) -> dict[str, str | None]:
-    """Annotations by which `name` takes the lead on an object that had those of `before`; None: it did not exist.
+    """The annotations by which `name` takes the lead. `before` has the object's annotations, or is None if it is new.
 
-    As Patroni counts: another holder than before is one more transition, and a new time of acquiring. Times are for people,
-    and never compared with a clock.
+    As with Patroni, a new holder adds a transition and resets `acquireTime`. Times are for people, and are never compared
+    with a clock.
     """
     found = before or {}
     again, text = found.get(keys.LEADER) == name, found.get("transitions", "")
@@ -207,17 +207,17 @@ def lead_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | 
 
 
 def public_name(key: str) -> str:
-    """What a key is called outside: wherever the lead is kept, it is the lead."""
+    """The key's name outside this package, where the leader key has one name wherever it is kept."""
     return key.removesuffix(_ON_CONFIGMAP)
 
 
 def lease_annotations(spec: Mapping[str, object]) -> Texts:
-    """What the fields of a Lease say."""
+    """Converts the fields of a Lease to annotations."""
     return {name: str(spec[field]) for name, field in _FIELD_OF.items() if spec.get(field) is not None}
 
 
 def lease_parts(annotations: Mapping[str, str | None]) -> tuple[dict[str, str | None], dict[str, object]]:
-    """What is an annotation on a Lease too, and its fields for the others."""
+    """Splits annotations into those that a Lease keeps as annotations, and its fields."""
     fields: dict[str, object] = {
         _FIELD_OF[name]: int(text) if text is not None and name in _WHOLE_NUMBERS else text
         for name, text in annotations.items()
@@ -257,7 +257,7 @@ def _read(annotations: Texts, key: str) -> StoredKey | None:
 
 
 def _spread(value: str | None, names: tuple[str, ...]) -> dict[str, str | None] | None:
-    """The fields of a document as texts; None when it is none of these fields alone, or when there is no value."""
+    """Converts a document to annotations; None if there is no value, or it is not an object with only these fields."""
     try:
         document = json.loads(value) if value is not None else None
     except ValueError:
@@ -272,7 +272,7 @@ def _text(value: object) -> str | None:
 
 
 def _field(name: str, text: str) -> object:
-    """What cannot be read stays a text, for the codec to judge."""
+    """Parses an annotation. Invalid JSON stays a string, which the document's reader judges."""
     try:
         return json.loads(text) if name in _JSON else text
     except ValueError:

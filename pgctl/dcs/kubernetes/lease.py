@@ -1,23 +1,22 @@
-"""The lead of one process in Kubernetes, where nothing expires by itself: it is kept by convention.
+"""The lease of one process in Kubernetes. Nothing expires there, so members keep the lease by convention.
 
-What this process holds, no other does: its deadline is `ttl` after a moment before the write was sent that the server
-confirmed, and no other takes the lead before that (the proof is in `observed`). A deadline that has passed ends the lease
-for its holder too, although the lead may still be free: what it did not renew in time it has to take again, and is then
-seen as a new holder.
+The deadline is `ttl` after a moment before the last confirmed write was sent. No other process takes the lead before that;
+`observed` has the proof. When the deadline passes, the lease ends for its holder too, even if the lead is still free. The
+process must take it again, and then counts as a new holder.
 
-The leader key says who holds it, for how long, and when that was renewed (`ttl`, `renewTime`), as Patroni members write it.
-Each lease has a token, which is the stamp of its keys; a leader key whose stamp is the token of the present lease is ours,
-also when the answer to its writing was lost. A renewal is written on the version of the object that was seen to be ours, so
-it never takes the lead back that another has taken meanwhile.
+As with Patroni, the leader key names the holder, the `ttl` and the `renewTime`. Each lease has a token, which is the stamp
+of its keys. A leader key with the current lease's token is ours, even if the answer to its write was lost. A renewal is
+written on the object's version that was seen to be ours, so it never takes the lead back from another member.
 
-`take` with guards. The leader's object is compared by the server, other objects are not. They are read before the write,
-and once more after it, before any member learns of it: a key found at the revision it had been read at was at that revision
-all the time, so also at the instant of the write, and the answer means what it would mean of a transaction. The price is
-that a try which fails may for a moment have shown a leader: it gives the lead back, and if it cannot, says that the outcome
-is unknown; the guards are then compared before the lead is used. Weak place: a process killed between the write and the
-second reading, and back within the ttl, finds a key that names it and does not know that its guards were never compared.
+Guards in `take`: the server compares only the leader's object. Other objects are read before the write and again after it,
+before any member acts on the lead. A key that has the same revision both times had it at the instant of the write, so the
+result equals that of a transaction. The cost is that a failed attempt may briefly show a leader. It then releases the lead.
+If it cannot, it reports an unknown outcome, and the guards are compared before the lead is used.
 
-Members are on no lease here: as with Patroni, their keys last as long as their pods.
+Limitation: a process may be killed between the write and the second read, and return within the ttl. It then finds a key
+with its name, and does not know that the guards were never compared.
+
+Member keys do not expire. As with Patroni, they last as long as their pods.
 """
 
 import math
@@ -39,14 +38,14 @@ from pgctl.model.cluster import Revision
 from pgctl.units import Instant, Seconds
 
 Subsets = Callable[[Instant], list[object] | None]
-"""End of the budget → the subsets of the leader's Endpoints while this process leads; None: they stay."""
+"""Given a deadline, returns the subsets for the leader's Endpoints, or None to leave them unchanged."""
 
 
 @dataclass(frozen=True, slots=True)
 class HeldLead:
-    """The lead may be ours: a write that takes it was sent, on that version of its object (0: there was none).
+    """A lead that may be ours: a write to take it was sent on this `version` of its object (0 if there was none).
 
-    `guard`: revisions that have to be compared once more before the lead is used.
+    `guard` has the revisions that must be compared again before the lead is used.
     """
 
     name: str
@@ -55,7 +54,7 @@ class HeldLead:
 
 
 class KubernetesLease(LeaseTurn):
-    """Kept by renewing the leader key. `claims`: where the lead is on a Lease."""
+    """Kept by renewing the leader key. `claims` is given if the lead is on a Lease."""
 
     def __init__(
         self, kubernetes_objects: KubernetesObjects, clock: Clock, subsets: Subsets, claims: ConfigMapLead | None
@@ -76,7 +75,7 @@ class KubernetesLease(LeaseTurn):
             return self._grant
 
     def granted_or_new(self, ttl: Seconds) -> Grant[str]:
-        """The lease as it is; where there is none, a new one, from now."""
+        """The current lease, or a new one that starts now."""
         with self._state:
             self._grant = self.granted() or Grant(self._objects.stamps.token(), ttl, Instant(self._clock.now() + ttl))
             return self._grant
@@ -98,7 +97,7 @@ class KubernetesLease(LeaseTurn):
     def take(
         self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
     ) -> WriteResult:
-        """As `store.Store.hold`; with `expect` a leader key of that revision, left by an earlier process, becomes ours."""
+        """As `store.Store.hold`. With `expect`, takes over a leader key of that revision that an earlier process left."""
         with self.turn(budget) as end:
             self._objects.observed.ttl = ttl
             self._objects.read_cluster(end)
@@ -165,10 +164,10 @@ class KubernetesLease(LeaseTurn):
         return stored is not None and self.owns(stored)
 
     def _forget_refused(self) -> None:
-        """A write was refused: the lead is forgotten, unless the store shows it as ours, or may yet do so.
+        """After a refused write, forgets the lead unless the store shows it as ours or still may.
 
-        What was sent and never answered may arrive late. The server compares the object's version, so it can only do
-        something while that is the one on which it was sent.
+        An unanswered write may arrive late. The server compares versions, so it can take effect only while the object has
+        the version on which it was sent.
         """
         held, metadata = self._held, self._objects.observed.metadata(self._objects.layout.object_of(keys.LEADER))
         if held is not None and not self._is_ours() and held.version != (metadata.version if metadata else 0):
@@ -182,7 +181,7 @@ class KubernetesLease(LeaseTurn):
         subsets: list[object] | None,
         guard: Mapping[str, Revision] | None,
     ) -> ObjectChange:
-        """A write that is about to be sent, and is noted, for it may never be answered."""
+        """Returns the write that takes the lead. It is recorded first, because it may never be answered."""
         self._held = HeldLead(name, metadata.version if metadata else 0, guard)
         before = metadata.annotations if metadata else None
         now, seconds = self._objects.stamps.time(), math.ceil(lease.ttl)
@@ -201,7 +200,7 @@ class KubernetesLease(LeaseTurn):
         return all((stored.revision if stored else store.ABSENT) == guard[key] for key, stored in found.items())
 
     def _may_lead(self, end: Instant) -> bool:
-        """Whether a lead that was taken may be used, by guards and claim; else it is given back. Raises OutcomeUnknown."""
+        """Checks guards and claim after the lead was taken, and releases it if they fail. Raises OutcomeUnknown."""
         held = self._held
         if held is None or held.guard is None:
             return True

@@ -1,8 +1,8 @@
-"""Objects in the Kubernetes API: read, listed, and changed by comparing their version.
+"""Reads, lists and changes objects in the Kubernetes API.
 
-A change that compares is sent on the version at which its condition was checked. The server refuses it (409) when the
-object has any other version, and then nothing was changed: the object is read again, the condition checked again, and only
-then is it sent again. A write that was not answered is never sent again.
+A conditional change is sent with the version at which its condition was checked. If the object has another version, the
+server refuses (409) and changes nothing. The object is then read and the condition checked again before the next attempt. An
+unanswered write is never sent again.
 """
 
 import itertools
@@ -25,7 +25,7 @@ from pgctl.model.values.json_values import fields, number, rows
 from pgctl.units import Instant
 
 _ATTEMPTS = 20
-"""Times that others may be faster before we say that the store is too busy."""
+"""Conflicts with other writers before the store is reported as too busy."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _stores = itertools.count()
@@ -43,7 +43,7 @@ class KubernetesObjects:
     """The objects of one cluster. All that is read is noted in `observed`."""
 
     def __init__(self, client: KubernetesClient, layout: Layout, member: str, clock: Clock) -> None:
-        """`member` is this process's own; empty for a command."""
+        """`member` is this process's member name; empty for a command."""
         self._client = client
         self._clock = clock
         self.layout = layout
@@ -51,7 +51,7 @@ class KubernetesObjects:
         self.stamps = WriteStamps(member, clock)
 
     def key(self, key: str) -> StoredKey | None:
-        """The key as last seen; None if it is absent, as a lead that is over."""
+        """The key as last seen; None if it is absent or an expired lead."""
         return self.observed.key(key, self._clock.now())
 
     def read(self, ref: ObjectRef, end: Instant) -> ObjectMetadata | None:
@@ -66,16 +66,16 @@ class KubernetesObjects:
         return self._note(document, ref.resource)
 
     def read_cluster(self, end: Instant) -> None:
-        """Reads all objects of the cluster, but its pods. Raises StoreUnreachable."""
+        """Reads all objects of the cluster except its pods. Raises StoreUnreachable."""
         for resource in self.layout.resources:
             self.read_all(resource, end)
 
     def read_all(self, resource: str, end: Instant) -> int:
-        """Reads all objects of the cluster of that resource; the version of the list. Raises StoreUnreachable."""
+        """Reads the cluster's objects of one resource, and returns the list's version. Raises StoreUnreachable."""
         newest = self.observed.newest_version(resource)
         document = self._client.call("GET", list_path(self._client.namespace, resource, self.layout), end)
         version = number(fields(document.get("metadata")).get("resourceVersion"))
-        if version < newest:  # it sees all that was written before it was asked for, unless another store is answering
+        if version < newest:  # a list sees all earlier writes, so the store was replaced
             self.observed.begin_again()
         listed = (metadata_of(item, resource) for item in rows(document.get("items")))
         self.observed.note_list(resource, listed, version, self._clock.now())
@@ -124,9 +124,10 @@ class KubernetesObjects:
         *,
         repeatable: bool = False,
     ) -> ObjectMetadata | Rejected:
-        """Writes what `plan` gives for the object with the key, unless it objects. Raises StoreUnreachable, OutcomeUnknown.
+        """Writes the change that `plan` returns for the key's object, or returns its rejection.
 
-        The first try uses the object as last observed: if that is old, the server refuses, and it is read again.
+        The first attempt uses the object as last observed. If that is stale, the server refuses, and it is read again.
+        Raises StoreUnreachable, OutcomeUnknown.
         """
         ref = self.layout.object_of(key)
         current, fresh = self.observed.metadata(ref), False
@@ -161,15 +162,15 @@ class KubernetesObjects:
 
 
 def removal(layout: Layout, key: str) -> ObjectChange:
-    """Takes a key away, and with the lead what Endpoints say of it."""
+    """The change that deletes a key. For the leader key it also empties the Endpoints."""
     served = layout.endpoints and key == keys.LEADER
     return ObjectChange(layouts.annotations_for(key, None, ""), subsets=[] if served else None)
 
 
 class WriteStamps:
-    """Texts that no other write has: times that only grow, and tokens made of them. They are never compared with a clock.
+    """Makes strictly increasing times, and unique tokens from them. They are never compared with a clock.
 
-    One for each store object; `name` tells processes on different hosts apart.
+    Each store object has one. `name` tells processes on different hosts apart.
     """
 
     def __init__(self, name: str, clock: Clock) -> None:
@@ -182,7 +183,7 @@ class WriteStamps:
         return f"{self._name}.{self._next()}"
 
     def time(self) -> str:
-        """ISO 8601 in UTC; later than each one before, also when the clock was set back or stands still."""
+        """A time in ISO 8601 and UTC. Each is later than the last, even if the clock stops or goes back."""
         return (_EPOCH + timedelta(microseconds=self._next())).isoformat(timespec="microseconds")
 
     def _next(self) -> int:
@@ -197,14 +198,14 @@ def list_path(namespace: str, resource: str, layout: Layout) -> str:
 
 
 def _path_of(namespace: str, ref: ObjectRef) -> str:
-    """The path of an object in the API; without a name, that below which they are made."""
+    """The API path of an object, or of its collection if it has no name."""
     api = "/apis/coordination.k8s.io/v1" if ref.resource == "leases" else "/api/v1"
     below = f"/{quote(ref.name, safe='')}" if ref.name else ""
     return f"{api}/namespaces/{namespace}/{ref.resource}{below}"
 
 
 def _parted(ref: ObjectRef, annotations: Mapping[str, str | None]) -> tuple[dict[str, str | None], dict[str, object]]:
-    """What is an annotation of that object, and the part of its document for the others."""
+    """Splits a change into real annotations and, for a Lease, its `spec`."""
     if ref.resource != "leases":
         return dict(annotations), {}
     rest, fields = layouts.lease_parts(annotations)
@@ -212,7 +213,7 @@ def _parted(ref: ObjectRef, annotations: Mapping[str, str | None]) -> tuple[dict
 
 
 def metadata_of(document: Document, resource: str) -> ObjectMetadata:
-    """What counts of an object, and the whole of a pod."""
+    """Extracts an object's metadata. A pod's whole document is kept too."""
     metadata = fields(document.get("metadata"))
     return ObjectMetadata(
         ObjectRef(resource, str(metadata.get("name"))),

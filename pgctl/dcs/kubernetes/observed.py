@@ -1,22 +1,22 @@
-"""What this process has seen in Kubernetes, and when: the objects, and the age of the lead. No I/O.
+"""Records which objects this process has seen in Kubernetes, and the age of the lead. No I/O.
 
-A lead that another process holds is over when its record was seen unchanged for its whole ttl, on this host's boot-time
-clock, counted from when the answer with it was here; the times in the record are never looked at.
+Another process's lead expires when its record has been seen unchanged for its whole ttl. That is measured on this host's
+boot-time clock, from when the answer arrived. The times in the record are never used.
 
-Proof, with `lease`, that two processes never lead at a time. A holder relies on its lease until s + ttl, where s is before
-it sent the write that the server confirmed. A process that sees the record of that write sees it later than s, and waits for
-ttl from then. What it sends after that compares the object's version with the one it has seen: a renewal that it has not
-seen, as behind a slow server or a cut watch, has changed the version, and the write is refused. So old news costs time, not
-safety. Clocks must run at the same rate; the fence's margin, ttl / 6, is far more than crystals are apart. A process that
-sees a record for the first time waits for a whole ttl.
+Proof, with `lease`, that two processes never lead at once. A holder relies on its lease until s + ttl, where s is before it
+sent the last confirmed write. Another process sees that write after s, and waits for ttl from then. Its own write then
+compares the object's version with the one it has seen. A renewal that it missed, behind a slow server or a broken watch, has
+changed the version, so the write is refused. Stale information therefore costs time but not safety. Clocks must run at the
+same rate; the fence's margin of ttl / 6 far exceeds their drift. A process that sees a record for the first time waits a
+whole ttl.
 
-An object that vanishes gives no lead up, for a holder that gives it up removes the key and leaves the object. It was removed
-by another program, such as a controller of Kubernetes: its holder makes it again, and all others wait for the ttl as if it
-were there. Weak place: a process that never saw it need not wait, and the holder learns of that at its next renewal.
+A deleted object does not free the lead, because a holder that releases it removes only the key. Another program, such as a
+controller, deleted the object. The holder creates it again, and all others wait for the ttl as if it existed. Limitation: a
+process that never saw the object does not wait, and the holder learns that at its next renewal.
 
-An object has one version for all its keys, and a renewal changes it too. So the revision of a key is made of what is
-written there, which is the same for every process (`layout.StoredKey`). A process that compares reads the object as it is,
-and writes on exactly that version.
+An object has one version for all its keys, and a renewal changes it too. So a key's revision is computed from its content,
+and is the same for every process (`layout.StoredKey`). A process that compares reads the current object, and writes on
+exactly that version.
 """
 
 import math
@@ -29,9 +29,9 @@ from pgctl.units import Instant, Seconds
 
 
 class ObservedObject(NamedTuple):
-    """An object as last seen, and the keys on it. `renewed`: when its record of the lead was first seen as it is now.
+    """An object as last seen, with its keys. `renewed` is when its current record of the lead was first seen.
 
-    One that is `gone` has only the lead on it.
+    An object that is `gone` keeps only the leader key.
     """
 
     metadata: ObjectMetadata
@@ -41,12 +41,12 @@ class ObservedObject(NamedTuple):
 
     @property
     def lead(self) -> StoredKey | None:
-        """The key on it that says who leads."""
+        """The leader key, if this object has it."""
         return next((stored for stored in self.keys.values() if stored.lease_record), None)
 
 
 class ObservedCluster:
-    """May be used from several threads. `ttl` is what counts for a record that does not say its own."""
+    """Thread-safe. `ttl` applies to a record that has no ttl of its own."""
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
@@ -64,7 +64,7 @@ class ObservedCluster:
         return None if seen is None or seen.gone else seen.metadata
 
     def objects(self, resource: str) -> Sequence[ObjectMetadata]:
-        """All of that resource that are there."""
+        """The existing objects of this resource."""
         with self._lock:
             return [seen.metadata for ref, seen in self._objects.items() if ref.resource == resource and not seen.gone]
 
@@ -80,7 +80,7 @@ class ObservedCluster:
             self._note_version(metadata.ref.resource, metadata.version)
 
     def note_removed(self, ref: ObjectRef, version: int) -> None:
-        """Notes that an object was not there any more at that version, or no longer labelled as the cluster's."""
+        """Notes that at this version an object was deleted, or had lost the cluster's labels."""
         with self._lock:
             seen = self._objects.get(ref)
             if seen is None or seen.metadata.version > version:
@@ -102,24 +102,24 @@ class ObservedCluster:
             self.note_removed(ref, version)
 
     def begin_again(self) -> None:
-        """Another store answers than before, whose versions begin again: every lead is timed from now on."""
+        """Forgets everything, because the store was replaced and its versions restarted. Leads are timed from now on."""
         with self._lock:
             self._objects.clear()
             self._newest.clear()
 
     def key(self, key: str, now: Instant) -> StoredKey | None:
-        """The key now; None if it is absent, as a lead that is over."""
+        """The key; None if it is absent or an expired lead."""
         seen = self._objects.get(self.layout.object_of(key))
         return self._present(seen, now).get(key) if seen else None
 
     def keys(self, now: Instant) -> Mapping[str, StoredKey]:
-        """Every key that is there, as it is called outside."""
+        """All existing keys, by their public names."""
         with self._lock:
             found = {key: stored for seen in self._objects.values() for key, stored in self._present(seen, now).items()}
-        return {public_name(key): found[key] for key in sorted(found, reverse=True)}  # the lead on a Lease counts more
+        return {public_name(key): found[key] for key in sorted(found, reverse=True)}  # the lead on a Lease wins
 
     def next_end(self, now: Instant) -> Instant:
-        """When the next lead is over if none is renewed."""
+        """When the next lead expires, unless it is renewed."""
         with self._lock:
             ends = [self._end_of_lead(seen) for seen in self._objects.values()]
         return Instant(min((end for end in ends if end > now), default=math.inf))

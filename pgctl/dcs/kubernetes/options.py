@@ -1,6 +1,6 @@
-"""The section `kubernetes` as values, and the labels of a pod, by which Services find the primary. Pure.
+"""Reads the section `kubernetes`, and computes the pod labels by which Services find the primary. Pure.
 
-The labels are Patroni's. One that has no value is taken away.
+The labels are Patroni's. A label without a value is removed.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ Labels = Mapping[str, str | None]
 
 
 class LabelNames(NamedTuple):
-    """The options that name labels and their values; `bootstrap_labels` are those of a pod whose server is being made."""
+    """The options that name labels and their values. A pod has `bootstrap_labels` while its server is being created."""
 
     role_label: str = "role"
     leader_label_value: str = "primary"
@@ -57,7 +57,7 @@ _PORT = 5432
 
 
 class KubernetesOptions(NamedTuple):
-    """`ports` are those of the leader's Endpoints; `pod_ip` is empty where the pod is to be asked for its address."""
+    """`ports` are those of the leader's Endpoints. Without `pod_ip` the address is read from the pod."""
 
     layout: Layout
     label_names: LabelNames

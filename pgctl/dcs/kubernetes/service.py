@@ -1,12 +1,12 @@
-"""The Services over a cluster's Endpoints, and how the leader's Service leads to its pod.
+"""Keeps the Services of a cluster's Endpoints, and points the leader's Service at its pod.
 
-Kubernetes' controllers look after Endpoints too. What has no Service of its name is removed when they start; where that
-Service has a selector, they write the ready pods in place of the leader, and their labels in place of the cluster's. So the
-leader makes a Service without a selector for each object, and warns when a Service has one.
+Kubernetes' controllers manage Endpoints too. When they start, they delete Endpoints that have no Service of the same name.
+If the Service has a selector, they replace the leader with the ready pods, and the cluster's labels with their own. So the
+leader creates a Service without a selector for each object, and warns if a Service has one.
 
-Where the lead is on a Lease, the leader's Service finds its pod by an EndpointSlice, which only the leader writes. One that
-stood still for a while may think that it still leads, so each write compares the version, which was read before the lease
-was looked at: the next leader writes later than that, and changes the version.
+If the lead is on a Lease, the leader's Service finds its pod by an EndpointSlice that only the leader writes. A leader that
+was suspended may think that it still leads. So each write compares a version that was read before the lease was checked. The
+next leader writes after that, and changes the version.
 
 Sources: kubernetes/kubernetes, pkg/controller/endpoint/endpoints_controller.go;
 kubernetes.io/docs/concepts/services-networking/endpoint-slices.
@@ -30,7 +30,7 @@ _LOG = logging.getLogger(__name__)
 _CONTROLLERS_MARK = "endpoints.kubernetes.io/last-change-trigger-time"
 """The annotation that the controller leaves on Endpoints that it writes."""
 LOOK_AGAIN = Seconds(30.0)
-"""The interval at which a leader checks its address there, as a renewal must be quick."""
+"""How often a leader checks its EndpointSlice. Not at every renewal, which must be quick."""
 _GROUP = "/apis/discovery.k8s.io"
 _SERVICE = "kubernetes.io/service-name"
 _MANAGER = "endpointslice.kubernetes.io/managed-by"
@@ -52,7 +52,7 @@ class EndpointsServices:
         self._mark: str | None = None
 
     def keep(self, objects: Sequence[ObjectMetadata], end: Instant) -> None:
-        """Makes the Services that are missing. What fails is done at the next renewal."""
+        """Creates the missing Services. A failure is retried at the next renewal."""
         for metadata in objects:
             if metadata.ref == self._leaders:
                 self._look_for_selector(metadata)
@@ -60,7 +60,7 @@ class EndpointsServices:
                 self._served.add(metadata.uid)
 
     def _look_for_selector(self, leader: ObjectMetadata) -> None:
-        """Says so when a controller has written the leader's object since the last renewal."""
+        """Warns if a controller has written the leader's object since the last renewal."""
         mark = leader.annotations.get(_CONTROLLERS_MARK, "")
         if self._mark not in (None, mark):
             _LOG.warning(
@@ -71,7 +71,7 @@ class EndpointsServices:
         self._mark = mark
 
     def _make(self, name: str, end: Instant) -> bool:
-        """Whether that has been settled, one way or the other."""
+        """Creates a Service. Returns False if it should be tried again."""
         body = {
             "metadata": {"name": name, "labels": self._labels},
             "spec": {"ports": self._ports} if name == self._leaders.name else {"clusterIP": "None"},
@@ -93,9 +93,9 @@ class EndpointsServices:
 
 
 def endpoint_address(pod: Document, ip: str, service: str) -> Mapping[str, object]:
-    """An address in Endpoints as the controller writes it: without its node it would be local to none.
+    """An address in Endpoints, as the controller writes it. Node-local routing needs its node.
 
-    Of a pod that is not known, the address alone.
+    If the pod is not known, it has only the IP address.
     """
     metadata, spec = fields(pod.get("metadata")), fields(pod.get("spec"))
     address: dict[str, object] = {"ip": ip}
@@ -127,13 +127,13 @@ class LeaderSlice:
 
     @property
     def due(self) -> bool:
-        """Whether the leader has not looked after it lately."""
+        """Whether it is time to check the slice again."""
         return self._clock.now() >= self._due
 
     def point(self, address: Mapping[str, object] | None, leads: Callable[[], bool], end: Instant) -> None:
-        """Lets the Service lead to that address, written as in Endpoints, and nowhere else; None: nowhere at all.
+        """Points the Service at this address only, or at nothing if it is None. The address has the form of Endpoints.
 
-        Does nothing once `leads` says no. Raises StoreUnreachable, OutcomeUnknown.
+        Does nothing if `leads` returns False. Raises StoreUnreachable, OutcomeUnknown.
         """
         family = "IPv6" if address and ":" in str(address["ip"]) else "IPv4"
         with self._writing:
@@ -163,7 +163,7 @@ class LeaderSlice:
             )
 
     def _endpoint(self, address: Mapping[str, object]) -> Mapping[str, object]:
-        """An address of Endpoints as a slice has it."""
+        """Converts an address of Endpoints to the form of a slice."""
         rest = {name: value for name, value in address.items() if name not in ("ip", "nodeName")}
         node = address.get("nodeName")
         place: dict[str, object] = {"nodeName": node} if node else {}

@@ -1,12 +1,12 @@
-"""Kubernetes as the store, over its REST API: the cluster's keys are annotations of ConfigMaps or Endpoints and of pods.
+"""Kubernetes as the store, over its REST API. Keys are annotations of ConfigMaps or Endpoints, and of pods.
 
-They are laid out as Patroni members have them, so that both kinds share a cluster. All of the cluster's keys but its
-members' are on objects of one kind, so that one list is one consistent reading of them; members are read after it. Only the
-lead may be on a Lease instead, which is read after what leaders write (`configmap_lead` says why that is safe). Nothing
-expires by itself: `lease` says how the lead is kept, and `observed` has the proof that it is safe.
+The layout is Patroni's, so both can share a cluster. All keys except members' are on objects of one kind, so one list reads
+them consistently. Members are read afterwards. The lead may be on a Lease instead, which is read after what leaders write;
+`configmap_lead` says why that is safe. Nothing expires by itself: `lease` describes how the lead is kept, and `observed` has
+the proof.
 
-The pod of this member carries labels that say what it is (`role=primary`), by which a Service finds it. They are written
-with its document, and corrected at each renewal of the lease.
+This member's pod has labels such as `role=primary`, by which a Service finds it. They are written with its document, and
+corrected at each renewal of the lease.
 """
 
 import contextlib
@@ -42,10 +42,10 @@ class KubernetesStore(Store):
     """One cluster in Kubernetes."""
 
     largest_value = 200 * 1024
-    """All annotations of an object have 256 kB, and the history of leaders is in the same."""
+    """The annotations of an object are limited to 256 kB, and the history shares the object."""
 
     def __init__(self, section: StoreSection, clock: Clock, client: KubernetesClient | None = None) -> None:
-        """Raises ConfigError for wrong options, or when no way to the API server is known. Nothing is asked yet."""
+        """Raises ConfigError for wrong options, or if the API server cannot be located. Sends no request."""
         super().__init__(clock)
         self._options = options = kubernetes_options.read_options(section)
         self._client = client = client or KubernetesClient(section.options, clock)
@@ -53,7 +53,7 @@ class KubernetesStore(Store):
         self._member = member = section.member
         """The name of this process's own pod."""
         self._told = ""
-        """Why this member cannot lead, as the log has it."""
+        """The last logged reason why this member cannot lead."""
         self._objects = KubernetesObjects(client, self._layout, member, clock)
         self._claims = ConfigMapLead(self._objects) if self._layout.leases else None
         self._lease = KubernetesLease(self._objects, clock, self._subsets, self._claims)
@@ -164,7 +164,7 @@ class KubernetesStore(Store):
         return ObjectChange({**annotations, layouts.KEPT_ON: self._layout.resource}, self._labels(value))
 
     def _other_cluster(self) -> Rejected | None:
-        """Refuses the lead beside members that look for it elsewhere: the same data would have two leaders."""
+        """Refuses the lead if another member keeps it on another resource: the same data would have two leaders."""
         here = self._layout.resource
         for pod in self._objects.observed.objects("pods"):
             there = pod.annotations.get(layouts.KEPT_ON, here)
@@ -177,12 +177,12 @@ class KubernetesStore(Store):
         return None
 
     def _subsets(self, end: Instant) -> list[object] | None:
-        """What the leader's Endpoints say of this pod; None where there are none, or its address is not known yet."""
+        """The subsets of the leader's Endpoints for this pod; None without Endpoints, or while its address is unknown."""
         address = self._own_address(end) if self._layout.endpoints else None
         return [{"addresses": [address], "ports": list(self._options.ports)}] if address else None
 
     def _own_address(self, end: Instant) -> Mapping[str, object] | None:
-        """This pod's, as Endpoints have it; None while it is not known."""
+        """This pod's address in the form of Endpoints; None while it is unknown."""
         if not self._member:
             return None
         ref = ObjectRef("pods", self._member)
@@ -194,7 +194,7 @@ class KubernetesStore(Store):
         return service.endpoint_address(pod, ip, self._layout.object_of(keys.LEADER).name) if ip else None
 
     def _lead_service_to(self, address: Mapping[str, object] | None, end: Instant) -> None:
-        """Lets clients find a leader on a Lease at that address, or no leader. What fails is done at the next renewal."""
+        """With a Lease, points the Service at this address or at nothing. A failure is retried at the next renewal."""
         if self._claims and self._member:
             with contextlib.suppress(PgctlError):
                 self._slice.point(address, lambda: self._lease.leader() is not None, self._soon(end))
@@ -205,7 +205,7 @@ class KubernetesStore(Store):
         return kubernetes_options.pod_labels(self._options.label_names, document, leads=leads)
 
     def _correct_labels(self, end: Instant) -> None:
-        """Compares with the last reading of the pod. A failure is repeated at the next renewal."""
+        """Corrects the labels that the pod had when last read. A failure is retried at the next renewal."""
         ref = ObjectRef("pods", self._member)
         pod = self._objects.observed.metadata(ref)
         if pod is None or "status" not in pod.annotations or self._clock.now() >= end:

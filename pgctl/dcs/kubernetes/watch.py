@@ -1,8 +1,8 @@
-"""Watching a cluster in Kubernetes: its objects and its pods, each kind by a stream of its own, and leases that run out.
+"""Watches a cluster in Kubernetes: one stream for each resource, and a timer for the lead's expiry.
 
-The streams are read by a thread each, for neither can be asked whether it has something to say; the caller's own thread
-waits for what they bring and for the next end of a lease. When the place of a stream is too old for the server (410),
-anything may have changed, and the stream starts from now, with every object as it is.
+Each stream has its own thread, because streams cannot be polled. The caller's thread waits for their events and for the next
+expiry. If a stream's version is too old for the server (410), anything may have changed. The stream then restarts from the
+current state of all objects.
 """
 
 import json
@@ -33,7 +33,7 @@ class KubernetesWatch:
         self._clock = clock
         self._streams = Streams("Kubernetes", clock)
         self._news: queue.SimpleQueue[bool | StoreUnreachable] = queue.SimpleQueue()
-        """Whether it is known what has changed; or why a stream cannot go on."""
+        """True after a known change, False if anything may have changed, or the error that ended a stream."""
 
     def run(self, since: Revision, comparison: ReadingComparison, budget: Seconds) -> None:
         """Reports what changes until the end. Raises StoreUnreachable."""
@@ -47,7 +47,7 @@ class KubernetesWatch:
             comparison.tell({key: stored.revision for key, stored in self._observed.keys(now).items()} if known else None)
             try:
                 known = self._news.get(timeout=min(end, self._observed.next_end(now)) - now)
-            except queue.Empty:  # a lease has run out, or the watch has
+            except queue.Empty:  # a lead has expired, or the watch is over
                 known = True
 
     def close(self) -> None:
@@ -55,7 +55,7 @@ class KubernetesWatch:
         self._news.put(True)
 
     def _read(self, resource: str, since: Revision, budget: Seconds) -> None:
-        """A thread: one stream after the other. What went wrong is news too."""
+        """A thread that follows one resource. It queues an error like an event."""
         try:
             self._streams.follow(since, partial(self._begin, resource), partial(self._note, resource), budget=budget)
         except StoreUnreachable as error:
@@ -72,12 +72,12 @@ class KubernetesWatch:
                 raise
             self._news.put(False)
             return self._begin(resource, Revision(0), timeout)
-        except Throttled as error:  # the server has too much to do, and says until when
+        except Throttled as error:  # the server is overloaded, and says how long to wait
             self._streams.closed.wait(error.after)
             raise
 
     def _note(self, resource: str, line: bytes, at: Revision) -> Revision:
-        """Notes one event; the version reached."""
+        """Notes one event, and returns the version reached."""
         try:
             event = json.loads(line)
             kind, document = event["type"], event["object"]

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""The embedded store: one SQLite file."""

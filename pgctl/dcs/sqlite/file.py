@@ -1,11 +1,11 @@
-"""The SQLite file: opening, creating, transactions, and what its errors mean. Knows no key.
+"""Opens and creates the SQLite file, runs transactions, and translates errors.
 
-An error before COMMIT means that nothing was applied. One at COMMIT means the same, except where the disk failed in it:
-then the transaction may be there when the file is read again, and the outcome is unknown.
+After an error nothing was applied, unless the disk failed during COMMIT. Then the transaction may appear when the file is
+read again, and the outcome is unknown.
 
-`synchronous`: a transaction that must outlive the host is synced to disk (FULL). Leases, and keys on them, end with the
-host's boot anyway, so they are not (NORMAL): a disk busy with a checkpoint must not cost a lease. WAL keeps commits in
-order, hence a synced one takes the earlier ones with it. Source: sqlite.org/pragma.html#pragma_synchronous.
+A transaction that must survive a crash of the host is synced to disk (`synchronous = FULL`). Leases and their keys end with
+a reboot anyway, so they are not synced (NORMAL): a disk that is busy with a checkpoint must not cost a lease. WAL keeps
+commits in order, so a synced commit includes the earlier ones. Source: sqlite.org/pragma.html#pragma_synchronous.
 """
 
 import contextlib
@@ -44,14 +44,14 @@ class StoreFile:
         self.path = Path(path).absolute()
         self._clock = clock
         self._turn = threading.RLock()
-        """Ctrl-C may leave it taken by the thread that closes the file next."""
+        """Reentrant, because Ctrl-C may leave it held by the thread that then closes the file."""
         self._connection: sqlite3.Connection | None = None
         self._identity: tuple[int, int] | None = None
         """Device and inode of the file last used."""
 
     @contextlib.contextmanager
     def reading(self, end: Instant) -> Iterator[sqlite3.Connection | None]:
-        """One consistent look; None when there is no file yet. Raises StoreUnreachable."""
+        """A read transaction; yields None if the file does not exist yet. Raises StoreUnreachable."""
         with self._turn_until(end), self._errors():
             if not self.path.exists() and self.path.parent.is_dir():
                 self._forget()
@@ -66,9 +66,9 @@ class StoreFile:
 
     @contextlib.contextmanager
     def writing(self, end: Instant, *, durable: bool) -> Iterator[sqlite3.Connection]:
-        """One transaction, committed at the end; leases whose deadline has passed are ended first, with their keys.
+        """A write transaction, committed at the end. It first removes expired leases and their keys.
 
-        Makes the file where there is none. Raises StoreUnreachable, OutcomeUnknown.
+        Creates the file if needed. Raises StoreUnreachable, OutcomeUnknown.
         """
         with self._turn_until(end), self._errors():
             connection = self._open(end)
@@ -83,7 +83,7 @@ class StoreFile:
             self._commit(connection)
 
     def close(self) -> None:
-        """Harmless twice; waits for a transaction under way."""
+        """Closes the file after any running transaction. May be called twice."""
         with self._turn:
             self._forget()
 
@@ -109,7 +109,7 @@ class StoreFile:
             raise StoreUnreachable(f"could not use store file {self.path}", detail=error.strerror or "") from error
 
     def _open(self, end: Instant) -> sqlite3.Connection:
-        """The connection, opened again when the path leads to another file than before."""
+        """Returns the connection, and reopens it if the file was replaced."""
         left = max(0.0, end - self._clock.now())
         identity = _identity(self.path)
         if self._connection is None or identity != self._identity:
@@ -175,10 +175,10 @@ class StoreFile:
 
 
 def set_mode_and_owner(path: Path, mode: int) -> None:
-    """Gives what this process has just made its mode and, when root made it, to the owner of the directory.
+    """Sets the mode of a new file. As root, also gives it to the owner of the directory.
 
-    Else a command line run by root would leave a file behind that the agents cannot open. SQLite itself does so for
-    the files it makes beside the database.
+    Otherwise a command run by root would leave a file that the agents cannot open. SQLite does the same for the files that
+    it creates beside the database.
     """
     os.chmod(path, mode)
     if os.geteuid() == 0:
@@ -187,7 +187,7 @@ def set_mode_and_owner(path: Path, mode: int) -> None:
 
 
 def _roll_back(connection: sqlite3.Connection) -> None:
-    """Some errors have ended the transaction already."""
+    """Rolls back, unless an error has ended the transaction already."""
     with contextlib.suppress(sqlite3.Error):
         if connection.in_transaction:
             connection.execute("ROLLBACK")
@@ -198,7 +198,7 @@ def _busy(error: sqlite3.Error) -> bool:
 
 
 def error_for(error: sqlite3.Error, path: Path) -> PgctlError:
-    """What an SQLite error means to a person."""
+    """Translates an SQLite error for the user."""
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if _busy(error):
         return StoreUnreachable(f"store file {path} is locked by another process", detail="it was not released in time")
@@ -231,7 +231,7 @@ def _check(connection: sqlite3.Connection, path: Path) -> None:
         raise StoreUnreachable(f"store file {path} has format {version}, this version of pgctl knows {_VERSION}")
     boot = _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
     if connection.execute("SELECT boot FROM state").fetchone()[0] != boot:
-        # Deadlines count from boot: those of an earlier one mean nothing, and their holders died with it.
+        # Deadlines count from boot. Those of an earlier boot are meaningless, and their holders are dead.
         connection.execute("UPDATE leases SET deadline = 0")
         connection.execute("UPDATE state SET boot = ?", (boot,))
 

@@ -1,8 +1,8 @@
 """The embedded store: one SQLite file, for members that share one host (a demo, a laptop, end-to-end tests).
 
-It does not survive its host. Leases are rows with a deadline on the host's boot-time clock; any member that notices that one
-has ended removes its keys in that same transaction, before it reads or writes anything. All that a write expects is compared
-in its own transaction.
+It does not survive its host. Leases are rows with a deadline on the host's boot-time clock. A member that finds an expired
+lease removes it with its keys, in one transaction, before it reads or writes anything. A write compares revisions in its own
+transaction.
 """
 
 import random
@@ -21,12 +21,12 @@ from pgctl.model.cluster import Revision
 from pgctl.units import Instant, Seconds
 
 _LOOK_EVERY = 0.1
-"""Seconds. A watch looks by itself, for SQLite tells no other process of a change."""
+"""Seconds between polls of a watch. SQLite does not notify other processes of a change."""
 _LOOK_WITHIN = Seconds(5.0)
 
 
 class SqliteLease(GrantedLease[int]):
-    """Known by a number that no other file has, for this one may be replaced."""
+    """Identified by a random number, because the file may be replaced by another."""
 
     def __init__(self, file: StoreFile, clock: Clock) -> None:
         super().__init__(clock)
@@ -45,7 +45,7 @@ class SqliteLease(GrantedLease[int]):
         return ttl if known else None
 
     def _give_up(self, lease: int, end: Instant) -> None:
-        """It ends by itself."""
+        """Lets the lease expire."""
 
 
 class SqliteStore(LeasedStore[int]):

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""ZooKeeper as the store. `lease` has the proof of its lease."""

@@ -1,12 +1,15 @@
-"""A connection to ZooKeeper through kazoo: made, watched, begun again, left to expire. Asks nothing. Knows no key.
+"""Opens, monitors, restarts and abandons a connection to ZooKeeper through kazoo. `session` sends the requests.
 
-kazoo connects, and keeps its session alive, from threads of its own. A connection that is lost is not a session that has
-expired: only the server says that (`lost`). When kazoo itself gives up (credentials refused, an answer that it cannot
-read), the session lives on at the server for its time: a new client takes it up again, by its id and password.
+kazoo connects and keeps its session alive in its own threads. A lost connection does not mean an expired session; only the
+server can report that (`lost`). kazoo gives up when its credentials are refused or it cannot parse an answer. The session
+then lives on at the server, and a new client resumes it by its id and password.
 
-What kazoo does not offer is done here and nowhere else: to learn which time-out the server granted and why a connection
-fails; to leave a server that is silent, which kazoo notices only while nothing is asked; to leave a session to expire, where
-kazoo's own `stop` would end it, and with it the keys on it; and to keep an error in its thread from being printed.
+Only this module uses kazoo's internals, for what kazoo does not offer:
+
+- to learn which timeout the server granted, and why a connection fails;
+- to leave a silent server, which kazoo notices only while no request is pending;
+- to let a session expire, because kazoo's `stop` would end it and delete its keys;
+- to keep errors in kazoo's thread from being printed.
 """
 
 import contextlib
@@ -26,9 +29,9 @@ from pgctl.units import Instant, Seconds
 
 _LEAVE_WITHIN = 2.0
 _SHORTEST_CONNECT = 2.0
-"""Seconds that a server has at least to answer a client that connects."""
+"""The least time that a server gets to answer a new connection."""
 _SHORTEST_SILENCE = 0.8
-"""Seconds without an answer before a server is given up, at least."""
+"""The least time without an answer before a server is given up."""
 _ACCESS_HINT = "Look at zookeeper.auth_data, zookeeper.sasl_options and zookeeper.set_acls."
 _REASONS = {
     "AuthFailedError": "the credentials are not accepted",
@@ -40,35 +43,35 @@ _log = logging.getLogger("kazoo")
 
 
 class ZookeeperConnection:
-    """Connected in the background. `granted_timeout`: seconds after which the server ends a session that is silent.
+    """Connects in the background. The server ends a silent session after `granted_timeout` seconds.
 
-    `reopens`: a session that has expired is followed by another one; else by none.
+    With `reopens`, an expired session is replaced by a new one.
     """
 
     def __init__(self, options: Mapping[str, Any], timeout: Seconds, clock: Clock, *, reopens: bool) -> None:
         if _log.level == logging.NOTSET:
-            _log.setLevel(logging.CRITICAL + 1)  # what it warns of, our own errors say
+            _log.setLevel(logging.CRITICAL + 1)  # our own errors report what it would warn of
         self._options = dict(options)
         self._timeout = timeout
         self._clock = clock
         self._reopens = reopens
         self._reconnecting = threading.Lock()
         self.connect_failure = _NO_ANSWER
-        """Why the last try to connect failed, and a hint where it is a matter of credentials."""
+        """Why the last attempt to connect failed, and a hint if the credentials are the cause."""
         self.silent_since: Instant | None = None
-        """When the first of those requests was sent that have had no answer."""
+        """When the oldest unanswered request was sent."""
         self._credential: tuple[int, bytes] | None = None
         self.granted_timeout = timeout
         self.lost = False
         self.abandoned = False
         self._id = 0
         self.on_change: Callable[[], None] = lambda: None
-        """Called when the connection or the session is lost, or is there again, in a thread of kazoo's."""
+        """Called in one of kazoo's threads when the connection or the session is lost or restored."""
         self._begin()
 
     @property
     def id(self) -> int:
-        """What the server calls the first session; known as soon as there is a connection."""
+        """The server's id of the first session, known once there is a connection."""
         self._id = self._id or int(self._client._session_id or 0)
         return self._id
 
@@ -98,10 +101,11 @@ class ZookeeperConnection:
             )
 
     def note_silence(self, asked: Instant) -> None:
-        """A request of then was not answered in time. After an eighth of the time-out kazoo has to try the next server.
+        """Notes that a request sent at `asked` timed out. After an eighth of the session's timeout, moves to the next
+        server.
 
-        A renewal waits for longer than that, so one is enough to find out that a server's host is gone. Where one host is
-        named, which may stand for many, a third must pass.
+        A renewal waits longer than that, so one is enough to notice that a server's host is gone. If only one host is
+        configured, which may stand for many, a third of the timeout must pass.
         """
         self.silent_since = asked if self.silent_since is None else self.silent_since
         longest = self._timeout / (8 if len(self._client.hosts) > 1 else 3)
@@ -118,7 +122,7 @@ class ZookeeperConnection:
                 self._begin()
 
     def abandon(self) -> None:
-        """Closes the connection alone: the session expires by itself, and its keys with it. Harmless twice."""
+        """Closes only the connection, and lets the session and its keys expire. May be called twice."""
         self.abandoned = True
         with self._reconnecting:
             self._connected.set()  # ends every wait
@@ -142,7 +146,7 @@ class ZookeeperConnection:
         self._connected: threading.Event = self._client.start_async()
 
     def _reconnect(self) -> None:
-        """Begins again when kazoo has given up."""
+        """Starts a new client if kazoo has given up."""
         with self._reconnecting:
             routine = self._client._connection._connection_routine
             if self.abandoned or routine is None or routine.is_alive() or self.lost and not self._reopens:
@@ -181,7 +185,7 @@ class ZookeeperConnection:
         self._limit_connect_time(connection)
 
     def _limit_connect_time(self, connection: Any) -> None:
-        """kazoo gives one server all of the session's time to accept a connection and answer: that would cost the lease."""
+        """kazoo would give one server the session's whole timeout to connect and answer, which would cost the lease."""
         invoke, create, longest = (
             connection._invoke,
             connection.handler.create_connection,
@@ -198,7 +202,7 @@ class ZookeeperConnection:
 
 
 def _close_silently(client: Any) -> None:
-    """Its threads and its sockets, without ending the session."""
+    """Stops kazoo's threads and closes its sockets, without ending the session."""
     client._stopped.set()
     _hang_up(client)
     connection = client._connection
@@ -208,14 +212,14 @@ def _close_silently(client: Any) -> None:
 
 
 def _hang_up(client: Any) -> None:
-    """Ends the connection that there is; kazoo makes another, unless it was stopped."""
+    """Drops the current connection. kazoo opens another, unless it was stopped."""
     if (wire := client._connection._socket) is not None:
         with contextlib.suppress(OSError, ValueError):  # closed already
             wire.shutdown(socket.SHUT_RDWR)
 
 
 def reason_of(error: BaseException) -> str:
-    """The innermost cause, in a few words; of a refusal, that."""
+    """Describes the innermost cause of an error in a few words. It stops at a refusal of credentials."""
     while not hint_for(error) and (inner := error.__cause__ or error.__context__) is not None:
         error = inner
     text = str(getattr(error, "verify_message", "") or getattr(error, "strerror", "") or error)
@@ -223,7 +227,7 @@ def reason_of(error: BaseException) -> str:
 
 
 def hint_for(error: BaseException) -> str:
-    """What to look at, where it is a matter of credentials."""
-    if "issing SASL support" in str(error):  # kazoo's words for a library that it does without, else
+    """A hint for an error about credentials; empty for others."""
+    if "issing SASL support" in str(error):  # kazoo's message for its optional library
         return "For zookeeper.sasl_options install the library pure-sasl: pip install pure-sasl."
     return _ACCESS_HINT if type(error).__name__ in (*_REASONS, "SASLException", "InvalidACLError") else ""

@@ -1,22 +1,22 @@
 """The lease of one process in ZooKeeper: a session of its own, which owns its keys as ephemeral nodes.
 
-No other member holds a key before the deadline that its holder relies on. Only the ensemble's leader ends a session: when it
-has heard no sign of life for the session's time-out, rounded up to a tick. Let a renewal be sent at p.
+Claim: no other member holds a key before the deadline that its holder relies on. Only the ensemble's leader ends a session.
+It does so when it has heard nothing from it for the session's timeout, rounded up to a tick. Suppose a renewal is sent at p.
 
-1. *It is an empty transaction*, which only a majority can commit, so a majority had it after p. A leader that was deposed
-   and has not noticed gets no majority, while it would answer a `sync`. A later leader needs one member of that majority, so
-   it begins after p, and gives every session its whole time-out then.
-2. *Under the same leader* the request itself is a sign of life, but only for the server we are connected to. That server
-   reports it with its answer to the leader's next heartbeat, up to half a tick later, and may lose the leader before that.
-   The leader then counts from the sign before, a renewal ago. Therefore the session is asked for `ttl`, a renewal's period
-   (a quarter of it) and a second; where the server grants less, the deadline is that much earlier.
-3. *It must come in time.* An answer after the last deadline proves nothing: the session may be about to end. It then counts
-   as ended.
+1. *A renewal is an empty transaction.* Only a majority can commit it, so a majority had it after p. A deposed leader that
+   has not noticed gets no majority, although it would answer a `sync`. A later leader needs one member of that majority. So
+   it begins after p, and then gives every session its whole timeout.
+2. *Under the same leader* the request keeps the session alive, but at first only at the server we are connected to. That
+   server reports it in its answer to the leader's next heartbeat, up to half a tick later, and may lose the leader before.
+   The leader then counts from the previous renewal. Therefore the requested timeout is `ttl`, plus a renewal's period (a
+   quarter of it), plus a second. If the server grants less, the deadline is that much earlier.
+3. *The answer must come in time.* An answer after the last deadline proves nothing, because the session may be about to end.
+   The session then counts as ended.
 
-(Sources: SessionTrackerImpl, LearnerHandler and Leader.startZkServer of ZooKeeper 3.9; ZooKeeper Internals.)
+Sources: SessionTrackerImpl, LearnerHandler and Leader.startZkServer of ZooKeeper 3.9; ZooKeeper Internals.
 
-kazoo keeps a session alive for as long as its process lives, also when the agent is stuck. So a thread watches the
-deadline: when it passes without a renewal the session is ended, and its keys with it.
+kazoo keeps a session alive as long as its process lives, even if the agent is stuck. So a thread watches the deadline. If it
+passes without a renewal, the thread ends the session, and with it the keys.
 """
 
 import threading
@@ -34,18 +34,18 @@ _RELAY = 1.0
 
 
 class ZookeeperLease(GrantedLease[ZookeeperSession]):
-    """Known by its session."""
+    """Identified by its session."""
 
     def __init__(self, options: Mapping[str, Any], clock: Clock) -> None:
         super().__init__(clock)
         self._options = options
 
     def owners(self) -> frozenset[int]:
-        """What ZooKeeper calls the sessions of this process: a node that one of them owns is ours."""
+        """The ids of this process's sessions. A node that one of them owns is ours."""
         return frozenset(session.id for session in self.ids())
 
     def log_in_with(self, options: Mapping[str, Any]) -> None:
-        """The sessions stay, and the keys on them."""
+        """Reconnects with these credentials. The sessions and their keys stay."""
         self._options = options
         for session in self.ids():
             session.log_in_with(options)
@@ -91,7 +91,7 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         lease.abandon()
 
     def _guard(self, session: ZookeeperSession) -> None:
-        """A thread: ends the session when its deadline passes without a renewal, and goes when it is given up."""
+        """A thread that ends the session if its deadline passes without a renewal. It exits when the session is given up."""
         with self._changed:
             while (grant := self._known(session)) and not session.lost and (left := grant.deadline - self._clock.now()) > 0:
                 self._changed.wait(left)

@@ -14,7 +14,7 @@ _RIGHTS = ("read", "write", "create", "delete", "admin", "all")
 
 
 def client_arguments(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Raises ConfigError. Without the path that `hosts` may end with: see `chroot`."""
+    """Returns kazoo's arguments, without the path at the end of `hosts` (see `chroot`). Raises ConfigError."""
     read = [addresses.split(host, _PORT) for host in addresses.split_connect_string(options.get("hosts"))[0]]
     if not read or None in read:
         raise ConfigError(
@@ -26,7 +26,7 @@ def client_arguments(options: Mapping[str, Any]) -> dict[str, Any]:
     chosen = {
         "ca": files["cacert"],
         "certfile": files["cert"],
-        "keyfile": files["key"] or files["cert"],  # one may hold both; kazoo would leave the certificate out without a word
+        "keyfile": files["key"] or files["cert"],  # one file may hold both; kazoo would silently omit the certificate
         "keyfile_password": files["key_password"],
         "default_acl": read_acls(_mapping(options, "set_acls")),
         "auth_data": [(str(scheme), str(text)) for scheme, text in _mapping(options, "auth_data").items()],
@@ -47,7 +47,7 @@ def chroot(options: Mapping[str, Any]) -> str:
 
 
 def read_acls(wanted: Mapping[str, Any]) -> list[ACL]:
-    """The access control list of the nodes that we make; a principal without a scheme is that of a certificate (x509)."""
+    """The ACL of the nodes that we create. A principal without a scheme is a certificate's (x509)."""
     read = []
     for principal, rights in wanted.items():
         names = [str(right).lower() for right in (rights if isinstance(rights, list) else [rights])]

@@ -1,11 +1,11 @@
-"""Requests on one session with ZooKeeper: each within a deadline, and what became of it. Knows no key.
+"""Sends requests on one ZooKeeper session, each with a deadline, and classifies their errors.
 
-kazoo would queue a request while there is no connection, and send it when its caller has given up: so nothing is asked then.
+Nothing is requested without a connection. kazoo would queue the request, and send it after its caller has given up.
 
-What came of a write that failed is known only of `_REFUSED` and `_NOT_DONE`: there the server answered before it did
-something, or kazoo before it sent something. All else may have been done: kazoo fails requests that it has sent with errors
-that a server also answers with, such as ConnectionLoss, SessionExpiredError and AuthFailedError.
-Source: zookeeper KeeperException.Code; kazoo/client.py.
+A failed write certainly had no effect only after `_REFUSED` and `_NOT_DONE`: the server answered before it acted, or kazoo
+before it sent. After any other error it may have been applied. kazoo fails sent requests with errors that servers also
+return, such as ConnectionLoss, SessionExpiredError and AuthFailedError. Source: zookeeper KeeperException.Code;
+kazoo/client.py.
 """
 
 from collections.abc import Callable, Sequence
@@ -36,20 +36,20 @@ _REFUSED = frozenset({
     "NoChildrenForEphemeralsError", "EphemeralOnLocalSessionError", "SessionClosedRequireSaslError",
 })  # fmt: skip
 _NOT_DONE = frozenset({"NotReadOnlyCallError", "ThrottledOpError"})
-"""Names of the errors' own classes, as a subclass has another meaning than its base."""
+"""Errors are matched by exact class name, because a subclass has another meaning than its base."""
 _SIDE_EFFECTS = frozenset({"RolledBackError", "RuntimeInconsistency"})
-"""What ZooKeeper says of the steps of a transaction other than the one that failed."""
+"""The errors of a failed transaction's other steps."""
 
 
 class ZookeeperSession(ZookeeperConnection):
-    """A request is a function of kazoo's client that returns what to wait for."""
+    """A request is a function that takes kazoo's client and returns its asynchronous result."""
 
     def read(self, request: Callable[[Any], Any], end: Instant) -> Any:
-        """The answer, or one of NEGATIVE_ANSWERS; asked again when the connection is lost. Raises StoreUnreachable."""
+        """Returns the answer or one of NEGATIVE_ANSWERS. Retries after a lost connection. Raises StoreUnreachable."""
         return self.read_all([request], end)[0]
 
     def read_all(self, requests: Sequence[Callable[[Any], Any]], end: Instant) -> list[Any]:
-        """Answers to several requests that are sent together; a negative answer is among them as an exception."""
+        """Sends several requests together and returns their answers. A negative answer is returned as an exception."""
         while True:
             self.wait_connected(end)
             try:
@@ -69,7 +69,7 @@ class ZookeeperSession(ZookeeperConnection):
         self.read(lambda client: client.transaction().commit_async(), end)
 
     def sync(self, end: Instant) -> None:
-        """The same, cheaper but not certain: for readings that prepare a compared write, or only wake the agent."""
+        """As `catch_up`, cheaper but not certain. For reads that prepare a compared write, or only wake the agent."""
         self.read(lambda client: client.sync_async("/"), end)
 
     def time_is_up(self, end: Instant) -> bool:
@@ -101,7 +101,7 @@ class ZookeeperSession(ZookeeperConnection):
             return error
 
     def _await(self, waiting: Any, end: Instant) -> Any:
-        """What is answered until `end`. A server that stays silent is left for another one."""
+        """Waits for an answer until `end`. A server that stays silent is left for another."""
         asked = self._clock.now()
         try:
             answer = waiting.get(timeout=max(0.0, end - asked))
@@ -112,7 +112,7 @@ class ZookeeperSession(ZookeeperConnection):
         return answer
 
     def _failure(self, error: Exception, *, written: bool = False) -> StoreUnreachable | OutcomeUnknown:
-        """What an error that is no answer comes to."""
+        """Translates an error of kazoo that is not a negative answer."""
         name, hint = type(error).__name__, hint_for(error)
         detail = "timed out" if isinstance(error, KazooTimeoutError) else reason_of(error)
         if self.connect_failure[1] and not hint:  # kazoo reports a connection before the server has accepted the credentials

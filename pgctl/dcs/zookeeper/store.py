@@ -1,13 +1,14 @@
-"""ZooKeeper as the store, over kazoo; 3.5 or later.
+"""ZooKeeper 3.5 or later as the store, through kazoo.
 
-There are two sessions: one for reading, watching and for keys that are on no lease, and that of the lease (`lease`), which
-only its holder's renewals keep alive. Keys, ephemeral nodes and their owners are Patroni's, so that both kinds of members
-share a cluster. A key's revision is the transaction that last changed it (mzxid); what ZooKeeper compares is the version of
-a node, which is read just before. All that a write expects is compared in the transaction that writes.
+There are two sessions. One reads, watches, and writes keys without a lease. The other is the lease (see `lease`), which only
+its holder's renewals keep alive. Keys, ephemeral nodes and their owners are as with Patroni, so both can share a cluster.
 
-Weak place: versions begin again when a node is made again. A key that is removed and made again by another, between being
-read and the write that compares, cannot be distinguished from the one seen. Keys are removed only with the
-cluster, after a failed bootstrap, and at the end of synchronous mode.
+A key's revision is the transaction that last changed it (mzxid). ZooKeeper compares a node's version instead, which is read
+just before. A write makes all its comparisons in the transaction that writes.
+
+Limitation: a node's version restarts when it is created again. If another client deletes and recreates a key between our
+read and our write, the comparison may not notice. Keys are deleted only with the cluster, after a failed bootstrap, and at
+the end of synchronous mode.
 """
 
 import threading
@@ -35,7 +36,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
     """One cluster in ZooKeeper."""
 
     def __init__(self, section: StoreSection, clock: Clock) -> None:
-        """Raises ConfigError for wrong options. Nothing is asked yet."""
+        """Raises ConfigError for wrong options. Sends no request."""
         self._options = zookeeper_options.client_arguments(section.options)
         self._sessions = ZookeeperLease(self._options, clock)
         base = zookeeper_options.chroot(section.options) + keys.base_path(section.namespace, section.scope)
@@ -93,8 +94,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         raise StoreUnreachable("ZooKeeper is too busy", detail=f"other clients wrote {key} first each time")
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        """Reads the tree, and again whenever a watch that the last reading set has fired. With the connection ZooKeeper's
-        watches are lost: then the next connection reads all again.
+        """Reads the tree, and again whenever one of its watches fires.
+
+        ZooKeeper's watches are lost with the connection, so a new connection reads everything again.
         """
         comparison, end, woken = store.ReadingComparison(self._last, since, changed), self._end(budget), threading.Event()
         self._waiting.add(woken)
@@ -106,13 +108,13 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
                 comparison.tell({key: node.revision for key, node in nodes.items()})
                 woken.wait(end - self._clock.now())
         except StoreUnreachable:
-            if not self._closed.is_set():  # else the session went while we were reading
+            if not self._closed.is_set():  # else `close` ended the session during the read
                 raise
         finally:
             self._waiting.discard(woken)
 
     def _wake(self, _: object = None) -> None:
-        """Has every watch read again: something has changed, or the connection is lost, or there again."""
+        """Makes every watch read again, after a change or after the connection was lost or restored."""
         for woken in tuple(self._waiting):
             woken.set()
 

@@ -1,7 +1,7 @@
-"""The cluster's keys as ZooKeeper nodes: all of them read at one instant, and one written that is compared.
+"""Reads the cluster's ZooKeeper nodes at one instant, and writes a node with comparisons.
 
-Nodes are read one by one, but requested together. A node without a value that has others below it, or may have, is a
-directory and no key.
+Each node needs its own request, but the requests are sent together. A node without a value that has or may have children is
+a directory, not a key.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -16,7 +16,7 @@ from pgctl.units import Instant
 
 _DIRECTORIES = frozenset({"", "members", "optime"})
 _FORMER = ".leases"
-"""A directory that earlier releases used. What is in it are no keys."""
+"""A directory that earlier releases used. Its nodes are not keys."""
 
 
 class Znode(NamedTuple):
@@ -39,10 +39,10 @@ def node_of(data: bytes | None, stat: Any) -> Znode:
 
 
 def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mapping[str, Znode], Revision]:
-    """All keys below `base`, and the last transaction before they were read. They belong to one instant: the keys that are
-    not members' are checked once more, and all is read again when one has changed meanwhile.
+    """Returns all keys below `base` at one instant, and the last transaction before they were read.
 
-    Raises StoreUnreachable, also when others write so often that no quiet moment is found until `end`.
+    All keys except members' are checked once more, and everything is read again if one has changed. Raises StoreUnreachable,
+    also if others keep writing until `end`.
     """
     while not session.time_is_up(end):
         session.catch_up(end)
@@ -56,13 +56,13 @@ def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mappi
 
 
 def read_nodes(session: ZookeeperSession, base: str, end: Instant, watch: Watch | None = None) -> Mapping[str, Znode]:
-    """All keys as the server that we are connected to has them; `watch` is called at the next change of any.
+    """Reads all keys from the connected server. `watch` is called at the next change of any of them.
 
-    kazoo calls one function once for each node, however often it was set. Raises StoreUnreachable.
+    kazoo calls a function once for each node, however often it was set. Raises StoreUnreachable.
     """
     nodes: dict[str, Znode] = {}
     if watch is not None:
-        session.read(methodcaller("exists_async", base, watch=watch), end)  # only this one also tells that a node is made
+        session.read(methodcaller("exists_async", base, watch=watch), end)  # only this watch reports a node's creation
     level = [base]
     while level:
         answers = session.read_all([methodcaller("get_async", path, watch=watch) for path in level], end)
@@ -72,7 +72,7 @@ def read_nodes(session: ZookeeperSession, base: str, end: Instant, watch: Watch 
                 continue
             data, stat = answer
             key = path[len(base) + 1 :]
-            directory = stat.numChildren or key.rpartition("/")[2] in _DIRECTORIES  # of this cluster, or of one of many
+            directory = stat.numChildren or key.rpartition("/")[2] in _DIRECTORIES  # of this or another cluster
             if directory:
                 parents.append(path)
             if data or not directory:
@@ -92,14 +92,14 @@ def read_nodes(session: ZookeeperSession, base: str, end: Instant, watch: Watch 
 
 
 def read_some(session: ZookeeperSession, paths: Sequence[str], end: Instant) -> dict[str, Znode | None]:
-    """These nodes as they are, to be compared by the write that follows. Raises StoreUnreachable."""
+    """Reads these nodes for the comparisons of the next write. Raises StoreUnreachable."""
     session.sync(end)
     answers = session.read_all([methodcaller("get_async", path) for path in paths], end)
     return {path: None if isinstance(each, Exception) else node_of(*each) for path, each in zip(paths, answers, strict=True)}
 
 
 def overwrite_node(session: ZookeeperSession, path: str, value: str, end: Instant) -> Revision | None:
-    """Writes the node at `path` in a single request, whatever it holds; its revision then, or None: there is no such node.
+    """Overwrites a node in one request. Returns its new revision, or None if it does not exist.
 
     Raises StoreUnreachable, OutcomeUnknown.
     """
@@ -122,16 +122,15 @@ def write_node(
     *,
     ephemeral: bool,
 ) -> Revision | None:
-    """Writes the node at `path`, or removes it, in one transaction with the comparison of all that were `seen`; its revision
-    then, or None: one of them has changed.
+    """Writes or deletes a node, in one transaction that compares all `seen` nodes.
 
-    A node that is to be `ephemeral` is made again when another session owns it, or none. One that has others below it is
-    never removed: it stays as their directory.
+    Returns its new revision, or None if one of them has changed. An `ephemeral` node is created again unless this session
+    owns it. A node with children is never deleted: it stays as their directory.
 
     Raises StoreUnreachable, OutcomeUnknown.
     """
     node, data = seen[path], (value or "").encode()
-    if node is None:  # a transaction makes no directory
+    if node is None:  # a transaction does not create parents
         session.read(methodcaller("ensure_path_async", path.rpartition("/")[0]), end)
 
     def commit(client: Any) -> Any:
@@ -150,7 +149,7 @@ def write_node(
             if node is not None:
                 transaction.delete(path, node.version)
             transaction.create(path, b"", ephemeral=ephemeral)
-            transaction.set_data(path, data, 0)  # only of this comes an answer with what the node is then
+            transaction.set_data(path, data, 0)  # only this step returns the node's new state
         return transaction.commit_async()
 
     answers = session.write(commit, end)
