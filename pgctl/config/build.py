@@ -119,7 +119,7 @@ def store(reader: Reader) -> StoreSection:
     if kind in _UNSUPPORTED:
         reader.fault(kind, "is not supported", _UNSUPPORTED[kind])
     if len(kinds) > 1:
-        reader.fault(kinds[1], f"has no effect, for {kind} is configured too", error=False)
+        reader.fault(kinds[1], f"has no effect, because {kind} is configured too", error=False)
     if kind == "sqlite":
         reader.needed("sqlite.path")
     if kind == "kubernetes" and not isinstance(options.get("labels"), Mapping):
@@ -165,9 +165,7 @@ def _agent(reader: Reader, run_dir_of: Callable[[str, str], str], data_dir: str)
         reader.fault("tags", sentence, error=False)
     run_dir = run_dir_of(reader.text("pgctl.run_dir"), data_dir)
     if data_dir and f"{run_dir}/".startswith(f"{data_dir.rstrip('/')}/"):
-        reader.fault(
-            "pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would take its files away."
-        )
+        reader.fault("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")
     return AgentSection(name, scope, run_dir, tags.read(written))
 
 
@@ -180,7 +178,7 @@ def _rest(reader: Reader) -> RestSection:
     others = {level: _account(reader, f"restapi.{level}") for level in ("operator", "reader")}
     for level, account in others.items():
         if account.username and not administrator.username:
-            reader.fault(f"restapi.{level}", "needs restapi.authentication too", "By that the members know each other.")
+            reader.fault(f"restapi.{level}", "needs restapi.authentication too", "Members log in to each other with it.")
     verify = reader.text("restapi.verify_client", "none").lower()
     if verify not in ("none", "optional", "required"):
         reader.fault("restapi.verify_client", f'must be none, optional or required, not "{verify}"')

@@ -41,7 +41,7 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
     kind = kind or next((_GUESSES[port] for _, port in hosts if port in _GUESSES), "etcd3")
     if kind not in PORTS:
         known = ", ".join((*PORTS, "sqlite", "kubernetes"))
-        raise ConfigError(f'"{kind}" is no kind of store', hint=f"Use one of {known}.")
+        raise ConfigError(f'"{kind}" is not a kind of store', hint=f"Use one of {known}.")
     options = _kept(kind, document) | _addresses(kind, [(host, port or PORTS[kind]) for host, port in hosts])
     if user:
         options |= {"username": unquote(user), "password": unquote(password or "")}

@@ -189,7 +189,7 @@ def _mapping(text: str, source: str, faults: list[Fault]) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
     for place, (first, again) in repeated:
-        message = f"stands twice in {source}, in lines {first} and {again}: of what both have the last counts"
+        message = f"occurs twice in {source}, in lines {first} and {again}: where they differ, the last one wins"
         faults.append(Fault(place, message, error=False))
     return {str(key): _with_account(inner) if key in ("restapi", "ctl") else inner for key, inner in value.items()}
 

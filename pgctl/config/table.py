@@ -81,7 +81,7 @@ TABLE: tuple[ConfigKey, ...] = (
     *_keys("restapi.authentication", "RESTAPI_", **_ACCOUNT),
     *_keys("restapi.operator", **_ACCOUNT),
     *_keys("restapi.reader", **_ACCOUNT),
-    ConfigKey("restapi.thread_pool_size", "number", ignored="size of a thread pool that is not here"),
+    ConfigKey("restapi.thread_pool_size", "number", ignored="size of a thread pool that does not exist here"),
     *_keys("ctl", boolean="insecure", text="cacert verify certfile keyfile", secret="keyfile_password"),
     *_keys("ctl.authentication", "CTL_", **_ACCOUNT),
     *_keys("etcd", **_ETCD),

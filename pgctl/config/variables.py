@@ -56,7 +56,7 @@ def _take(
         _put(result, place, parse(text, shape))
     except ValueError:
         shown = "its value" if shape == "secret" else f'"{text}"'
-        unusable.append(f"{name} must be a {shape}, and {shown} is none")
+        unusable.append(f"{name} must be a {shape}, and {shown} is not")
 
 
 def parse(text: str, shape: str) -> object:

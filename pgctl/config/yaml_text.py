@@ -90,7 +90,7 @@ def _join_repeated(node: Any, place: str, repeated: list[Repeated] | None, seen:
             before, first = pairs[name]
             lines = before.start_mark.line + 1, key.start_mark.line + 1
             if repeated is None:
-                raise _Refused(f'"{key.value}" stands twice, first in line {lines[0]}', key.start_mark)
+                raise _Refused(f'"{key.value}" occurs twice, first in line {lines[0]}', key.start_mark)
             repeated.append(Repeated(f"{place}{key.value}", lines))
             if first.id == value.id == "mapping":
                 value = type(value)(value.tag, [*first.value, *value.value], value.start_mark)

@@ -126,7 +126,7 @@ class ClusterStore:
         if len(text) <= most:
             return text
         size = f"they have {show_bytes(len(text))}, and the store takes {show_bytes(most)}"
-        raise ConfigError("the cluster's settings are too large", detail=size, hint="Move what is long into a file.")
+        raise ConfigError("the cluster's settings are too large", detail=size, hint="Move long values into a file.")
 
     def write_sync(self, sync: SyncState, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the synchronous state, or deletes the key if the state is not active."""

@@ -71,7 +71,7 @@ def _by_kubeconfig(options: Section) -> KubernetesAccess:
     own = headers or (tls and tls.cert_text)
     if not own and user.fields.get("auth-provider"):
         raise ConfigError(
-            f"the user of the context in {user.path} has an auth-provider, which kubectl has given up as well",
+            f"the user of the context in {user.path} has an auth-provider, which is not supported",
             hint="Give it a token, a client certificate, or the program (exec) that your cloud has for it.",
         )
     return KubernetesAccess(

@@ -64,7 +64,7 @@ def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None
     mode = str(section.get("interactiveMode") or "IfAvailable")
     if not command or version not in _VERSIONS or mode not in _MODES:
         raise ConfigError(
-            f"the program that logs in to Kubernetes is not well described in {user.path}",
+            f"the program that logs in to Kubernetes is misconfigured in {user.path}",
             detail=f"command={command or 'none'} apiVersion={version or 'none'} interactiveMode={mode}",
             hint=f"apiVersion must be {' or '.join(_VERSIONS)}: a newer version of your cloud's tool writes it.",
         )

@@ -37,8 +37,8 @@ def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
     existing = tuple(path for path in paths if os.path.exists(path))
     if not existing:
         raise ConfigError(
-            "there is no way to the Kubernetes API server",
-            detail=f"this is no pod with a service account, and there is no {' nor '.join(paths)}",
+            "could not locate the Kubernetes API server",
+            detail=f"this is not a pod with a service account, and there is no {' nor '.join(paths)}",
             hint="In a pod, let its service account's token be mounted; elsewhere set KUBECONFIG.",
         )
     entries = dict[tuple[str, str], Entry]()

@@ -71,9 +71,7 @@ def read_options(section: StoreSection) -> KubernetesOptions:
     endpoints, leases = (_flag(options, name) for name in ("use_endpoints", "use_leases"))
     labels = _texts(options, "labels")
     if endpoints and leases:
-        raise ConfigError(
-            "kubernetes.use_endpoints and kubernetes.use_leases are both true", hint="The lead is on one of them: choose."
-        )
+        raise ConfigError("kubernetes.use_endpoints and kubernetes.use_leases are both true", hint="Set only one of them.")
     if not labels:
         raise ConfigError("kubernetes.labels is missing", hint="Name the labels that the cluster's pods have.")
     layout = Layout(section.scope, endpoints, labels, str(options.get("scope_label") or "cluster-name"), leases)

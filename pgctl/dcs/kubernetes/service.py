@@ -64,8 +64,8 @@ class EndpointsServices:
         mark = leader.annotations.get(_CONTROLLERS_MARK, "")
         if self._mark not in (None, mark):
             _LOG.warning(
-                'the Service "%s" has a selector, so Kubernetes sends its clients to any member that is ready: take the '
-                "selector away, for pgctl says who leads",
+                'the Service "%s" has a selector, so Kubernetes sends its clients to any member that is ready: remove the '
+                "selector, because pgctl points the Service at the leader",
                 leader.ref.name,
             )
         self._mark = mark

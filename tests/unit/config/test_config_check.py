@@ -210,7 +210,7 @@ def test_other_accounts_need_the_one_by_which_members_know_each_other() -> None:
             {"postgresql.pg_hba": ["host all all all trusst"]},
             'postgresql.pg_hba: "host all all all trusst": "trusst" is no authentication method',
         ),
-        ({"consul": {}}, "etcd3: has no effect, for consul is configured too"),
+        ({"consul": {}}, "etcd3: has no effect, because consul is configured too"),
         ({"watchdog.mode": "sometimes"}, 'watchdog.mode: must be automatic, off or required, not "sometimes": off is used'),
     ],
 )

@@ -110,8 +110,8 @@ restapi:
     found = local.read(written(tmp_path / "x.yml", text), {})
     assert (found.rest.administrator.username, found.rest.listen_port) == ("admin", 8008)
     assert [warning.split(",")[0] for warning in found.warnings] == [
-        f"restapi stands twice in {tmp_path}/x.yml",
-        f"restapi.listen stands twice in {tmp_path}/x.yml",
+        f"restapi occurs twice in {tmp_path}/x.yml",
+        f"restapi.listen occurs twice in {tmp_path}/x.yml",
     ]
     assert "in lines 5 and 8" in found.warnings[0]
 

@@ -55,9 +55,9 @@ def test_document(given: dict[str, str], document: dict[str, object]) -> None:
 @pytest.mark.parametrize(
     ("given", "sentence"),
     [
-        ({"PATRONI_LOG_FILE_NUM": "few"}, 'PATRONI_LOG_FILE_NUM must be a number, and "few" is none'),
-        ({"PATRONI_CTL_INSECURE": "perhaps"}, 'PATRONI_CTL_INSECURE must be a boolean, and "perhaps" is none'),
-        ({"PATRONI_KUBERNETES_LABELS": "]"}, 'PATRONI_KUBERNETES_LABELS must be a mapping, and "]" is none'),
+        ({"PATRONI_LOG_FILE_NUM": "few"}, 'PATRONI_LOG_FILE_NUM must be a number, and "few" is not'),
+        ({"PATRONI_CTL_INSECURE": "perhaps"}, 'PATRONI_CTL_INSECURE must be a boolean, and "perhaps" is not'),
+        ({"PATRONI_KUBERNETES_LABELS": "]"}, 'PATRONI_KUBERNETES_LABELS must be a mapping, and "]" is not'),
         (
             {"PGCTL_LOGFORMAT": "xml"},
             'PGCTL_LOGFORMAT must be text, json or a format such as "%(levelname)s: %(message)s", not "xml"',

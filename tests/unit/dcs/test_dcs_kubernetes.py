@@ -367,7 +367,7 @@ def test_in_a_pod_the_service_account_counts(tmp_path: Path) -> None:
 
 
 def test_without_any_way_in_it_is_said_what_to_do() -> None:
-    with pytest.raises(ConfigError, match="no way to the Kubernetes API server") as caught:
+    with pytest.raises(ConfigError, match="Kubernetes API server") as caught:
         credentials.read_access({"kubeconfig": "/nowhere"})
     assert "set KUBECONFIG" in caught.value.hint
 
