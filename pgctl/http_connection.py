@@ -1,85 +1,105 @@
-"""One connection of an HTTP client, and one exchange on it with a deadline for all of it. Knows no pool and no URL."""
+"""What urllib3 lacks: one deadline for a whole request, and the knowledge whether the request has left this host.
 
-import select
+Each request runs in a thread of its own, an `Exchange`. urllib3's connections report to the exchange that uses them.
+"""
+
 import socket
 import ssl
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from http.client import HTTPConnection
+from typing import Any, cast
 
+from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager
+from urllib3.connection import HTTPConnection, HTTPSConnection
 
-class Connection(HTTPConnection):
-    """Its socket may be `cut` by any thread, also while another one reads from it."""
-
-    wire: socket.socket | None = None
-
-    def __del__(self) -> None:
-        """A client that is let go takes its connections with it."""
-        self.close()
-
-    def open(self, context: ssl.SSLContext | None) -> None:
-        """Raises OSError."""
-        self.connect()
-        if context is not None:
-            self.sock = context.wrap_socket(self.sock, server_hostname=self.host.partition("%")[0])  # no zone of IPv6
-        self.wire = self.sock
-
-    @property
-    def dropped(self) -> bool:
-        """Whether the other side has closed the idle connection, or sent data without a request."""
-        waiter = select.poll()
-        waiter.register(self.sock, select.POLLIN)
-        return bool(waiter.poll(0))
-
-    def cut(self) -> None:
-        with suppress(OSError):  # already gone
-            if self.wire is not None:
-                socket.socket.shutdown(self.wire, socket.SHUT_RDWR)
+_MOST_SERVERS = 1000
+_MOST_IDLE = 4
+"""Connections that are kept for each server."""
 
 
 class Exchange(threading.Thread):
-    """A request and its answer, in a thread of its own: the caller's deadline then holds for a name server that is silent,
-    for hosts with several addresses, and for answers that drip.
+    """A request and its answer. The deadline also holds for a silent name server, a host with several addresses, and an
+    answer that arrives byte by byte.
     """
 
-    def __init__(
-        self, connection: Connection, context: Callable[[], ssl.SSLContext] | None, talk: Callable[[Connection], None]
-    ) -> None:
+    def __init__(self, talk: Callable[[], None], tls_context: Callable[[], ssl.SSLContext]) -> None:
         super().__init__(name="http", daemon=True)
-        self.sent = False
-        self._error: Exception | None = None
-        self._connection = connection
-        self._context = context
+        self.tls_context = tls_context
+        self.wire: socket.socket | None = None
+        """The socket on which the request was sent; None if it was not sent."""
         self._talk = talk
-        self._given_up = False
+        self._error: Exception | None = None
+        self._cancelled = False
         self._deciding = threading.Lock()
 
     def run(self) -> None:
         try:
-            if self._connection.sock is None:
-                self._connection.open(self._context and self._context())
-            with self._deciding:
-                if self._given_up:
-                    raise TimeoutError
-                self.sent = True
-            self._talk(self._connection)
+            self._talk()
         except Exception as error:  # noqa: BLE001 - the caller raises it
             self._error = error
-            self._connection.close()
 
     def finish(self, timeout: float) -> Exception | None:
-        """What went wrong, once it is over; after `timeout` nothing more is sent."""
-        self._connection.timeout = timeout
-        if self._connection.sock is not None:
-            self._connection.sock.settimeout(timeout)
+        """Runs the exchange, and returns its error. After `timeout` nothing more is sent."""
         try:
             self.start()
         except RuntimeError as error:  # there is no room for a thread
             return error
         self.join(timeout)
+        if not self.is_alive():
+            return self._error
+        self.cancel()
+        return TimeoutError()
+
+    def cancel(self) -> None:
+        """Forbids sending, and wakes the thread that waits on the socket. Any thread may call it."""
         with self._deciding:
-            self._given_up = self.is_alive()
-        if self._given_up:
-            self._connection.cut()
-        return TimeoutError() if self._given_up else self._error
+            self._cancelled = True
+        if self.wire is not None:
+            with suppress(OSError):  # closed already
+                socket.socket.shutdown(self.wire, socket.SHUT_RDWR)  # TLS's own shutdown is for the thread that reads
+
+    def begin_sending(self, wire: socket.socket) -> None:
+        """Raises TimeoutError if the exchange was cancelled."""
+        with self._deciding:
+            if self._cancelled:
+                raise TimeoutError
+            self.wire = wire
+
+
+def _exchange() -> Exchange:
+    return cast(Exchange, threading.current_thread())
+
+
+class _Connection(HTTPConnection):
+    def request(self, *args: Any, **options: Any) -> None:
+        if self.sock is None:
+            self.connect()
+        _exchange().begin_sending(self.sock)
+        with suppress(ssl.SSLEOFError):  # a server that refuses our certificate may still say why
+            super().request(*args, **options)
+
+
+class _TlsConnection(_Connection, HTTPSConnection):
+    def connect(self) -> None:
+        """Uses the certificates as they are now."""
+        self.ssl_context = _exchange().tls_context()
+        self.cert_reqs = self.ssl_context.verify_mode
+        self.assert_hostname = None if self.ssl_context.check_hostname else False
+        super().connect()
+        self.is_verified = True  # as far as the configuration asks: urllib3 would warn of each request
+
+
+class _Pool(HTTPConnectionPool):
+    ConnectionCls = _Connection
+
+
+class _TlsPool(HTTPSConnectionPool):
+    ConnectionCls = _TlsConnection
+
+
+def new_pools() -> PoolManager:
+    """Pools whose requests must run in an `Exchange`."""
+    pools = PoolManager(num_pools=_MOST_SERVERS, maxsize=_MOST_IDLE, retries=False)
+    pools.pool_classes_by_scheme = {"http": _Pool, "https": _TlsPool}
+    return pools

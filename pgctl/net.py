@@ -1,43 +1,45 @@
-"""HTTP as a client: the standard library's, with one deadline for a whole request. Knows no path of any service.
+"""The HTTP client: urllib3, with one deadline for a whole request. Knows no path of any service.
 
-What matters to a caller who wrote something is whether the other side can have read it. So there are two failures:
-`NotSent`, the connection never stood and nothing left this host; `NoReply`, the request may have been carried out and
-no complete answer came. Any complete answer, whatever its status, is a `Response`.
+A caller that writes must know whether the other side can have read the request. So there are two failures. `NotSent`:
+nothing left this host. `NoReply`: the request may have been carried out, and no complete answer came. A complete answer is a
+`Response`, whatever its status.
 
-Nothing is tried twice here, redirects are not followed, no answer is asked for compressed, and no proxy is taken from the
-environment. With urllib3 an agent would take 3 MB more, and so more memory than its peer.
+The client repeats no request, follows no redirect, asks for no compression, and takes no proxy from the environment.
 """
 
 import base64
 import json
+import logging
 import os
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache, partial
-from http.client import HTTPException, HTTPResponse
+from http.client import IncompleteRead
 from typing import NamedTuple
-from urllib.parse import quote, unquote, urlsplit
-from weakref import WeakSet
+from urllib.parse import unquote, urlsplit
+
+from urllib3 import BaseHTTPResponse, PoolManager
+from urllib3.exceptions import HTTPError, ReadTimeoutError
 
 from pgctl.clock import Clock, SystemClock
 from pgctl.errors import CertificateRefused, ConfigError, NoReply, NotSent
-from pgctl.http_connection import Connection, Exchange
+from pgctl.http_connection import Exchange, new_pools
 from pgctl.tls_files import RenewedContext
 from pgctl.units import Seconds
 
 _BODY_LIMIT = 64 * 1024**2
 _AT_ONCE = 1024**2
-_MOST_IDLE = 4
-"""Connections that are kept for each server."""
 _PORTS = {"http": 80, "https": 443}
+
+# urllib3 logs whole URLs, which may hold a token.
+logging.getLogger("urllib3").setLevel(logging.ERROR)
 
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """How to trust the other side and be trusted. Paths of PEM files, or their texts; an empty one is not used.
+    """Certificates for both sides: paths of PEM files, or their texts. An empty one is not used.
 
     No `cacert`: the system's authorities count. `cert_text` has certificate and key. `verify` False accepts any certificate,
     `check_host` False any name in a valid one.
@@ -93,10 +95,10 @@ class Response(NamedTuple):
 class Stream:
     """An answer that goes on, header names in lower case. `close`, from any thread, ends the reading at once."""
 
-    def __init__(self, connection: Connection, response: HTTPResponse, clock: Clock) -> None:
+    def __init__(self, exchange: Exchange, response: BaseHTTPResponse, clock: Clock) -> None:
         self.status = response.status
         self.headers = _headers(response)
-        self._connection = connection
+        self._exchange = exchange
         self._response = response
         self._clock = clock
         self._closed = self._reading = False
@@ -110,20 +112,22 @@ class Stream:
         try:
             yield from self._read_lines(timeout)
         finally:
-            self._let_go()
+            self._response.close()
 
     def _read_lines(self, timeout: Seconds) -> Iterator[bytes]:
         rest, deadline = b"", self._clock.now() + timeout
         while (left := deadline - self._clock.now()) > 0:
             try:
-                assert self._connection.wire is not None
-                self._connection.wire.settimeout(left)
-                piece = self._response.read1()
-            except (HTTPException, OSError, ValueError, AttributeError) as error:  # the latter two: closed meanwhile
-                if self._closed or isinstance(error, TimeoutError):
+                assert self._exchange.wire is not None
+                self._exchange.wire.settimeout(left)
+                piece = self._response.read1(_AT_ONCE)
+            except (HTTPError, OSError, ValueError, AttributeError) as error:  # the latter two: closed meanwhile
+                if self._closed or isinstance(error, ReadTimeoutError):
                     return
-                raise NoReply("the stream broke", detail=_reason(error)) from error
-            if not piece and not self._closed:
+                raise NoReply("the stream broke", detail=_reason(_cause(error))) from error
+            if not piece and self._closed:
+                return
+            if not piece:
                 raise NoReply("the stream was ended by the other side")
             *whole, rest = (rest + piece).split(b"\n")
             yield from (line for line in whole if line.strip())
@@ -131,20 +135,16 @@ class Stream:
     def close(self) -> None:
         """Ends the stream. Harmless twice.
 
-        The thread that reads from it closes its file: over TLS it would go on with the next file that gets the same number.
+        The thread that reads closes the socket: over TLS it would go on with the next file that gets the same number.
         """
         self._closed = True
-        self._connection.cut()
+        self._exchange.cancel()
         if not self._reading:
-            self._let_go()
-
-    def _let_go(self) -> None:
-        self._response.close()
-        self._connection.close()
+            self._response.close()
 
 
 class _Server(NamedTuple):
-    """Whom a URL names."""
+    """The server that a URL names."""
 
     scheme: str
     host: str
@@ -152,7 +152,7 @@ class _Server(NamedTuple):
 
     @property
     def place(self) -> str:
-        """host:port: what a person needs, without credentials."""
+        """host:port for messages, without credentials."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
@@ -165,11 +165,11 @@ class Http:
         tls = tls or Tls()
         files = (tls.cacert, tls.cert, tls.key)
         renewed = cache(partial(RenewedContext[ssl.SSLContext], files, tls.context))
-        if any(files):  # without them, which can be unusable, it is made for the first https
+        if any(files):  # unusable files are reported now; without files the first https request makes the context
             renewed()
         self._context = lambda: renewed().current()
-        self._idle: dict[_Server, list[Connection]] = {}
-        self._all: WeakSet[Connection] = WeakSet()
+        self._pools = new_pools()
+        self._under_way: set[Exchange] = set()
         self._closed = self._aborted = False
 
     def request(
@@ -183,106 +183,83 @@ class Http:
         limit: int = _BODY_LIMIT,
     ) -> Response:
         """Sends, and reads the whole answer, within `timeout`. Raises NotSent; NoReply, also beyond `limit` bytes."""
-        answers: list[Response] = []
+        content = bytearray()
 
-        def read(response: HTTPResponse) -> None:
-            body = bytearray()
-            while len(body) <= limit and (piece := response.read(_AT_ONCE)):
-                body += piece
-            if response.length and len(body) <= limit:
-                raise ConnectionError("the other side closed the connection")
-            answers.append(Response(response.status, _headers(response), bytes(body)))
+        def read(response: BaseHTTPResponse) -> None:
+            while piece := response.read(_AT_ONCE):
+                content.extend(piece)
+                if len(content) > limit:
+                    response.close()
+                    raise ValueError(f"the answer is too large: more than {limit} bytes")
 
-        server, connection = self._exchange(method, url, timeout, body, headers, read)
-        (answer,) = answers
-        if len(answer.body) > limit:
-            connection.close()
-            raise NoReply(f"the answer of {server.place} is too large", detail=f"more than {limit} bytes")
-        self._keep(server, connection)
-        return answer
+        _, response = self._exchange(self._pools, method, url, timeout, body, headers, read)
+        return Response(response.status, _headers(response), bytes(content))
 
     def stream(
         self, method: str, url: str, *, timeout: Seconds, body: bytes | None = None, headers: Mapping[str, str] | None = None
     ) -> Stream:
         """Sends, and waits `timeout` for the head of the answer. Raises NotSent, NoReply."""
-        responses: list[HTTPResponse] = []
-        _, connection = self._exchange(method, url, timeout, body, headers, responses.append)
-        return Stream(connection, responses[0], self._clock)
+        pools = new_pools()  # its own: closing a stream that has ended must not cut another request
+        return Stream(*self._exchange(pools, method, url, timeout, body, headers, lambda _: None), self._clock)
 
     def close(self) -> None:
         """Closes idle connections; those in use end with their request."""
         self._closed = True
-        while self._idle:
-            for connection in self._idle.popitem()[1]:
-                connection.close()
+        self._pools.clear()
 
     def abort(self) -> None:
-        """Closes all connections for good: requests under way end with NoReply, later ones with NotSent."""
+        """Closes the client for good: requests under way end with NoReply, later ones with NotSent."""
         self._aborted = True
-        for connection in tuple(self._all):
-            connection.cut()
+        for exchange in tuple(self._under_way):
+            exchange.cancel()
         self.close()
 
     def _exchange(
         self,
+        pools: PoolManager,
         method: str,
         url: str,
         timeout: Seconds,
         body: bytes | None,
         headers: Mapping[str, str] | None,
-        read: Callable[[HTTPResponse], None],
-    ) -> tuple[_Server, Connection]:
-        """Has `read` called with the answer. The connection is then open, unless the answer ended it."""
+        read: Callable[[BaseHTTPResponse], None],
+    ) -> tuple[Exchange, BaseHTTPResponse]:
+        """Sends the request, and calls `read` with the answer, both within `timeout`."""
         server, target = _split(url)
-        if self._aborted or timeout <= 0:
-            why = "closed meanwhile" if self._aborted else "no time left"
-            raise NotSent(f"could not connect to {server.place}", detail=why)
         given = {"user-agent": "pgctl", **(headers or {})}
         if any("\r" in text or "\n" in text for pair in given.items() for text in pair):
             raise NotSent(f"the request to {server.place} was not sent", detail="a header holds a line break")
+        if timeout <= 0:
+            raise NotSent(f"could not connect to {server.place}", detail="no time left")
+        responses: list[BaseHTTPResponse] = []
 
-        def talk(connection: Connection) -> None:
-            with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):  # a server that refuses us may say why
-                connection.request(method, target, body, given)
-            read(connection.getresponse())
+        def talk() -> None:
+            if self._aborted:
+                raise ConnectionError("closed meanwhile")
+            pool = pools.connection_from_host(server.host, server.port, server.scheme)
+            response = pool.urlopen(
+                method, target, body, given, redirect=False, timeout=timeout, preload_content=False, decode_content=False
+            )
+            responses.append(response)
+            read(response)
 
-        connection = self._kept(server) or Connection(server.host, server.port)
-        self._all.add(connection)
-        exchange = Exchange(connection, self._context if server.scheme == "https" else None, talk)
+        exchange = Exchange(talk, self._context)
+        self._under_way.add(exchange)
         error = exchange.finish(timeout)
-        if error is None:
-            return server, connection
-        if refusal := _certificate_refusal(server, error):
-            raise refusal from error
-        kind, what = (NoReply, "no complete answer from") if exchange.sent else (NotSent, "could not connect to")
-        raise kind(f"{what} {server.place}", detail=_reason(error)) from error
-
-    def _kept(self, server: _Server) -> Connection | None:
-        """One that is idle, and still stands."""
-        idle = self._idle.get(server, [])
-        while idle:
-            try:
-                connection = idle.pop()
-            except IndexError:  # another thread took it
-                break
-            if not connection.dropped:
-                return connection
-            connection.close()
-        return None
-
-    def _keep(self, server: _Server, connection: Connection) -> None:
-        """Keeps the connection for the next request, unless the answer ended it."""
-        idle = self._idle.setdefault(server, [])
-        if connection.sock is not None and len(idle) < _MOST_IDLE:
-            idle.append(connection)
-        else:
-            connection.close()
+        self._under_way.discard(exchange)
         if self._closed:
             self.close()
+        if error is None:
+            return exchange, responses[0]
+        cause = _cause(error)
+        if refusal := _certificate_refusal(server, cause):
+            raise refusal from cause
+        kind, what = (NoReply, "no complete answer from") if exchange.wire else (NotSent, "could not connect to")
+        raise kind(f"{what} {server.place}", detail=_reason(cause)) from cause
 
 
 def _split(url: str) -> tuple[_Server, str]:
-    """Whom to ask, and what for. Raises NotSent."""
+    """The server, and the target of the request. Raises NotSent."""
     try:
         parts = urlsplit(url)
         host = unquote(parts.hostname or "")
@@ -290,17 +267,16 @@ def _split(url: str) -> tuple[_Server, str]:
         server = _Server(parts.scheme, host, parts.port or _PORTS[parts.scheme])
     except (ValueError, KeyError) as error:
         raise NotSent("this is not the address of an HTTP server", detail=url.rpartition("@")[2]) from error
-    target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-    return server, quote(target, safe="/?%:@!$&'()*+,;=")
+    return server, (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
 
 
-def _headers(response: HTTPResponse) -> Mapping[str, str]:
-    """Names in lower case; one that came again has its values in one line."""
-    return {name.lower(): ", ".join(response.headers.get_all(name, [])) for name in response.headers}
+def _headers(response: BaseHTTPResponse) -> Mapping[str, str]:
+    """Names in lower case; the values of a repeated header are joined."""
+    return {name.lower(): value for name, value in response.headers.itermerged()}
 
 
 def responds(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
-    """Whether anything comes back to this greeting. For a program that hangs the kernel still takes connections."""
+    """Whether the server answers this greeting. A connection proves nothing: the kernel accepts it for a hung program."""
     try:
         with socket.create_connection((host, port), patience) as wire:
             wire.sendall(greeting)
@@ -316,7 +292,7 @@ def basic(username: str, password: str) -> Mapping[str, str]:
 
 
 def json_body(document: object) -> bytes:
-    """Compact JSON, in ASCII: so any text can be sent."""
+    """Compact JSON. It is ASCII, so that any text can be sent."""
     return json.dumps(document, separators=(",", ":")).encode()
 
 
@@ -333,14 +309,17 @@ _CERTIFICATE_ALERTS = {
 
 
 def _certificate_refusal(server: _Server, error: BaseException) -> CertificateRefused | None:
-    """What the other side says of our certificate, if that is what the error comes from."""
-    cause: BaseException | None = error
-    while cause is not None:
-        if why := _CERTIFICATE_ALERTS.get(str(getattr(cause, "reason", ""))):
-            asked = "asks for a" if why == _MISSING else "refused the"
-            return CertificateRefused(f"{server.place} {asked} client certificate", detail=why)
-        cause = cause.__cause__ or cause.__context__
-    return None
+    """The server's refusal of our certificate, if that caused the error."""
+    why = _CERTIFICATE_ALERTS.get(str(getattr(error, "reason", "")))
+    asked = "asks for a" if why == _MISSING else "refused the"
+    return CertificateRefused(f"{server.place} {asked} client certificate", detail=why) if why else None
+
+
+def _cause(error: BaseException) -> BaseException:
+    """The error that urllib3 has wrapped in its own."""
+    while isinstance(error, HTTPError) and (inner := error.__cause__ or error.__context__):
+        error = inner
+    return error
 
 
 def _reason(error: BaseException) -> str:
@@ -349,6 +328,8 @@ def _reason(error: BaseException) -> str:
         return "host name not found"
     if isinstance(error, TimeoutError):
         return "timed out"
+    if isinstance(error, IncompleteRead):
+        return "the other side closed the connection"
     if refusal := getattr(error, "verify_message", ""):  # an ssl.SSLCertVerificationError
         return f"certificate not accepted ({refusal})"
     return error.strerror.lower() if isinstance(error, OSError) and error.strerror else str(error)

@@ -122,7 +122,7 @@ RESTRICTED = (
     Restricted(
         ("urllib3", "requests", "http.client", "urllib.request"),
         ("net.py", "http_connection.py"),
-        "one file speaks HTTP as a client, over connections of the other",
+        "every request needs a deadline, and a failure must say whether the request was sent",
     ),
     Restricted(
         ("psycopg2",),

@@ -199,12 +199,35 @@ def test_a_stream_that_is_read_from_keeps_its_file_until_the_reader_lets_go() ->
     """OpenSSL knows a file by its number: a reader would take what is another connection's."""
     with listening(hang) as place:
         stream = Http().stream("GET", f"http://{place}/", timeout=Seconds(5))
-        number, lines = stream._connection.wire.fileno(), stream.lines(Seconds(5))
+        number, lines = stream._exchange.wire.fileno(), stream.lines(Seconds(5))
         assert next(lines) == b"one"
         stream.close()
-        assert stream._connection.wire.fileno() == number
+        assert stream._exchange.wire.fileno() == number
         assert list(lines) == []
-        assert stream._connection.wire.fileno() == -1
+        assert stream._exchange.wire.fileno() == -1
+
+
+def test_closing_a_stream_that_has_ended_cuts_no_other_request() -> None:
+    def close_before_answering(connection: socket.socket) -> None:
+        connection.settimeout(0.5)  # then the next connection is served
+        while connection.recv(65536):
+            for stream in ended:
+                stream.close()
+            connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n")
+
+    ended, http = [], Http()
+    with listening(close_before_answering) as place:
+        stream = http.stream("GET", f"http://{place}/", timeout=Seconds(5))
+        with pytest.raises(NoReply, match="ended by the other side"):
+            list(stream.lines(Seconds(5)))
+        ended.append(stream)
+        assert http.request("GET", f"http://{place}/", timeout=Seconds(5)).body == b"ok\n"
+
+
+def test_no_url_gets_into_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    with listening(answering(b"HTTP/1.1 204 No Content\r\n\r\n")) as place, caplog.at_level("DEBUG"):
+        Http().request("GET", f"http://{place}/?token=secret", timeout=Seconds(5))
+    assert "secret" not in caplog.text
 
 
 def test_connections_are_kept_and_a_dropped_one_is_replaced() -> None:
