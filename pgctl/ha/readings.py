@@ -40,7 +40,8 @@ def peers(view: View) -> AskPeers | None:
     recovering = where is Situation.JOB and server_facts.has_leader_key(view) and job_facts.primary_start_overdue(view)
     promoting = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
     restored = where is Situation.BACKUP and (view.stored.leader is None or (view.leads and failing))
-    if (where is Situation.LAME and failing) or restored or starting or recovering or promoting:
+    lame = where is Situation.LAME and (failing or crash_recovery.unverified(view))
+    if lame or restored or starting or recovering or promoting:
         return AskPeers(candidates.electorate(view))
     return None
 

@@ -42,6 +42,7 @@ def update(view: View) -> Memory:
     hung = (memory.hung_since or view.now) if view.server.phase is Phase.HUNG else None
     unfed = (memory.remote_silent_since or view.now) if remote_primary.silent(view) else None
     memory = memory._replace(hung_since=hung, remote_silent_since=unfed, needs_operator="")
+    memory = memory._replace(seen_primary=memory.seen_primary or view.server.phase is Phase.PRIMARY)
     memory = logical_slots.update_ready(view, memory)
     memory = _of_failover_request(view, _of_position(view, memory))
     memory = memory._replace(preferred_fit_since=preferred.fit_since(view), former_version_at=way_back.position(view))

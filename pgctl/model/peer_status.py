@@ -51,3 +51,8 @@ class PeerStatus:
     unserved: bool = False
     """Its host is up, and no agent listens there."""
     body: Mapping[str, object] = field(default_factory=nothing)
+
+    @property
+    def position(self) -> Lsn:
+        """How far its WAL goes, whether its server runs or not; 0 if it has not told."""
+        return self.lsn if self.reachable or self.wal_end is None else self.wal_end.lsn

@@ -54,6 +54,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         keys-lost 5                                 the store has lost all keys; seconds that the former lease may last
         unfed 90  ready feed  copied 9  grew 0  stands 5  unfollowed 60
         away 20  crashes 2  primary-up  yielding    seconds since the server is away; past crashes; up at the last look
+        seen-primary                                this agent has seen its server as a primary
         told primary  [stopped] [earlier]           what callbacks were last told, of this run of the server or one before
 => race.85  take the lead: no candidate has more WAL, and the quorum agrees
    HoldLease; StartJob promote
@@ -620,6 +621,7 @@ def memory(draft: Draft, words: Words) -> None:
         server_down_since=Instant(NOW - away) if (away := words.number("away")) is not None else None,
         crashes=tuple(Instant(NOW - 60 + at) for at in range(words.number("crashes") or 0)),
         primary_up=words.flag("primary-up"),
+        seen_primary=words.flag("seen-primary") or "primary-up" in words.words,
         giving_way=words.flag("yielding"),
         last_failure="it broke" if words.flag("failed") or retry else "",
         retry_at=Instant(NOW + (retry or 0)) if retry else Instant(0),

@@ -224,8 +224,8 @@ def promotion_overdue(view: View) -> bool:
 
 
 @fact(
-    "a member that still recovers has more WAL, and has time left",
-    "no member that has more WAL is still recovering, or its time is over",
+    "a member that is not up yet may have more WAL, and has time left",
+    "no member that may have more WAL is still to come up, or its time is over",
 )
 def recovering_member_awaited(view: View) -> bool:
     return bool(recovering.awaited(view))

@@ -61,7 +61,7 @@ def voting(view: View) -> bool:
 
 def _matters(view: View, member: Member) -> bool:
     """Whether the answer of this member counts: that of a voter always, in a race with voters no other, unless the data here
-    is older than what it was.
+    may be an older copy.
     """
     request = view.stored.failover_request
     named = request is not None and request.candidate == member.name
@@ -69,7 +69,7 @@ def _matters(view: View, member: Member) -> bool:
         return True
     if not voting(view):
         return not member.tags.nofailover
-    replaced = bool(view.server.to_recover) or crash_recovery.older_copy(view)
+    replaced = bool(view.server.to_recover) or crash_recovery.older_copy(view) or crash_recovery.unverified(view)
     fit = not member.tags.nofailover and (view.stored.leader is not None or named or replaced)
     return view.stored.sync.lists(member.name) or fit
 

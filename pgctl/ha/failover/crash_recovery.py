@@ -20,6 +20,7 @@ from pgctl.ha.types.jobs import HandOverUpgrade, Rebuild, Restart, Rewind, Stop,
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
 from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
 from pgctl.model.settings import Settings
 from pgctl.units import show_seconds
@@ -102,11 +103,33 @@ def why_give_way(view: View) -> str:
 
 def older_copy(view: View) -> bool:
     """Whether this member was promoted last, and lacks WAL that it had then."""
-    cluster, end = view.stored, own_end(view)
-    if end is None or end >= WalEnd(max(end.timeline, cluster.history.timeline), cluster.status.optime):
+    end = own_end(view)
+    if end is None or not _promoted_last(view):
         return False
+    return end < WalEnd(max(end.timeline, view.stored.history.timeline), _written(view, end.timeline))
+
+
+def unverified(view: View) -> bool:
+    """Whether this member was promoted last, and its agent has not seen the server at work yet.
+
+    The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the store does
+    not show that for certain, as it is up to a loop_wait old. Only the other members know more.
+    """
+    at_work = view.memory.seen_primary or view.memory.streamed_at is not None
+    return not at_work and _promoted_last(view) and remote_primary.section(view) is None
+
+
+def _promoted_last(view: View) -> bool:
+    cluster = view.stored
     lines = cluster.history.lines
     return view.me == (lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader)
+
+
+def _written(view: View, timeline: int) -> Lsn:
+    """How far the last leader's WAL is known to have gone: by the store, and by what standbys have of this timeline."""
+    peers = (view.peers or ()) if unverified(view) else ()
+    standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
+    return max([view.stored.status.optime, *(peer.position for peer in standbys if peer.timeline == timeline)])
 
 
 def own_end(view: View) -> WalEnd | None:
@@ -118,12 +141,12 @@ def own_end(view: View) -> WalEnd | None:
 
 
 def _why_too_old(view: View) -> str:
-    """The store knows of WAL from this member that is not here.
+    """The store or a standby knows of WAL from this member that is not here.
 
     The last record may be written in part: a member with no more WAL than this one is no better.
     """
-    end, written = own_end(view), view.stored.status.optime
-    if view.server.phase is not Phase.DOWN or end is None or end.lsn >= written:
+    end = own_end(view)
+    if view.server.phase is not Phase.DOWN or end is None or end.lsn >= (written := _written(view, end.timeline)):
         return ""
     if view.peers is not None and not any(peer.reachable and peer.lsn > end.lsn for peer in view.peers):
         return ""

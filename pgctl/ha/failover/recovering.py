@@ -8,7 +8,8 @@ against its coming up and leading; one that does not tell holds up no other.
 
 Where `/sync` says who may be promoted there is no wait, for such a member has every commit that was acknowledged
 (`sync.planner`). If its data was replaced by an older copy since, it waits for each member that has more by any sign, and
-does not hold the lease meanwhile.
+does not hold the lease meanwhile. A last leader whose host has just started cannot know whether its data is complete. So it
+waits for the synchronous standbys, unless a member answers that had all WAL of which the store knows.
 
 The last leader is waited for as long while its host is up and its agent is not, if this agent has seen no leader yet either:
 both have just started, as after a power cut. If only an agent has ended, the others have seen its lead, and take over.
@@ -39,11 +40,33 @@ def own_end(view: View) -> WalEnd | None:
 
 def awaited(view: View) -> tuple[PeerStatus, ...]:
     """The members to wait for."""
-    older = crash_recovery.older_copy(view)
-    if time_left(view) <= 0 or (not older and (candidates.voting(view) or view.leads)):
+    if view.peers is None or time_left(view) <= 0:
         return ()
-    ahead = _has_newer_data if older else _ahead
-    return tuple(peer for peer in view.peers or () if candidates.may_lead(view, peer) and ahead(view, peer))
+    if crash_recovery.older_copy(view):
+        may_have_more = _has_newer_data
+    elif candidates.voting(view) and _lacks_witness(view):
+        may_have_more = _silent_synchronous
+    elif candidates.voting(view) or view.leads:
+        return ()
+    else:
+        may_have_more = _ahead
+    asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
+    without_key = (PeerStatus(name, False) for name in view.stored.sync.standbys if name.lower() not in asked)
+    return tuple(
+        peer for peer in (*view.peers, *without_key) if candidates.may_lead(view, peer) and may_have_more(view, peer)
+    )
+
+
+def _lacks_witness(view: View) -> bool:
+    """Whether the data here may be an older copy, and no member answers that was up to date when the store was last told."""
+    known = max(view.stored.status.optime, 1)
+    return crash_recovery.unverified(view) and not any(peer.position >= known for peer in view.peers or ())
+
+
+def _silent_synchronous(view: View, peer: PeerStatus) -> bool:
+    """Whether `/sync` names that member, and it has data, but has not told how much."""
+    listed = candidates.voting(view) and view.stored.sync.is_standby(peer.name)
+    return listed and not peer.position and peer.role != Role.UNINITIALIZED
 
 
 def time_left(view: View) -> float:
@@ -63,8 +86,7 @@ def _has_newer_data(view: View, peer: PeerStatus) -> bool:
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved
     confirmed = starts and view.stored.status.slots.get(slot_name(peer.name), 0) > end.lsn
-    listed = candidates.voting(view) and view.stored.sync.is_standby(peer.name)
-    return confirmed or (listed and peer.role != Role.UNINITIALIZED)
+    return confirmed or _silent_synchronous(view, peer)
 
 
 def _ahead(view: View, peer: PeerStatus) -> bool:

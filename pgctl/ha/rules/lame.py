@@ -35,7 +35,7 @@ LAME = (
     ),
     rule(
         "lame.19",
-        "the data here is an older copy, and a member that may come up has more WAL: give up the lead",
+        "the data here may be an older copy, and a member that is not up yet may have more WAL: give up the lead",
         [succession.recovering_member_awaited],
         lead.release_to_newer_data,
     ),

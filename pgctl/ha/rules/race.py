@@ -72,7 +72,7 @@ RACE = (
     ),
     rule(
         "race.75",
-        "a member that still recovers has more WAL: wait for it",
+        "a member that is not up yet may have more WAL: wait for it",
         [server.standby, succession.recovering_member_awaited],
         lead.wait_for_recovering,
     ),

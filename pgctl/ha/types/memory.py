@@ -97,6 +97,8 @@ class Memory(NamedTuple):
     hung_since: Instant | None = None
     primary_up: bool = False
     """At the last look this member led, and its server was a primary."""
+    seen_primary: bool = False
+    """This agent has seen its server as a primary."""
     server_down_since: Instant | None = None
     """Since when this member leads and its server is not up."""
     crashes: tuple[Instant, ...] = ()

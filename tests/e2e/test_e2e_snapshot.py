@@ -1,0 +1,66 @@
+"""The leader's host is put back to a snapshot that is younger than the last position in the store."""
+
+import shutil
+
+import pytest
+
+from tests.e2e.cluster import QUICK, Cluster
+from tests.e2e.conftest import Build
+
+pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
+
+ROWS = "SELECT count(*) FROM kept"
+RECEIVED = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_lsn()"
+
+
+def lose_commits(cluster: Cluster, leader: str, *also_lost: str) -> None:
+    """The standbys get 100 rows. Then the leader's host is off, and neither its data nor the store know of them."""
+    data = cluster.plan.data_dir(cluster.plan.node(leader))
+    cluster.query(leader, "CREATE TABLE kept (id int)")
+    cluster.query(leader, "CHECKPOINT")
+    status = cluster.raw_get("status")
+    shutil.copytree(data, f"{data}.snapshot", symlinks=True)
+    cluster.query(leader, "INSERT INTO kept SELECT generate_series(1, 100)")
+    cluster.wait("the standbys have the rows", lambda: cluster.query(leader, RECEIVED) == [(len(cluster.names) - 1,)])
+    for name in (leader, *also_lost):
+        cluster.lose_host(name)
+    cluster.raw_put("status", status)
+    shutil.rmtree(data)
+    shutil.move(f"{data}.snapshot", data)
+
+
+def waiting_alone(build: Build) -> tuple[Cluster, str, str]:
+    """A synchronous cluster whose leader is back as a snapshot, while the standby is off."""
+    cluster = build(nodes=2, settings={**QUICK, "synchronous_mode": "on"}).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    cluster.wait("the standby is synchronous", lambda: bool((state := cluster.read()) and state.sync.standbys))
+    lose_commits(cluster, leader, standby)
+    cluster.wait("the standby's key has ended", lambda: cluster.member(standby) is None)
+    cluster.start_agent(leader)
+    cluster.wait("the leader decides", lambda: "race.75" in cluster.log(leader) or cluster.writable(leader))
+    assert not cluster.writable(leader)
+    return cluster, leader, standby
+
+
+def test_a_leader_that_is_back_within_its_lease_lets_a_standby_with_more_wal_lead(build: Build) -> None:
+    cluster = build(nodes=2, settings={**QUICK, "ttl": 60}).start()
+    leader = cluster.wait_leader()
+    lose_commits(cluster, leader)
+    cluster.start_agent(leader)
+    assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
+    cluster.wait_healthy()
+
+
+def test_a_leader_that_is_back_alone_waits_for_its_synchronous_standby(build: Build) -> None:
+    cluster, _, standby = waiting_alone(build)
+    assert f"{standby} has not told yet" in cluster.pgctl("explain").stdout
+    cluster.start_agent(standby)
+    assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
+    cluster.wait_healthy()
+
+
+def test_a_failover_ends_the_wait(build: Build) -> None:
+    cluster, leader, _ = waiting_alone(build)
+    done = cluster.pgctl("failover", "--candidate", leader, "--force")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert cluster.wait_leader() == leader
