@@ -4,30 +4,27 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 import click
-from click.shell_completion import CompletionItem
 
-from pgctl.cli import target
 from pgctl.cli.context import CommandContext
 from pgctl.errors import PgctlError
-from pgctl.model import settings as setting_table
-from pgctl.model.values import parameter_names, postgresql_section
+from pgctl.model import health
 from pgctl.units import Seconds
 
 BUDGET = Seconds(0.5)
 FLUSHABLE = ("restart", "switchover")
 
 
-def clusters(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
+def clusters(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Clusters in the store."""
     return _matching(_cluster_names(_context(ctx)), incomplete)
 
 
-def members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
+def members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Members of the named cluster, else of the configured one."""
     return _matching(_member_names(_context(ctx), ctx.params.get("cluster")), incomplete)
 
 
-def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
+def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """First a cluster or a member of the configured one, then members."""
     context, words = _context(ctx), ctx.params.get("words")
     configured = _member_names(context, None)
@@ -36,21 +33,9 @@ def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str
     return _matching((*_cluster_names(context), *configured), incomplete)
 
 
-def what_to_flush(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+def what_to_flush(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Clusters and members, and what can be flushed."""
     return [*_matching(FLUSHABLE, incomplete), *clusters_and_members(ctx, parameter, incomplete)]
-
-
-def settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """`name=` of each cluster-wide setting, with its meaning."""
-    rows = {row.name: row.meaning for row in setting_table.TABLE if row.name != "postgresql"}
-    rows |= {f"postgresql.{key.name}": key.meaning for key in postgresql_section.TABLE if key.scope != "L"}
-    return [CompletionItem(f"{name}=", help=meaning) for name, meaning in rows.items() if name.startswith(incomplete)]
-
-
-def parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """`name=` of each parameter of the server."""
-    return _matching((f"{name}=" for name in parameter_names.NAMES), incomplete)
 
 
 def _context(ctx: click.Context) -> CommandContext:
@@ -59,8 +44,8 @@ def _context(ctx: click.Context) -> CommandContext:
     return context
 
 
-def _matching(names: Iterable[str], incomplete: str) -> list[CompletionItem]:
-    return [CompletionItem(name) for name in dict.fromkeys(names) if name.startswith(incomplete)]
+def _matching(names: Iterable[str], incomplete: str) -> list[str]:
+    return [name for name in dict.fromkeys(names) if name.startswith(incomplete)]
 
 
 def _cluster_names(context: CommandContext) -> tuple[str, ...]:
@@ -71,5 +56,6 @@ def _cluster_names(context: CommandContext) -> tuple[str, ...]:
 
 def _member_names(context: CommandContext, scope: str | None) -> tuple[str, ...]:
     with suppress(PgctlError):
-        return tuple(sorted(target.registered(context.store(context.scope(scope)).read(budget=BUDGET))))
+        cluster = context.store(context.scope(scope)).read(budget=BUDGET)
+        return tuple(sorted(member.name for member in health.with_silent(cluster)))
     return ()

@@ -11,12 +11,12 @@ import click
 from pgctl.cli import choices
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import Format
-from pgctl.cli.target import ROLES
 from pgctl.config import text_files
 from pgctl.errors import PgctlError, UsageError
 from pgctl.units import show_bytes
 
 F = TypeVar("F", bound=Callable[..., Any])
+ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
 
 
 def _set_format(ctx: click.Context, _: click.Parameter, value: str | None) -> None:

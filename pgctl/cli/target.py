@@ -9,8 +9,6 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role
 from pgctl.spelling import did_you_mean
 
-ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
-
 
 def registered(cluster: Cluster) -> frozenset[str]:
     """All members, also silent ones."""

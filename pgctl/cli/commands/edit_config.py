@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
+from click.shell_completion import CompletionItem
 
-from pgctl.cli import choices, options
+from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import settings as settings_orders
 from pgctl.cli.output import formats, prompt
@@ -18,7 +19,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.errors import ConfigError, ExitCode, PgctlError, UsageError
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster
-from pgctl.model.values import merge
+from pgctl.model.values import merge, parameter_names, postgresql_section
 
 _PARAMETERS = ("postgresql", "parameters")
 
@@ -74,6 +75,18 @@ _LONGEST_TEXT = 4 * 1024**2
 """Bytes: four times what any store takes, for comments and blanks."""
 
 
+def _offer_settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Offers `name=` for each cluster-wide setting, with its meaning."""
+    rows = {row.name: row.meaning for row in settings.TABLE if row.name != "postgresql"}
+    rows |= {f"postgresql.{key.name}": key.meaning for key in postgresql_section.TABLE if key.scope != "L"}
+    return [CompletionItem(f"{name}=", help=meaning) for name, meaning in rows.items() if name.startswith(incomplete)]
+
+
+def _offer_parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Offers `name=` for each parameter of the server."""
+    return [f"{name}=" for name in parameter_names.NAMES if f"{name}=".startswith(incomplete)]
+
+
 @options.command("edit-config")
 @options.cluster
 @click.option("-q", "--quiet", is_flag=True, help="Do not show the difference.")
@@ -84,7 +97,7 @@ _LONGEST_TEXT = 4 * 1024**2
     multiple=True,
     metavar="PATH=VALUE",
     help="Set one value; null deletes it.",
-    shell_complete=choices.settings,
+    shell_complete=_offer_settings,
 )
 @click.option(
     "-p",
@@ -93,7 +106,7 @@ _LONGEST_TEXT = 4 * 1024**2
     multiple=True,
     metavar="NAME=VALUE",
     help="Set one PostgreSQL parameter.",
-    shell_complete=choices.parameters,
+    shell_complete=_offer_parameters,
 )
 @click.option("--apply", metavar="FILE", help="Merge a YAML file; null deletes a value.  [-: stdin]")
 @click.option("--replace", metavar="FILE", help="Replace all settings by a YAML file.  [-: stdin]")

@@ -92,6 +92,15 @@ def test_a_fault_of_ours_is_one_line_and_debug_tells_all(prod: FakeCluster, monk
     assert isinstance(prod.run("--debug", "list").exception, AttributeError)
 
 
+def test_list_does_not_load_what_only_other_commands_need(prod: FakeCluster) -> None:
+    code = "import atexit, sys; from pgctl.cli.main import main; atexit.register(lambda: print(*sys.modules)); main()"
+    command = [sys.executable, "-c", code, "-c", str(prod.config), "list"]
+    loaded = set(subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT).stdout.split())
+    assert "pgctl.cli.views.cluster" in loaded
+    ours = {"cli.target", "cli.views.events", "cli.views.namespace", "cli.views.without_store", "rest.client"}
+    assert not loaded & {"click.shell_completion", "psycopg2", "tabulate", *(f"pgctl.{name}" for name in ours)}
+
+
 def test_closed_pipe_is_quiet(prod: FakeCluster) -> None:
     reader, writer = os.pipe()
     os.close(reader)

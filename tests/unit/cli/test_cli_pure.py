@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from pgctl.cli import target
+from pgctl.cli import options, target
 from pgctl.cli.commands.order import reinit
 from pgctl.cli.orders import switchover
 from pgctl.cli.orders.members import RequestOutcome
@@ -51,7 +51,7 @@ def cluster(leader: str | None, *found: Member, optime: int = 100) -> Cluster:
 
 def test_roles_are_what_the_leader_key_says() -> None:
     found = cluster("a", primary("a"), standby("b"), primary("c"))
-    chosen = {role: [member.name for member in target.select_members(found, role=role)] for role in target.ROLES}
+    chosen = {role: [member.name for member in target.select_members(found, role=role)] for role in options.ROLES}
     assert chosen == {
         "leader": ["a"],
         "primary": ["a"],

@@ -13,8 +13,6 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.cli.views import events as events_view
-from pgctl.cli.views import namespace
 from pgctl.errors import ExitCode, StoreUnreachable, UsageError
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
@@ -96,11 +94,12 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster], use
     room = min(10, (messages.terminal_size().lines or 24) - used - 4)
     if len(clusters) == 1 and clusters[0].journal.events and room > 0:
         context.print_text("\n")
-        context.print_output(events_view.render(clusters[0].journal, None, room))
+        context.print_output(load_module("views.events").render(clusters[0].journal, None, room))
 
 
 def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[ExitCode, None]:
     """Shows every cluster in the store. As one of many changes all the time, they are read after each interval."""
+    namespace = load_module("views.namespace")
     rows = namespace.rows(context.read_all_clusters())
     context.print_output(namespace.render(rows, _now(context) if timestamp else ""))
     return _judge([f"{row.cluster}: {problem}" for row in rows for problem in row.problems] if check else ()), None
