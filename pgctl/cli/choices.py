@@ -1,4 +1,4 @@
-"""What the shell offers: clusters and members within half a second, settings, parameters; nothing rather than an error."""
+"""Shell completion of cluster and member names. The store has half a second to answer, and an error offers nothing."""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -15,17 +15,17 @@ FLUSHABLE = ("restart", "switchover")
 
 
 def clusters(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Clusters in the store."""
+    """Offers the clusters in the store."""
     return _matching(_cluster_names(_context(ctx)), incomplete)
 
 
 def members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Members of the named cluster, else of the configured one."""
+    """Offers the members of the named cluster, else of the configured one."""
     return _matching(_member_names(_context(ctx), ctx.params.get("cluster")), incomplete)
 
 
 def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """First a cluster or a member of the configured one, then members."""
+    """Offers clusters and the configured cluster's members for the first word, and only members after it."""
     context, words = _context(ctx), ctx.params.get("words")
     configured = _member_names(context, None)
     if words:
@@ -34,7 +34,7 @@ def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str
 
 
 def what_to_flush(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Clusters and members, and what can be flushed."""
+    """Offers clusters, members, and the words `restart` and `switchover`."""
     return [*_matching(FLUSHABLE, incomplete), *clusters_and_members(ctx, parameter, incomplete)]
 
 

@@ -42,7 +42,7 @@ SET_UP = {
     "remove": ("remove:remove", "Delete a cluster's keys from the store."),
 }
 COMMANDS: dict[str, tuple[str, str]] = {**LOOK, **ORDER, **SET_UP}
-"""Name → (module below `cli.commands` : the click command in it, what it does)."""
+"""Name → ("module:attribute" of the click command below `cli.commands`, summary for --help)."""
 
 
 def load_module(name: str) -> ModuleType:

@@ -1,6 +1,6 @@
-"""What one run of the command line works with: its options, configuration, stores, deadline and output.
+"""The state of one run of the command line: its options, configuration, stores, deadline and output.
 
-Configuration and stores are opened when they are first needed, and closed at the end of the run.
+The configuration and the stores are opened on first use, and closed at the end of the run.
 """
 
 import os
@@ -57,9 +57,9 @@ class CommandContext:
     """One run of the program."""
 
     quiet: bool = False
-    """Progress is not printed: for cron, that has a mail for every line."""
+    """Suppresses progress messages, because cron mails all output."""
     show_value: Callable[[object], str] | None = None
-    """How a value from a database is written, where not as `query` has it."""
+    """Formats a value from a database in place of `query`'s own format."""
     dsn_names_all: bool = True
     """Whether `dsn -r any` names every server, for libpq to try them in turn."""
 
@@ -68,9 +68,9 @@ class CommandContext:
         self.options = GlobalOptions()
         self.output_format = Format.PRETTY
         self.sent_requests: list[str] = []
-        """What Ctrl-C cannot take back any more, in words."""
+        """Descriptions of the requests that Ctrl-C can no longer cancel."""
         self.not_begun = ""
-        """What Ctrl-C leaves undone of an order for several members."""
+        """The part of an order for several members that Ctrl-C would leave undone."""
         self._progress: dict[str, str] = {}
         self._started = self.clock.now()
         self._configuration: CtlConfiguration | None = None
@@ -81,34 +81,34 @@ class CommandContext:
         self.options = GlobalOptions(*map(parameters.get, GlobalOptions._fields))
 
     def complete(self, command: str, parameters: Mapping[str, Any]) -> Mapping[str, Any]:
-        """The parameters of a command, before it starts."""
+        """Returns the parameters that a command runs with. A subclass may ask for missing ones."""
         return parameters
 
     # --- time ---------------------------------------------------------------------------------------------------------
 
     def local_time(self) -> datetime:
-        """Calendar time on this host, with its zone."""
+        """Returns the current time in this host's time zone."""
         return datetime.fromtimestamp(self.clock.wall(), UTC).astimezone()
 
     def deadline(self, timeout: float = DEFAULT_TIMEOUT) -> Instant:
-        """When to give up: --timeout after the start of the program, else `timeout` from now."""
+        """Returns when to give up: --timeout after the start of the program, else `timeout` from now."""
         if self.options.timeout is not None:
             return Instant(self._started + self.options.timeout)
         return Instant(self.clock.now() + timeout)
 
     def time_left(self, deadline: Instant, most: float = DEFAULT_TIMEOUT) -> Seconds:
-        """Seconds until `deadline`, `most` at most; always enough for one attempt."""
+        """Returns the seconds until `deadline`, at most `most`, and always enough for one attempt."""
         return Seconds(max(0.05, min(most, deadline - self.clock.now())))
 
     def budget(self, timeout: float = DEFAULT_TIMEOUT) -> Seconds:
-        """Seconds for one request."""
+        """Returns the seconds that one request may take."""
         return self.time_left(self.deadline(timeout), timeout)
 
     # --- members ------------------------------------------------------------------------------------------------------
 
     @cached_property
     def client(self) -> "MemberClient":
-        """Calls members' agents. Raises ConfigError when a certificate cannot be used."""
+        """The client of the members' REST APIs. Raises ConfigError when a certificate cannot be used."""
         from pgctl.rest.client import MemberClient  # noqa: PLC0415 - `list` asks the store alone
 
         return MemberClient(self.configuration().ctl, clock=self.clock, requester=local_user())
@@ -116,14 +116,14 @@ class CommandContext:
     # --- the store ----------------------------------------------------------------------------------------------------
 
     def configuration(self) -> CtlConfiguration:
-        """Read once. Raises ConfigError."""
+        """Returns the configuration, which is read on the first call. Raises ConfigError."""
         if self._configuration is None:
             options = self.options
             self._configuration = load.load_ctl(options.config_file, options.dcs_url, insecure=bool(options.insecure))
         return self._configuration
 
     def scope(self, name: str | None) -> str:
-        """`name`, else the configured cluster. Raises ConfigError when there is neither."""
+        """Returns `name`, else the name of the configured cluster. Raises ConfigError when there is neither."""
         scope = name or self.configuration().scope
         if not scope:
             self._check_defaults()
@@ -131,14 +131,14 @@ class CommandContext:
         return scope
 
     def store(self, scope: str) -> ClusterStore:
-        """The store of one cluster, opened once. Raises ConfigError."""
+        """Returns the store of one cluster, which is opened on the first call. Raises ConfigError."""
         if scope not in self._stores:
             section = self._store_section()
             self._stores[scope] = ClusterStore(factory.open_store(section._replace(scope=scope), self.clock), scope)
         return self._stores[scope]
 
     def _check_defaults(self) -> None:
-        """Raises ConfigError where the configuration is missing because this user may not read it."""
+        """Raises ConfigError if the configuration is missing because this user may not read it."""
         if self.configuration().source in ("", "environment") and (unreadable := load.unreadable_defaults()):
             raise ConfigError(
                 f"you may not read {unreadable[0]}",
@@ -159,13 +159,13 @@ class CommandContext:
 
     @property
     def own_etcd(self) -> Mapping[str, object] | None:
-        """The options of the store, where that is etcd on the cluster's own hosts, as `pgctl setup` makes it."""
+        """The store's options if it is the etcd that `pgctl setup` runs on the cluster's hosts, else None."""
         section = self.configuration().store
         own = section is not None and section.kind == "etcd3" and section.options.get("cacert") == Layout().authority
         return section.options if section is not None and own else None
 
     def read_cluster(self, name: str | None = None, *, journal: bool = True) -> Cluster:
-        """The cluster called `name`, else the configured one, as it is now; with its `journal` of events, if asked for.
+        """Reads the cluster called `name`, else the configured one. `journal` includes its events.
 
         Raises ConfigError, StoreUnreachable, and NoSuchCluster when nothing is stored under that name.
         """
@@ -176,7 +176,7 @@ class CommandContext:
         return cluster
 
     def read_all_clusters(self) -> tuple[Cluster, ...]:
-        """Every cluster in the store's namespace, by name. Raises ConfigError, StoreUnreachable, NoSuchCluster."""
+        """Reads all clusters of the namespace, sorted by name. Raises ConfigError, StoreUnreachable, NoSuchCluster."""
         with self._open_namespace() as store:
             clusters = cluster_store.read_clusters(store, budget=self.budget())
         if not clusters:
@@ -184,7 +184,7 @@ class CommandContext:
         return clusters
 
     def cluster_names(self, budget: Seconds) -> tuple[str, ...]:
-        """All clusters in the store's namespace. Raises StoreUnreachable, ConfigError."""
+        """Reads the names of all clusters in the namespace. Raises StoreUnreachable, ConfigError."""
         with self._open_namespace() as store:
             return tuple(sorted({key.partition("/")[0] for key in store.snapshot(budget=budget).items}))
 
@@ -209,7 +209,10 @@ class CommandContext:
     def read_until(
         self, scope: str, deadline: Instant, reached: Callable[[Cluster], bool], longest: float = DEFAULT_TIMEOUT
     ) -> Cluster:
-        """The cluster once `reached` holds for it, else as it is at the deadline. Looks again after `longest` seconds."""
+        """Reads the cluster until `reached` holds or the deadline passes, and returns the last reading.
+
+        It reads again on every change, and after `longest` seconds at the latest.
+        """
         while True:
             cluster = self.read_cluster(scope)
             if reached(cluster) or self.clock.now() >= deadline:
@@ -217,7 +220,7 @@ class CommandContext:
             self.wait_for_change(cluster, self.time_left(deadline, longest))
 
     def wait_for_change(self, cluster: Cluster, longest: float) -> bool:
-        """Waits until something in the store changes after `cluster` was read, `longest` seconds at most."""
+        """Waits at most `longest` seconds for a change since `cluster` was read. Returns whether there was one."""
         store = self.store(cluster.scope)
         try:
             store.watch(store.revision, _end_watch, budget=Seconds(longest))
@@ -230,23 +233,23 @@ class CommandContext:
     # --- output -------------------------------------------------------------------------------------------------------
 
     def print_message(self, *lines: str) -> None:
-        """Progress and explanations: to stdout for people, to stderr while a program reads stdout."""
+        """Prints progress and explanations: to stdout in the pretty format, else to stderr."""
         for line in () if self.quiet else lines:
             messages.write_lines(sys.stdout if self.output_format is Format.PRETTY else sys.stderr, line)
 
     def print_progress(self, member: str, text: str) -> None:
-        """How far a member is, unless that was printed last."""
+        """Prints a member's progress if it has changed."""
         if self._progress.get(member) != text:
             self._progress[member] = text
             self.print_message(f"{member}: {text}")
 
     def print_status(self, waits: str) -> None:
-        """What the command waits for now, and what comes next: on a terminal, until something else is printed."""
+        """Shows on a terminal what the command waits for. The next output replaces that line."""
         if not self.quiet:
             messages.show_status(waits)
 
     def print_text(self, text: str) -> None:
-        """A result that is text already."""
+        """Prints a result that is already formatted."""
         messages.write(sys.stdout, text)
 
     def warn(self, *lines: str) -> None:
@@ -267,7 +270,7 @@ class CommandContext:
 
 
 def local_user() -> str:
-    """Who runs this command, for the cluster's event journal: `alice@db1`."""
+    """Returns the user and host for the cluster's event journal, such as `alice@db1`."""
     try:
         user = pwd.getpwuid(os.getuid()).pw_name
     except KeyError:

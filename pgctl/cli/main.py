@@ -1,4 +1,4 @@
-"""The entry point of `pgctl`. It imports the program when it starts, so that Ctrl-C is answered from the beginning."""
+"""The entry point of `pgctl`. It imports the program inside `main`, so that Ctrl-C during the import prints no traceback."""
 
 import atexit
 import gc
@@ -6,12 +6,12 @@ from importlib import import_module
 
 
 def main() -> str:
-    """Runs one command and exits. Returns only when it was interrupted before it began: what the program exits with."""
+    """Runs one command and exits. Returns the exit message only if Ctrl-C came before the command began."""
     gc.set_threshold(100_000)  # collecting garbage during the imports would take a tenth of the time of `list`
     atexit.register(gc.freeze)  # and collecting it at the exit a seventh
     try:
         import_module("pgctl.cli.program").cli()
-    except KeyboardInterrupt:  # while modules load; later the program tells what was ordered
+    except KeyboardInterrupt:  # only during the import: later the program handles Ctrl-C itself
         return "error: interrupted, and nothing was changed"
     return ""
 

@@ -20,7 +20,7 @@ ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
 
 
 def _set_format(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
-    """Known before the command runs, so that errors and progress keep out of a program's stdout."""
+    """Sets the format before the command runs, so that errors and progress stay out of machine-readable output."""
     if value is not None:
         ctx.obj.output_format = Format.YAML if value == "yml" else Format(value)
 
@@ -40,8 +40,9 @@ def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]
 
 
 def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any]], click.Command]:
-    """A command that gets its `CommandContext`, and its parameters as that completes them. It has the hidden `--group`, and
-    `-f` if its output is `formatted`.
+    """Makes a click command whose function gets the `CommandContext`, and the parameters that the context completes.
+
+    It adds the hidden `--group`, and `-f` if the output is `formatted`.
     """
 
     def decorate(function: Callable[..., Any]) -> click.Command:
@@ -100,7 +101,7 @@ def _exclude_each_other(ctx: click.Context, _: click.Parameter, value: str | Non
 
 
 def role_or_member(command: F) -> F:
-    """`-r ROLE` or `-m MEMBER`: whose server."""
+    """`-r ROLE` or `-m MEMBER`, which select a server."""
     member = click.option(
         "-m",
         "--member",
@@ -113,7 +114,7 @@ def role_or_member(command: F) -> F:
 
 
 def watch(command: F) -> F:
-    """`-W`, `-w SECONDS`: show it again whenever something changes."""
+    """`-W` and `-w SECONDS`, which repeat the output whenever something changes."""
     seconds = click.option(
         "-w",
         "--watch",
@@ -128,7 +129,7 @@ def watch(command: F) -> F:
 
 
 def read_file(path: str, *, limit: int = -1) -> str:
-    """The text of a file that an option names; `-` is stdin. Raises PgctlError, also beyond `limit` bytes."""
+    """Returns the text of a file, or of stdin for `-`. Raises PgctlError, also if it has more than `limit` bytes."""
     source = "stdin" if path == "-" else path
     try:
         with nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb") as file:

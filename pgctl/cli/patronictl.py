@@ -1,6 +1,6 @@
-"""The command line under the name `patronictl`: it asks and answers in the words that programs made for that one expect.
+"""The command line when it is called as `patronictl`. It asks and answers in the words that scripts for that tool expect.
 
-Nothing else knows these words. What a command does, its exit codes, JSON and YAML are the same under either name.
+No other module knows these words. The commands, their exit codes, JSON and YAML are the same under either name.
 """
 
 import sys
@@ -23,12 +23,12 @@ _HINT = "Give it as an option, or use --force."
 
 
 def _as_python(value: object) -> str:
-    """True, False and None."""
+    """Formats a value as Python does, with True, False and None."""
     return "\\x" + bytes(value).hex() if isinstance(value, (bytes, memoryview)) else str(value)
 
 
 class PatronictlContext(CommandContext):
-    """One run under the other name."""
+    """One run under the name `patronictl`."""
 
     show_value = staticmethod(_as_python)
     dsn_names_all = False
@@ -36,7 +36,7 @@ class PatronictlContext(CommandContext):
     _parameters: Parameters = {}
 
     def complete(self, command: str, parameters: Parameters) -> Parameters:
-        """Asks for what is not given, in the order in which answers are piped to `patronictl`."""
+        """Asks for missing parameters, in the order in which scripts pipe answers to `patronictl`."""
         if not (parameters.get("force") or parameters.get("dry_run")):
             for name, question in QUESTIONS.get(command, {}).items():
                 if parameters.get(name) is None:
@@ -46,7 +46,7 @@ class PatronictlContext(CommandContext):
         return parameters
 
     def print_message(self, *lines: str) -> None:
-        """Prints to stderr, as stdout has the result alone."""
+        """Prints to stderr, because stdout holds only the result."""
         for line in () if self.quiet else lines:
             messages.write(sys.stderr, escape_lines(line) + "\n")
 
@@ -77,7 +77,7 @@ QUESTIONS: Mapping[str, Mapping[str, Question]] = {
     "failover": {"candidate": _ask_candidate},
     "restart": {"scheduled": _ask_time},
 }
-"""Command → parameter → how it is asked for; the command itself then asks for a yes."""
+"""Command → parameter → its question. The command itself asks for confirmation afterwards."""
 
 
 # --- answers ----------------------------------------------------------------------------------------------------------
@@ -96,12 +96,12 @@ def _switched(context: CommandContext, parameters: Parameters, output: CommandOu
             yield f"{now} Switchover scheduled"
         case _:
             yield f"{now} {result['action'].capitalize()} failed, details: {result.get('detail', '')}"
-    with suppress(StoreUnreachable):  # which does not undo the switchover
+    with suppress(StoreUnreachable):  # the switchover has happened all the same
         yield from _listed(context, parameters, cluster_view.render((context.read_cluster(result["cluster"]),)))
 
 
 def _of_members(done: str, *, action: str, scheduled: str = "", already: str = "") -> Answer:
-    """A line for each member, by what became of the request; `action` is what failed."""
+    """Returns an answer that prints a line for each member's result. `action` names the request in a failure."""
 
     def answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
         for result in output.value:
@@ -142,7 +142,7 @@ def _edited(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterato
 
 
 def _listed(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
-    """Lag is in whole MB, as for programs. `list --all`, which has no members, is ours alone."""
+    """Shows lag in whole MB, as TSV does. `list --all` exists only in pgctl, and stays unchanged."""
     if output.rows is None or parameters.get("everything"):
         yield from output.pretty
         return
@@ -156,13 +156,13 @@ def _listed(_: CommandContext, parameters: Parameters, output: CommandOutput) ->
 
 
 def _with_megabytes(titles: Sequence[str], cells: Sequence[str], member: Sequence[str]) -> tuple[str, ...]:
-    """`member` are the cells for TSV under their `titles`, which begin with the cluster."""
+    """Replaces the lag in `cells` with that of the TSV row `member`, whose `titles` begin with the cluster."""
     plain = zip(titles[1:], member[1:], strict=True)
     return tuple(value if title.endswith("Lag") else cell for cell, (title, value) in zip(cells, plain, strict=False))
 
 
 def _tree(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
-    """The leader stands at the left edge, without a sign."""
+    """Removes the first level of indentation, so that the leader has no plus sign."""
     for block in _listed(context, parameters, output):
         if isinstance(block, Table):
             block = block._replace(rows=tuple((name[2:], *others) for name, *others in block.rows))
@@ -170,7 +170,7 @@ def _tree(context: CommandContext, parameters: Parameters, output: CommandOutput
 
 
 def _past(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[Table | str]:
-    """Positions are in bytes, as for programs."""
+    """Shows positions in bytes, as TSV does."""
     if output.rows is not None:
         yield output.rows
 
@@ -198,4 +198,4 @@ ANSWERS: Mapping[str, Answer] = {
     "history": _past,
     "version": _version,
 }
-"""Command → what people, and programs that read what people do, see of its result."""
+"""Command → the function that rewrites its result in the pretty format."""

@@ -19,10 +19,10 @@ _WIDEST_HELP, _NARROWEST_HELP = 100, 50
 
 
 class Program(click.Group):
-    """The click group. Whatever ends a command becomes a line or two on stderr and an exit code."""
+    """The click group. It turns every error into a line or two on stderr and an exit code."""
 
     def main(self, *args: Any, **extra: Any) -> Any:
-        """Runs one command and exits. Called by a link named `patronictl`, the program speaks as that one does."""
+        """Runs one command and exits. If the program is called as `patronictl`, it uses that tool's wording."""
         called = os.path.basename(extra.get("prog_name") or sys.argv[0])
         kind = load_module("patronictl").PatronictlContext if called == "patronictl" else CommandContext
         context: CommandContext = kind()
@@ -51,7 +51,7 @@ class Program(click.Group):
         sys.exit(int(code or 0))
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Flushes here, where click still handles a closed pipe."""
+        """Runs the command, and flushes stdout while click still handles a closed pipe."""
         try:
             code = super().invoke(ctx)
             sys.stdout.flush()
@@ -96,7 +96,7 @@ def _usage(error: click.ClickException) -> ExitCode:
 
 
 def _interrupted(context: CommandContext) -> ExitCode:
-    """Says what goes on without the command, and what does not."""
+    """Reports after Ctrl-C which requests are still carried out, and which were not begun."""
     messages.end_line()
     if not context.sent_requests:
         messages.print_error("interrupted, and nothing was changed")
@@ -110,7 +110,7 @@ def _interrupted(context: CommandContext) -> ExitCode:
 
 
 def _output_failed(error: OSError) -> ExitCode:
-    """The disk is full. What is still buffered is dropped, or the interpreter would fail again at its exit."""
+    """Reports a full disk. Drops the buffered output, or the interpreter would fail again when it exits."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.__stdout__.fileno() if sys.__stdout__ else 1)
     messages.print_error(
         "the output could not be written", detail=error.strerror or "", hint="Free disk space, or write it elsewhere."
@@ -119,7 +119,7 @@ def _output_failed(error: OSError) -> ExitCode:
 
 
 def _internal_error(error: Exception) -> ExitCode:
-    """A fault of pgctl: one line, and with --debug the traceback."""
+    """Reports a bug in pgctl in one line. --debug prints the traceback instead."""
     messages.print_error(
         f"this is a fault of pgctl ({type(error).__name__})",
         detail=str(error),

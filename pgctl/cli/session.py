@@ -17,7 +17,7 @@ from pgctl.units import Instant
 
 _CONNECT_TIMEOUT = 5
 NEEDS_PASSWORD = "Set PGPASSFILE or PGPASSWORD, or use --password to be asked."
-"""The hint where a server wants a password, and there is none."""
+"""The hint for a server that asks for a password when none was given."""
 
 
 class SqlError(PgctlError):
@@ -26,17 +26,17 @@ class SqlError(PgctlError):
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Role, password and database of a session; None: as psql chooses them."""
+    """Role, password and database of a session. None leaves the choice to libpq."""
 
     username: str | None = None
     password: str | None = None
     database: str | None = None
     options: Mapping[str, str] = field(default_factory=dict)
-    """Further ones of libpq, such as sslmode."""
+    """Further connection parameters of libpq, such as sslmode."""
 
 
 def login(context: CommandContext, username: str | None, password: str | None, database: str | None) -> Login:
-    """The given login, else that of libpq's variables, else the agent's if the configuration is an agent's."""
+    """Returns the given login, else that of libpq's variables, else that of the agent whose configuration is in use."""
     environment = load.environment()
     own_name, own_password = context.configuration().superuser
     if username or password or not own_name or environment.get("PGUSER"):
@@ -46,7 +46,7 @@ def login(context: CommandContext, username: str | None, password: str | None, d
 
 @dataclass(frozen=True, slots=True)
 class QueryResult:
-    """The last statement's result; without columns only its `status`, such as `CREATE TABLE`."""
+    """The result of the last statement. One that returns no rows has only a `status`, such as `CREATE TABLE`."""
 
     columns: tuple[str, ...]
     rows: tuple[tuple[object, ...], ...]
@@ -87,7 +87,7 @@ class Session:
 
     @contextmanager
     def _at_most(self, timeout: float) -> Iterator[None]:
-        """psycopg2 waits as `_wait` does, meanwhile: for all connections of the process, so it is one at a time."""
+        """Limits the block to `timeout` seconds. The wait callback is global, so only one session may run at a time."""
         self._deadline: Instant | None = Instant(self._clock.now() + timeout) if timeout else None
         psycopg2.extensions.set_wait_callback(self._wait)
         try:
@@ -98,9 +98,9 @@ class Session:
             psycopg2.extensions.set_wait_callback(None)
 
     def _wait(self, connection: Any) -> None:
-        """How psycopg2 waits for the server: until the deadline, for a frozen server does not keep statement_timeout.
+        """Waits for the server until the deadline, because a frozen server does not enforce statement_timeout.
 
-        Raises OperationalError when it takes too long.
+        Raises OperationalError after the deadline.
         """
         while (state := connection.poll()) != psycopg2.extensions.POLL_OK:
             left = None if self._deadline is None else max(0.0, self._deadline - self._clock.now())

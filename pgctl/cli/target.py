@@ -1,4 +1,4 @@
-"""Which cluster and which members a command is for: by name, by role, or by a word that may be either's."""
+"""Selects the cluster and the members that a command acts on, by name or by role."""
 
 from collections.abc import Callable, Collection, Sequence
 
@@ -11,17 +11,17 @@ from pgctl.spelling import did_you_mean
 
 
 def registered(cluster: Cluster) -> frozenset[str]:
-    """All members, also silent ones."""
+    """Returns the names of all members, including silent ones."""
     return frozenset(member.name for member in health.with_silent(cluster))
 
 
 def read_target(
     context: CommandContext, words: Sequence[str], names_of: Callable[[Cluster], Collection[str]] = registered
 ) -> tuple[Cluster, tuple[str, ...]]:
-    """The cluster, and the members' names, that the words after a command mean: the first word is the cluster, unless the
-    configured one has a member of that name. `names_of`: which names are members'.
+    """Returns the cluster and the member names that the words after a command mean.
 
-    Raises NoSuchCluster, StoreUnreachable, ConfigError.
+    The first word is a cluster, unless the configured cluster has a member of that name. `names_of` returns the names that
+    count as members. Raises NoSuchCluster, StoreUnreachable, ConfigError.
     """
     configured = context.configuration().scope
     if not configured or not words or words[0] == configured:
@@ -59,9 +59,9 @@ def has_role(cluster: Cluster, member: Member, role: str) -> bool:
 
 
 def select_members(cluster: Cluster, names: Sequence[str] = (), role: str = "any") -> tuple[Member, ...]:
-    """The members called so, which must have that role; without names all members of that role. Sorted by name.
+    """Returns the named members, or without names all members of that role, sorted by name.
 
-    Raises PgctlError for a name that no member has, and UsageError when a named member has another role.
+    Raises PgctlError for an unknown name, and UsageError when a named member has another role.
     """
     members = sorted(health.with_silent(cluster), key=lambda member: member.name)
     known = [member.name for member in members]
@@ -78,7 +78,7 @@ def select_members(cluster: Cluster, names: Sequence[str] = (), role: str = "any
 
 
 def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tuple[tuple[str, str, int], ...]:
-    """(member, host, port) of the member called `name`, else of all with the role; without both of the leader.
+    """Returns (member, host, port) of the member called `name`, else of all with the role, else of the leader.
 
     Raises PgctlError when there is no such server.
     """

@@ -1,4 +1,4 @@
-"""Showing something again and again: on every change in the store, and after the given seconds at the latest."""
+"""Repeats a command's output on every change in the store, and after the given interval at the latest."""
 
 import io
 import sys
@@ -13,26 +13,26 @@ from pgctl.model.cluster import Cluster
 from pgctl.units import Seconds
 
 _PAUSE = 0.2
-"""Seconds between two drawings: keys that change together are drawn together."""
+"""Seconds to wait after a change, so that keys that change together are drawn together."""
 
 Draw = Callable[[], tuple[ExitCode, Cluster | None]]
-"""Prints a picture; returns the exit code, and the cluster if it was read."""
+"""Prints the output once. Returns the exit code, and the cluster if it was read."""
 
 
 class _Picture(io.StringIO):
-    """Takes the place of the terminal while a picture is drawn, and says that it is one."""
+    """A buffer that claims to be a terminal, so that output is formatted for one."""
 
     def isatty(self) -> bool:
         return True
 
 
 def on_terminal(context: CommandContext) -> bool:
-    """Whether each picture takes the place of the last one."""
+    """Whether each output replaces the previous one on the screen."""
     return context.output_format is Format.PRETTY and sys.stdout.isatty()
 
 
 def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitCode:
-    """Draws once, or with an `interval` until Ctrl-C, which is no failure."""
+    """Draws once, or with an `interval` until Ctrl-C, which then counts as success."""
     if interval is None:
         return draw()[0]
     redraw = _Screen().draw if on_terminal(context) else _print
@@ -56,7 +56,7 @@ def _print(context: CommandContext, draw: Draw) -> Cluster | None:
 
 
 class _Screen:
-    """Draws over the last picture, which stays until the next one is whole, also while the store does not answer."""
+    """Keeps the last output on the screen until the next one is complete, also while the store does not answer."""
 
     def __init__(self) -> None:
         self._last, self._last_at = "", ""

@@ -1,1 +1,1 @@
-"""One file a command: the click command, what it reads and checks, and `render`, which turns the result into output."""
+"""One file for each command: the click command, its checks, and `render`, which turns the result into output."""

@@ -1,7 +1,7 @@
-"""`pgctl completion`: print the script by which a shell asks what to complete.
+"""`pgctl completion`: print a shell's completion script.
 
-That of bash is ours, as click's inserts a name as it is, and what `$(...)` stands for would run with the command. Those of
-zsh and fish are click's, and that of zsh puts no blank behind `name=`.
+The script for bash is our own: click's inserts a name unquoted, so a `$(...)` in it would run with the command. The scripts
+for zsh and fish are click's, except that zsh adds no blank after `name=`.
 """
 
 import re

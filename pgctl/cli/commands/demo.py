@@ -28,7 +28,7 @@ _UP_TIME = 120.0
 
 @dataclass(frozen=True)
 class Demo:
-    """The directory, what to type for this very demo, and the user's own configuration file, which is to lead to it."""
+    """The demo's directory, the command line that selects it, and the user's configuration file that should point to it."""
 
     directory: str
     command: str
@@ -58,7 +58,7 @@ def demo(action: str, nodes: int | None, dcs: str | None, directory: str | None,
     `start` (the default) shows the cluster until Ctrl-C, which stops it; its data stays for the next start. `stop` stops
     a demo that runs in the background, `status` shows whether it runs: without --dir the one that `pgctl list` shows.
     """
-    environment = load.take_environment()  # what is meant for this program must not reach the agents
+    environment = load.take_environment()  # the agents must not inherit this program's variables
     home = environment.get("HOME", "")
     user_file = environment.get("PGCTL_DEMO_CONFIG", f"{home}/.config/pgctl/pgctl.yaml" if home else "")
     usual = f"{home}/.local/share/pgctl/demo" if home and os.access(home, os.W_OK) else f"/tmp/pgctl-demo-{os.getuid()}"
@@ -103,7 +103,7 @@ def start(wanted: Demo, nodes: int | None, dcs: str | None, *, detach: bool, fre
 
 
 def _run(made: Plan, wanted: Demo, detach: bool) -> ExitCode:
-    """In the foreground the supervisor reads a pipe from this process: however this one ends, the cluster is stopped."""
+    """Starts the supervisor. In the foreground it reads a pipe from this process, and stops the cluster when that closes."""
     command = [sys.executable, "-m", supervisor.__name__, made.directory, *(["--detached"] if detach else [])]
     with open(made.path("demo.log"), "ab") as log:
         stdin = subprocess.DEVNULL if detach else subprocess.PIPE
@@ -172,7 +172,7 @@ def _context(made: Plan) -> CommandContext:
 
 
 def what_to_try(made: Plan) -> list[str]:
-    """Commands for another terminal."""
+    """Returns commands to try in another terminal."""
     return [
         "Try, in another terminal:",
         f"  export PGCTL_CONFIG_FILE={shlex.quote(made.ctl_file)}",
@@ -200,7 +200,7 @@ def stop(wanted: Demo) -> ExitCode:
 
 
 def status(wanted: Demo) -> ExitCode:
-    """1 when the demo is stopped."""
+    """Prints whether the demo runs. Returns 1 if it does not."""
     running = files.supervisor(wanted.directory)
     if files.read_plan(wanted.directory) is None:
         click.echo(f"There is no demo in {wanted.directory}.")

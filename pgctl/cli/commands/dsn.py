@@ -1,4 +1,4 @@
-"""`pgctl dsn`: how to connect to a server, as libpq reads it."""
+"""`pgctl dsn`: print a connection string for libpq."""
 
 from collections.abc import Sequence
 from urllib.parse import quote
@@ -28,8 +28,8 @@ _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "s
 def dsn(context: CommandContext, cluster: str | None, role: str | None, member: str | None, dsn_format: str) -> None:
     """Print how to connect to a server.
 
-    That of the leader, unless --role or --member is given. With `-r any` all servers are named, the leader's first, and
-    libpq tries them in this order. Whether a server accepts connections is not checked.
+    The server is the leader's, unless --role or --member is given. `-r any` names all servers, the leader's first, and libpq
+    tries them in this order. The command does not check whether a server accepts connections.
     """
     hosts = select_hosts(context.read_cluster(cluster), role, member)
     hosts = hosts if context.dsn_names_all else hosts[:1]
@@ -37,7 +37,7 @@ def dsn(context: CommandContext, cluster: str | None, role: str | None, member: 
 
 
 def select_hosts(cluster: Cluster, role: str | None, member: str | None) -> list[tuple[str, int]]:
-    """(host, port), the leader's first; several only for the role `any`. Raises PgctlError when there is none."""
+    """Returns one (host, port), or for the role `any` all with the leader's first. Raises PgctlError if there is none."""
     found = sorted(target.server_addresses(cluster, member, role), key=lambda server: server[0] != cluster.leader_name)
     return [(host, port) for _, host, port in found][: None if role == "any" else 1]
 

@@ -25,7 +25,7 @@ _PARAMETERS = ("postgresql", "parameters")
 
 
 def document(text: str, source: str) -> dict[str, object]:
-    """A YAML mapping. Raises ConfigError."""
+    """Parses a YAML mapping. Raises ConfigError."""
     value = parse(text, source)
     if not isinstance(value, Mapping):
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
@@ -33,7 +33,7 @@ def document(text: str, source: str) -> dict[str, object]:
 
 
 def parse(text: str, source: str) -> Any:
-    """Any YAML value. Raises ConfigError, with the line and the column."""
+    """Parses any YAML value. Raises ConfigError with the line and the column."""
     try:
         return yaml_text.load(text)
     except ValueError as error:
@@ -41,7 +41,7 @@ def parse(text: str, source: str) -> Any:
 
 
 def assign(stored: Mapping[str, object], assignment: str) -> dict[str, object]:
-    """`a.b=value` applied: below postgresql.parameters the rest is one name, and null deletes. Raises ConfigError."""
+    """Applies `a.b=value`, where null deletes. A name below postgresql.parameters may have dots. Raises ConfigError."""
     path, separator, text = assignment.partition("=")
     if not separator or not path.strip():
         raise ConfigError(f'--set needs path=value, not "{assignment}"')
@@ -60,19 +60,19 @@ def _put(stored: Mapping[str, object], names: list[str], value: object) -> dict[
 
 
 def new_faults(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
-    """The faults of `after` that `before` did not have, so that one fault can be mended while another remains."""
+    """Returns the faults that `before` did not have, so that one fault can be fixed while another remains."""
     old = set(settings.faults(before))
     return tuple(fault for fault in settings.faults(after) if fault not in old)
 
 
 def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
-    """A unified diff of both as YAML with sorted keys; empty when they are the same."""
+    """Returns a unified diff of both as YAML with sorted keys. It is empty when they are equal."""
     texts = [formats.to_yaml(config, sort=True).splitlines(keepends=True) if config else [] for config in (before, after)]
     return "".join(difflib.unified_diff(texts[0], texts[1], "stored", "new"))
 
 
 _LONGEST_TEXT = 4 * 1024**2
-"""Bytes: four times what any store takes, for comments and blanks."""
+"""Bytes. This is four times what any store accepts, which leaves room for comments and blanks."""
 
 
 def _offer_settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -134,7 +134,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
 
 
 def _open_editor(stored: Mapping[str, object]) -> str:
-    """The text as the editor left it. Raises PgctlError when there is no terminal, or the editor fails."""
+    """Returns the edited text. Raises PgctlError when there is no terminal, or the editor fails."""
     if not sys.stdin.isatty() or not sys.stdout.isatty():
         raise UsageError("there is no terminal to edit on", hint="Use --set, --pg, --apply or --replace.")
     editor = load.environment().get("EDITOR") or load.environment().get("VISUAL") or None
@@ -156,7 +156,7 @@ def apply_edits(
     apply: str | None,
     replace: str | None,
 ) -> dict[str, object]:
-    """Applies them in this order: replace, apply, set, parameters. Raises ConfigError, and PgctlError for files."""
+    """Applies the edits in this order: replace, apply, set, parameters. Raises ConfigError, and PgctlError for files."""
     changed = _read_document(replace) if replace else dict(stored)
     if apply:
         changed = merge.patch_settings(changed, _read_document(apply))[0]
@@ -178,7 +178,7 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
     stored = cluster.config or {}
     if merge.same(stored, changed):
         return context.print_output(render(cluster, changed, changed=False, line="Not changed"))
-    context.store(cluster.scope).config_text(changed)  # too much of it is refused before anything is made of it
+    context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
     rejected = settings_orders.rejected_parameters(context, cluster, stored, changed)
     faults = (*new_faults(stored, changed), *rejected)
     if not quiet and context.output_format is Format.PRETTY:

@@ -1,7 +1,7 @@
-"""`pgctl haproxy`: a configuration for HAProxy, by which clients follow the primary.
+"""`pgctl haproxy`: print a configuration for HAProxy that routes clients to the primary.
 
-A name in it is made of letters, digits and `_.:-`. What the store says of members is brought into that form or left out,
-so that no text of theirs is ever read as syntax.
+HAProxy's names consist of letters, digits and `_.:-`. Text from the store is converted to that form or left out, so that
+HAProxy never reads it as syntax.
 """
 
 import re
@@ -26,7 +26,7 @@ CLIENT_FILE = "/etc/haproxy/pgctl-client.pem"
 _NOT_IN_NAMES = re.compile(r"[^A-Za-z0-9_.:-]")
 _HOST = re.compile(r"[A-Za-z0-9_.:-]+")
 _PRIMARY = "primary"
-"""The server by which the listener for reading falls back on the one for writing."""
+"""The name of the backup server through which the read listener falls back to the write listener."""
 
 _FILE = """\
 # Port {write_port} leads to the primary of {cluster}, port {read_port} to its standbys.
@@ -35,7 +35,7 @@ _FILE = """\
 listen {name}-write
     bind :{write_port}
     option httpchk OPTIONS /primary
-    # Clients wait for a new primary until it is asked, so those that are down are asked often (downinter). A member knows
+    # Clients wait until the new primary is checked, so servers that are down are checked often (downinter). A member knows
     # whether it leads: one yes is enough (rise). The former primary must be out before it is back as a standby, a moment
     # later, or writes fail there (inter, fastinter). One check without an answer may be chance, three are not (fall); then
     # its sessions are closed, and clients connect again.
@@ -104,7 +104,7 @@ def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
 
 
 def select_servers(cluster: Cluster, section: CtlSection) -> dict[str, str]:
-    """Member → its server, in HAProxy's words. Members without a usable address are left out."""
+    """Returns each member's `server` line. Members without a usable address are left out."""
     found: dict[str, str] = {}
     taken = {_PRIMARY}
     for member in sorted(cluster.members, key=lambda member: member.name):
@@ -121,7 +121,7 @@ def select_servers(cluster: Cluster, section: CtlSection) -> dict[str, str]:
 
 
 def word(text: str) -> str:
-    """`text` as a name in HAProxy's configuration."""
+    """Converts `text` to a valid name for HAProxy."""
     return _NOT_IN_NAMES.sub("_", text) or "_"
 
 
@@ -130,13 +130,13 @@ def _unique(name: str, taken: set[str]) -> str:
 
 
 def _place(url: str | None) -> tuple[str, int] | None:
-    """Host and port; None when there is none, or HAProxy would read more than a host in it."""
+    """Returns host and port, or None if there is no host or it has characters that HAProxy would read as syntax."""
     place = addresses.host_port(url or "")
     return place if place and _HOST.fullmatch(place[0]) else None
 
 
 def _tls(member: Member, section: CtlSection) -> str:
-    """How a member that serves TLS is checked: by the authority and with the certificate that pgctl itself uses."""
+    """Returns the options of a health check over TLS, with the authority and client certificate that pgctl itself uses."""
     if urlsplit(member.api_url or "").scheme != "https":
         return ""
     authority = shlex.quote(section.cacert) if section.cacert else "@system-ca"
@@ -145,7 +145,7 @@ def _tls(member: Member, section: CtlSection) -> str:
 
 
 def render(scope: str, servers: Sequence[str], port: int, section: CtlSection) -> str:
-    """The text of the file."""
+    """Returns the text of the configuration file."""
     certificate = ""
     if any(CLIENT_FILE in server for server in servers):
         files = " ".join(shlex.quote(file) for file in (section.certfile, section.keyfile) if file)

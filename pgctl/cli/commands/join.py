@@ -15,7 +15,7 @@ from pgctl.setup.steps import File
 @options.command("join", formatted=False)
 @click.argument("member", metavar="HOST")
 @click.argument("token", metavar="TOKEN")
-@click.option("--witness", is_flag=True, help="Give this host a vote alone: it gets no server and no data.")
+@click.option("--witness", is_flag=True, help="Give this host only a vote in etcd: it gets no server and no data.")
 @hosts.name
 @hosts.address
 @hosts.etcd
@@ -34,15 +34,17 @@ def join(
 ) -> None:
     """Make this host a member of a cluster that `setup` has made.
 
-    HOST is one of its members. `pgctl setup` prints the whole line there, and `pgctl token new` another one. A run that was
-    interrupted goes on where it was.
+    HOST is one of its members. `pgctl setup` prints the whole command line there, and `pgctl token new` prints another one.
+    If a run is interrupted, the next one continues it.
     """
     shown, here, layout = next_host.read_token(token), hosts.read_host(context, etcd), hosts.LAYOUT
     chosen = hosts.member_name(name, here)
     if not dry_run:
         plan.check(here, etcd=witness)
     if contact.is_loopback(member):
-        raise UsageError(f"{member} is this host itself", hint="Name another one, by its address where names lead here.")
+        raise UsageError(
+            f"{member} is this host itself", hint="Name another host. Use its address if its name resolves to this one."
+        )
     own = address or contact.own_address(member)
     if dry_run:
         _print_plan(context, Newcomer(chosen, own, witness), member)
@@ -51,7 +53,7 @@ def join(
     if text is None:
         if not yes:
             what = "the witness " if witness else ""
-            prompt.confirm(f"This host becomes {what}{chosen}, at {own}. Go on?", hint="Use --yes to be asked nothing.")
+            prompt.confirm(f"This host becomes {what}{chosen}, at {own}. Go on?", hint="Use --yes to skip the question.")
         next_host.take_files(member, shown, Newcomer(chosen, own, witness), here, layout, context.clock)
         text = host.text_of(layout.configuration) or ""
     scope, chosen = configuration.names(text)
@@ -66,14 +68,14 @@ def join(
     if not configuration.section(text, "postgresql"):
         return
     hosts.use_file_of_agent(context)
-    context.read_cluster(journal=False)  # else it says what is in between, such as a file of the store that is not here
+    context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the store
     host.Worker(layout).run([plan.START_AGENT])
     hosts.wait_until_up(context, chosen)
     context.print_message(f"{chosen} streams from the leader. `pgctl list` shows the cluster.")
 
 
 def _print_plan(context: CommandContext, new: Newcomer, member: str) -> None:
-    """What comes from the other host is not known before the token is used."""
+    """Prints the steps of a dry run. Files from the other host are placeholders, for fetching them uses up the token."""
     layout, (name, address, witness) = hosts.LAYOUT, new
     files = (layout.authority, layout.certificate, *(() if witness else (layout.authority_key,)))
     theirs = f"(from {member}, which signs this host's certificate)"

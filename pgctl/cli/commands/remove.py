@@ -33,7 +33,7 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
 
 
 def _ask_names(cluster: Cluster) -> tuple[str, str | None]:
-    """The names of the cluster and of its leader, as typed."""
+    """Asks for the names of the cluster and of its leader."""
     name = prompt.ask("Name of the cluster to remove: ", _HINT)
     if name != cluster.scope:
         return name, None

@@ -1,4 +1,4 @@
-"""`pgctl reset-votes`: the way on when the hosts with most of etcd's votes are lost for good."""
+"""`pgctl reset-votes`: recover when the hosts with the majority of etcd's votes are lost for good."""
 
 from contextlib import closing, suppress
 
@@ -34,7 +34,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     text = hosts.own_file("make a new one")
     if text is None or not configuration.has_vote(text, layout) or host.empty(f"{layout.etcd_data}/member"):
         raise ConfigError(
-            "this host has no vote", hint="Run this on one that has: where `pgctl setup` or `pgctl join` has started etcd."
+            "this host has no vote", hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd."
         )
     name, own = configuration.names(text)[1], configuration.own_store_host(host.text_of(layout.etcd) or "")
     section = configuration.section(text, "etcd3")
@@ -49,7 +49,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
         return
     plan.check(hosts.read_host(context))
     if not yes:
-        prompt.confirm(f"Lost for good, and off: {lost}. Go on?", hint="Use --yes to be asked nothing.")
+        prompt.confirm(f"Lost for good, and off: {lost}. Go on?", hint="Use --yes to skip the question.")
     host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout))
     context.print_message("etcd: 1 vote, none may fail")
     if configuration.section(text, "postgresql"):
@@ -59,7 +59,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
 
 
 def _check_lost(context: CommandContext, section: configuration.Section) -> None:
-    """Raises RequestRefused while etcd answers, for that takes more than half of the votes."""
+    """Raises RequestRefused if etcd answers, because it then has a majority of the votes."""
     with closing(EtcdMembers(section, context.clock)) as members, suppress(StoreUnreachable, OutcomeUnknown):
         members.keys()
         raise RequestRefused(
@@ -69,7 +69,7 @@ def _check_lost(context: CommandContext, section: configuration.Section) -> None
 
 
 def _others(context: CommandContext, section: configuration.Section, name: str) -> list[str]:
-    """Whom this host's etcd knows besides itself; it tells without the others if it has not been started since."""
+    """Returns the other members of this host's etcd. Without a majority etcd lists them only until it is restarted."""
     with closing(EtcdMembers(section, context.clock)) as members, suppress(StoreUnreachable, OutcomeUnknown):
         return sorted(member.name for member in members.list() if member.name != name)
     return []

@@ -1,4 +1,4 @@
-"""`pgctl setup`: a cluster of one on this host, with its store, to which others join."""
+"""`pgctl setup`: create a cluster of one member, and its store, on this host. Other hosts join it later."""
 
 import secrets
 from functools import partial
@@ -15,7 +15,7 @@ from pgctl.model.values import sql_names
 from pgctl.setup import authority, configuration, host, plan
 
 _MORE_HOSTS = 2
-"""Together with the first they are three, of which any one may fail."""
+"""With the first host that makes three, of which any one may fail."""
 _DATA = "/var/lib/postgresql/data"
 _ROLE = "select 1 from pg_roles where rolname = '{name}'"
 _DATABASE = "select 1 from pg_database where datname = '{name}'"
@@ -28,16 +28,18 @@ _QUIET = "set log_statement = none; set log_min_error_statement = panic; "
 @hosts.name
 @hosts.address
 @click.option("--port", type=click.IntRange(1, 65535), default=5432, show_default=True, help="Port of PostgreSQL.")
-@click.option("--data-dir", default=_DATA, show_default=True, metavar="PATH", help="Where its data go.")
-@click.option("--adopt", is_flag=True, help="Make the server that has this port, and its databases, the first one.")
-@click.option("--store", metavar="URL", help="Use this one, such as etcd3://etcd1,etcd2.  [default: etcd on the hosts]")
+@click.option("--data-dir", default=_DATA, show_default=True, metavar="PATH", help="PostgreSQL's data directory.")
+@click.option("--adopt", is_flag=True, help="Make the existing server on this port, with its databases, the first member.")
+@click.option(
+    "--store", metavar="URL", help="Use an existing store, such as etcd3://etcd1,etcd2.  [default: etcd on the hosts]"
+)
 @click.option("--database", metavar="NAME", help="Make a database with a role, and print how an application connects.")
 @click.option(
     "--network",
     "networks",
     multiple=True,
     metavar="ADDRESS/BITS",
-    help="Let applications in from here, too.  [default: the networks of the hosts]",
+    help="Also admit applications from this network.  [default: the networks of the hosts]",
 )
 @hosts.etcd
 @hosts.yes
@@ -52,14 +54,14 @@ def setup(
 ) -> None:
     """Make this host the first one of a cluster.
 
-    It gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are those to run on the next hosts.
-    A run that was interrupted goes on where it was.
+    It gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the next
+    hosts. If a run is interrupted, the next one continues it.
     """
     here = hosts.read_host(context, etcd)
     if not dry_run:
         plan.check(here, etcd=False)
     if database and (why := authority.name_fault(database)):
-        raise UsageError(why, hint="Name the database as a host.")
+        raise UsageError(why, hint="A database's name must follow the rules for a host name.")
     text = hosts.own_file("make a new one")
     if text and wanted["networks"]:
         raise UsageError(
@@ -102,7 +104,7 @@ def setup(
 
 
 def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str:
-    """The new role's password; "" where the role was there already, for what there is stays as it is.
+    """Creates the role and its database if they are missing. Returns the new password, or "" if the role existed.
 
     `name` has passed `authority.name_fault`. Raises SqlError.
     """
@@ -118,9 +120,10 @@ def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) 
 
 
 def url(name: str, password: str, servers: str) -> str:
-    """How an application connects, by any server to the primary: `servers` as `dsn` has them. It has no
-    password if another program keeps that. A host without power does not even refuse: without a timeout libpq would wait for
-    minutes before it tries the next one.
+    """Returns the URI by which an application reaches the primary. `servers` is the URI that `dsn` prints.
+
+    `password` is empty if the role existed before. The URI has a timeout because a host without power does not refuse a
+    connection: libpq would wait for minutes before it tries the next one.
     """
     who = f"{name}:{password}" if password else name
     return servers.replace("//", f"//{who}@").replace("/?", f"/{name}?") + "&sslmode=require&connect_timeout=3"

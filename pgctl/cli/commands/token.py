@@ -18,7 +18,7 @@ from pgctl.model.orders.join_tokens import JoinToken
 def token(context: CommandContext, what: str, ids: tuple[str, ...]) -> None:
     """Make, list and take back the tokens by which hosts join.
 
-    `new` prints the line to run on another host. A token counts once, and for an hour; `delete` takes it back before that.
+    `new` prints the command to run on another host. A token is valid for one use within an hour; `delete` revokes it.
     """
     if ids and what != "delete":
         raise UsageError(f"`token {what}` takes no ID")
@@ -39,7 +39,7 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...]) -> None:
 
 
 def _render(context: CommandContext, tokens: tuple[JoinToken, ...]) -> CommandOutput:
-    """All tokens. Used and expired ones are shown too, for they tell which host came."""
+    """Lists all tokens, including used and expired ones, which show which hosts have joined."""
     now, rows = context.clock.wall(), []
     for each in tokens:
         state = f"used by {each.used_by}" if each.used_by else "expired" if now >= each.expires else "open"

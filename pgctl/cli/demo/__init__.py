@@ -1,1 +1,1 @@
-"""A cluster to try things on: its plan, its files, its processes, and how it is shown. Started by `pgctl demo`."""
+"""The cluster that `pgctl demo` starts: its plan, its files and its processes."""

@@ -19,7 +19,7 @@ _OWNER_MARK = "# of the demo in "
 
 
 def read_plan(directory: str) -> Plan | None:
-    """The plan of the demo in `directory`; None when there is none. Raises ConfigError when it is unreadable."""
+    """Reads the demo's plan in `directory`, or returns None if there is none. Raises ConfigError if it is unreadable."""
     try:
         document = json.loads(Path(directory, "demo.json").read_text(encoding="utf-8"))
     except FileNotFoundError:
@@ -55,7 +55,7 @@ def check_directory(directory: str) -> None:
 
 
 def last_error(plan: Plan) -> str:
-    """What the first member said last that has failed; empty when none has."""
+    """Returns the last error in the log of the first member that has one, else ""."""
     for node in plan.nodes:
         with suppress(OSError), open(plan.log_file(node.name), encoding="utf-8", errors="replace") as log:
             if errors := [line.partition("error: ")[2].strip() for line in log if "error: " in line]:
@@ -67,7 +67,7 @@ def last_error(plan: Plan) -> str:
 
 
 def take_lock(plan: Plan) -> IO[str] | None:
-    """Held by one supervisor until the returned file closes; None when another has it."""
+    """Takes the supervisor's lock until the returned file is closed. Returns None if another supervisor holds it."""
     file = open(plan.path("demo.lock"), "a+", encoding="utf-8")  # noqa: SIM115
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -81,7 +81,7 @@ def take_lock(plan: Plan) -> IO[str] | None:
 
 
 def supervisor(directory: str) -> int:
-    """The process that keeps this demo running; 0 when none does."""
+    """Returns the process id of this demo's supervisor, or 0 if none runs."""
     with suppress(FileNotFoundError, ValueError), open(Path(directory, "demo.lock"), encoding="utf-8") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -100,7 +100,7 @@ def wait_for_end(directory: str) -> None:
 
 
 def demo_of(target: str) -> str:
-    """The directory of the demo to which this configuration file leads; empty when no demo wrote it."""
+    """Returns the directory of the demo that wrote this configuration file, or "" if no demo did."""
     with suppress(OSError, UnicodeDecodeError):
         text = Path(target).read_text(encoding="utf-8")
         return text.rpartition(_OWNER_MARK)[2].rstrip("\n") if text.startswith(plans.MARK) else ""
@@ -108,9 +108,9 @@ def demo_of(target: str) -> str:
 
 
 def write_user_file(plan: Plan, target: str) -> None:
-    """Makes plain `pgctl list` find this demo, through the user's own configuration file; without a `target` nothing.
+    """Writes the user's configuration file `target`, if given, so that plain `pgctl list` finds this demo.
 
-    A file that holds something that no demo wrote, or that leads to another demo that runs, is left alone.
+    A file is left alone if no demo wrote it, or if it points to another demo that is running.
     """
     other = demo_of(target)
     if target and (not os.path.exists(target) or other) and (other == plan.directory or not supervisor(other)):

@@ -1,4 +1,4 @@
-"""What a demo needs of this host: PostgreSQL's and the store's programs, and free ports."""
+"""Finds what a demo needs on this host: the programs of PostgreSQL and of the store, and free ports."""
 
 import os
 import secrets
@@ -9,26 +9,26 @@ from pgctl.config.machine import ThisMachine, versioned_directories
 from pgctl.errors import ServerError
 
 _PORTS = range(15000, 32000)
-"""Linux gives later ones to outgoing connections, and a server would not find its port free again."""
+"""Linux gives higher ports to outgoing connections, so a server could find its port taken after a restart."""
 _tried = count(secrets.randbelow(len(_PORTS)))
-"""At random, so that two demos that are built at the same time do not choose the same ports."""
+"""Starts at random, so that two demos that are built at the same time do not choose the same ports."""
 
 
 def find_postgres() -> str:
-    """The directory of the server's programs: in the search path, else the newest where distributions keep them."""
+    """Returns the directory of the server's programs: from the search path, else the distribution's newest version."""
     hint = "Install the server's package, such as `apt-get install postgresql` or `dnf install postgresql-server`."
     return os.path.dirname(os.path.realpath(find("initdb", hint, *versioned_directories())))
 
 
 def find(program: str, hint: str, *directories: str) -> str:
-    """A program in the search path, else in one of these directories. Raises ServerError when there is none."""
+    """Finds a program in the search path, else in these directories. Raises ServerError when there is none."""
     if found := shutil.which(program) or shutil.which(program, path=os.pathsep.join(directories)):
         return found
     raise ServerError(f"{program} is not installed", hint=hint)
 
 
 def free_ports(number: int) -> tuple[int, ...]:
-    """Different ports of the loopback on which no server listens."""
+    """Returns distinct loopback ports on which no server listens."""
     ports = (_PORTS[each % len(_PORTS)] for each in islice(_tried, len(_PORTS)))
     found = tuple(islice(filter(port_free, ports), number))
     if len(found) < number:

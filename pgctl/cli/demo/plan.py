@@ -33,7 +33,7 @@ class StoreServer:
         return KINDS[self.kind][0]
 
     def command(self, directory: str) -> list[str]:
-        """Starts it with its data below `directory`."""
+        """Returns the command that starts it with its data below `directory`."""
         data = os.path.join(directory, self.name)
         if self.name == "consul":
             http, lan, wan, server = self.ports
@@ -60,7 +60,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Everything the demo's files are made of; kept as `demo.json` in its directory."""
+    """The values from which the demo's files are written. The demo's directory keeps them as `demo.json`."""
 
     directory: str
     bin_dir: str
@@ -71,7 +71,7 @@ class Plan:
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
     """Role → password; the roles are superuser, replication, rewind and restapi."""
     dcs_settings: Mapping[str, object] = field(default_factory=dict)
-    """Cluster-wide settings over the demo's own, for tests and benchmarks."""
+    """Cluster-wide settings that override the demo's own, for tests and benchmarks."""
     outside: Mapping[str, dict[str, object]] = field(default_factory=dict)
     """The configuration's section of a store that runs already, for tests."""
 
@@ -83,7 +83,7 @@ class Plan:
         return os.path.join(self.directory, *parts)
 
     def node(self, name: str) -> Node:
-        """The node called `name`. Raises KeyError."""
+        """Returns the node called `name`, which must exist."""
         return next(node for node in self.nodes if node.name == name)
 
     def data_dir(self, node: Node) -> str:
@@ -105,7 +105,7 @@ class Plan:
         return self.path("pgctl.yaml")
 
     def commands(self, agent: list[str]) -> dict[str, list[str]]:
-        """What runs, by name, in the order of starting; `agent` starts one with a configuration file."""
+        """Returns the command of each process by name, in start order. `agent` gets a configuration file appended."""
         store = {self.server.name: self.server.command(self.path("dcs"))} if self.server else {}
         return store | {node.name: [*agent, self.agent_file(node)] for node in self.nodes}
 
@@ -146,7 +146,7 @@ def from_document(document: Any, directory: str) -> Plan:
 
 
 def store_section(plan: Plan) -> dict[str, dict[str, object]]:
-    """Where the cluster's keys are: the section that agents and the command line share."""
+    """Returns the store's section, which the agents and the command line share."""
     if plan.outside:
         return dict(plan.outside)
     if plan.server:
@@ -210,7 +210,7 @@ def _login(plan: Plan, role: str, username: str) -> dict[str, str]:
 
 
 def ctl_document(plan: Plan) -> dict[str, object]:
-    """What the command line needs to know of this cluster."""
+    """Returns the command line's configuration for this cluster."""
     return {"scope": plan.scope, **store_section(plan), "ctl": {"authentication": _login(plan, "restapi", "pgctl")}}
 
 

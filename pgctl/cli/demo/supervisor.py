@@ -1,8 +1,8 @@
-"""The demo's supervisor: starts the store and the agents, starts again what ends, and stops them in order, as systemd would.
+"""The demo's supervisor. Like systemd, it starts the store and the agents, restarts them, and stops them in order.
 
-Run as `python -m pgctl.cli.demo.supervisor DIRECTORY [--detached]`. Without --detached its stdin is a pipe from `pgctl demo`
-in the foreground, and the cluster is stopped when that ends. When the supervisor itself is killed, the kernel tells what it
-has started to end. Its log goes to stdout.
+Run it as `python -m pgctl.cli.demo.supervisor DIRECTORY [--detached]`. Without --detached its stdin is a pipe from `pgctl
+demo`, and it stops the cluster when the pipe closes. If the supervisor is killed, the kernel sends SIGTERM to its children.
+It logs to stdout.
 """
 
 import ctypes
@@ -17,7 +17,7 @@ from pgctl.cli.demo import files
 from pgctl.cli.demo.plan import Plan
 
 _STOP_TIME = 40.0
-"""Seconds for an agent, which stops its server after a checkpoint; what has not ended by then is killed."""
+"""Seconds after which a process is killed. An agent needs them to stop its server after a checkpoint."""
 _END_WITH_PARENT = 1
 """PR_SET_PDEATHSIG of prctl(2)."""
 _LIBC = ctypes.CDLL(None)
@@ -50,7 +50,7 @@ def _start(command: list[str], log_file: str) -> Child:
 
 
 def stop(plan: Plan, children: Mapping[str, Child]) -> None:
-    """The standbys first, so that none of them is promoted when the leader ends, and the store last."""
+    """Stops the standbys first, so that none is promoted when the leader stops, and the store last."""
     members = {node.name for node in plan.nodes}
     order = sorted(children, key=lambda name: (name not in members, not plan.is_standby(name)))
     for name in order:
@@ -72,7 +72,7 @@ def _wait_for_owner(ended: threading.Event) -> None:
 
 
 def main(directory: str, *options: str) -> int:
-    """Runs the supervisor of a demo; 1 when there is none, or it runs already."""
+    """Runs the supervisor of a demo. Returns 1 if there is no demo, or it is already running."""
     plan = files.read_plan(directory)
     lock = files.take_lock(plan) if plan else None
     if plan is None or lock is None:

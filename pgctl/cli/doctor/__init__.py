@@ -1,1 +1,1 @@
-"""What `pgctl doctor` looks at, and how it judges it: `read` does all I/O, and `checks` is the table of checks."""
+"""The checks of `pgctl doctor`. `read` does all I/O, and `checks` has the table of checks."""

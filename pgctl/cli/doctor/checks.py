@@ -1,6 +1,6 @@
-"""The table of checks, most urgent first, and the findings that it gives. Pure.
+"""The table of checks, most urgent first. Pure.
 
-A check is a function from what was read to facts; its row says what is at stake. Its id is what programs go by.
+A check is a function from a reading to facts. Its row adds the severity, the risk, and an id that programs rely on.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -35,12 +35,12 @@ class Check(NamedTuple):
 
 
 def _stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
-    """A check that needs the store's answer."""
+    """Wraps a check so that it runs only if the store has answered."""
     return lambda reading: find(reading.cluster, reading) if reading.cluster else ()
 
 
 def _local(find: Callable[[Host, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
-    """A check that needs an agent's configuration on this host."""
+    """Wraps a check so that it runs only if this host has an agent's configuration."""
     return lambda reading: find(reading.host, reading) if reading.host else ()
 
 
@@ -55,7 +55,7 @@ def _store(reading: Reading) -> Iterator[Fact]:
 
 
 def _votes(reading: Reading) -> Iterator[Fact]:
-    """More than half have to answer; a cluster of one is warned of as such."""
+    """Checks that etcd can keep a majority, and its size. Another check warns of a cluster with only one member."""
     for vote in reading.votes:
         if vote.problem:
             gone = reading.command("forget", vote.name)
@@ -83,7 +83,7 @@ _START_ETCD = (
     "that is left: pgctl reset-votes --dry-run"
 )
 _MOST_ETCD = 2 * 1024**3
-"""Bytes: etcd's own limit (quota-backend-bytes), beyond which it takes no more writes."""
+"""Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
 _MUCH_ETCD = _MOST_ETCD * 3 // 4
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
@@ -92,7 +92,7 @@ CHECKS = (
     Check("leader", _ERROR, "Writes fail, or soon may.", _stored(cluster.leader)),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", _stored(cluster.successor)),
     Check("standby", _ERROR, "One server fewer can take over, and its data grows old.", _stored(cluster.standbys)),
-    Check("agent", _ERROR, "It cannot be given orders, nor asked when a new leader is sought.", members.unreachable),
+    Check("agent", _ERROR, "It accepts no orders, and cannot be asked during a failover.", members.unreachable),
     Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.", members.replay),
     Check("vote", _WARNING, "With fewer votes the store stops, and no member can be promoted.", _votes),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks),
@@ -100,17 +100,17 @@ CHECKS = (
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving),
     Check("login", _ERROR, "Its agent cannot ask its server, or the server cannot follow another one.", _local(host.logins)),
     Check("backup", _WARNING, "The rows of a dropped table could not be restored.", _stored(cluster.backups)),
-    Check("configuration", _ERROR, "The agent does not work as configured, or not start again.", _local(host.errors)),
-    Check("certificate", _WARNING, "Once it has expired, clients, members or the store refuse.", _local(host.certificates)),
+    Check("configuration", _ERROR, "The agent does not work as configured, or cannot restart.", _local(host.errors)),
+    Check("certificate", _WARNING, "Once it expires, connections that use it are refused.", _local(host.certificates)),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", _stored(cluster.paused)),
     Check("unfit", _WARNING, "It does not take over if the leader fails.", _stored(cluster.unfit)),
     Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", _stored(cluster.open_apis)),
     Check("way-back", _WARNING, "The cluster cannot return to its former major version.", _stored(cluster.no_way_back)),
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.", _local(host.pooler_logins)),
     Check("rewind", _WARNING, "After a failover the former leader is copied again, which may take hours.", members.rewind),
-    Check("clock", _WARNING, "What is scheduled comes at another time, and logs cannot be compared.", members.clocks),
+    Check("clock", _WARNING, "Scheduled orders run at the wrong time, and logs cannot be compared.", members.clocks),
     Check("restart", _WARNING, "The next restart changes how the server behaves.", _stored(cluster.pending_restarts)),
-    Check("server-version", _WARNING, "After a failover the cluster has other faults than before.", members.server_versions),
+    Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.", members.server_versions),
     Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions),
     Check("settings", _WARNING, "It has no effect, or not the one that was meant.", _stored(cluster.stored_settings)),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.", _local(host.warnings)),
@@ -118,11 +118,11 @@ CHECKS = (
 
 
 def finding(fact: Fact, check: str, severity: Severity, risk: str) -> Finding:
-    """A fact as the row of its check judges it; some facts know better how severe they are."""
+    """Combines a fact with its check. The fact's own severity takes precedence."""
     return Finding(check, fact.severity or severity, fact.member, fact.problem, fact.evidence, risk, fact.remedy)
 
 
 def findings(reading: Reading) -> tuple[Finding, ...]:
-    """All that is found, errors first, each kind in the order of the table."""
+    """Runs all checks. Errors come first, and otherwise the order is that of the table."""
     found = [finding(fact, check.id, check.severity, check.risk) for check in CHECKS for fact in check.find(reading)]
     return tuple(sorted(found, key=lambda finding: finding.severity is not Severity.ERROR))

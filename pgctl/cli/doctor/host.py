@@ -12,7 +12,7 @@ SOON = timedelta(days=30)
 
 
 def _faults(host: Host, reading: Reading, *, error: bool) -> Iterator[Fact]:
-    """Without what the member tells of itself, which has been said."""
+    """Reports the faults of the configuration, except those that the member publishes: another check reports them."""
     member = reading.cluster.member(host.name) if reading.cluster else None
     told = member.warnings if member else ()
     for fault in host.faults:

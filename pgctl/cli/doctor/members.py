@@ -14,11 +14,11 @@ from pgctl.model.values import json_values
 from pgctl.units import show_bytes, show_seconds, show_version
 
 APART = 5.0
-"""Seconds between clocks: the answers come within three, and tell whole seconds."""
+"""Seconds by which clocks may differ. Answers take up to three seconds, and their dates have whole seconds."""
 LITTLE_ROOM, NO_ROOM = 0.15, 0.05
-"""Shares of a file system that are free."""
+"""The free fractions of a file system that cause a warning, and an error."""
 SEGMENT, LATE = 16 * 1024**2, 300.0
-"""Bytes and seconds: less of both is how a busy standby lives."""
+"""The replay lag in bytes, and in seconds. A busy standby normally stays below at least one of them."""
 
 _HOLDS_REPLAY = (
     "SELECT pid, usename, now() - xact_start AS since, left(query, 60) AS query FROM pg_stat_activity "
@@ -32,7 +32,7 @@ _SIZES = (
 
 
 def unreachable(reading: Reading) -> Iterator[Fact]:
-    """But for those that are silent in the store too, of which another check tells."""
+    """Reports agents that do not answer. Another check reports those that are also silent in the store."""
     silent = health.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
         if not answer.body and answer.name not in silent:
@@ -46,7 +46,7 @@ def unreachable(reading: Reading) -> Iterator[Fact]:
 
 
 def clocks(reading: Reading) -> Iterator[Fact]:
-    """Members whose clock differs from most others; this host is compared as well."""
+    """Reports clocks that differ from the median of all members and this host."""
     ahead = {"this host": 0.0}
     for answer in reading.answers:
         try:
@@ -67,7 +67,7 @@ def clocks(reading: Reading) -> Iterator[Fact]:
 
 
 def replay(reading: Reading) -> Iterator[Fact]:
-    """Standbys that receive WAL and do not apply it. One tagged nofailover may be late on purpose."""
+    """Reports standbys that receive WAL and do not apply it. One tagged nofailover may be delayed on purpose."""
     for answer in reading.answers:
         xlog, tags = (json_values.fields(answer.body.get(key)) for key in ("xlog", "tags"))
         behind = (answer.received or 0) - (answer.replayed or 0)
@@ -83,7 +83,7 @@ def replay(reading: Reading) -> Iterator[Fact]:
         yield Fact(
             f"{answer.name} has {show_bytes(behind)} of WAL that it has not replayed",
             ("replay is paused" if paused else "replay is slow, or waits for a query there")
-            + (f"; its data is of {last:%Y-%m-%d %H:%M:%S} UTC" if last else ""),
+            + (f"; its data is from {last:%Y-%m-%d %H:%M:%S} UTC" if last else ""),
             remedy if paused else f"end what it waits for, if anything; the oldest queries there: {remedy}",
             answer.name,
         )
@@ -106,9 +106,9 @@ def disks(reading: Reading) -> Iterator[Fact]:
 
 
 def _room(reading: Reading, name: str, place: str) -> str:
-    """What may take it; a file system for both is most often filled by tables."""
+    """Returns the remedy, with a query for the likely cause: slots on a file system for pg_wal alone, else tables."""
     what = reading.command("query", "-m", name, "-c", _HELD_BY_SLOTS if place == "pg_wal" else _SIZES)
-    return f"make the file system larger, or free room on it; never delete files in pg_wal. What takes it: {what}"
+    return f"make the file system larger, or free room on it; never delete files in pg_wal. To see what uses it: {what}"
 
 
 def archiving(reading: Reading) -> Iterator[Fact]:
@@ -117,8 +117,8 @@ def archiving(reading: Reading) -> Iterator[Fact]:
             shown = reading.command("query", "-m", answer.name, "-c", "SHOW archive_command")
             yield Fact(
                 f"{answer.name} does not archive its WAL",
-                f"the archiver has failed last, on {failure}",
-                f"mend archive_command, and it goes on by itself; the server's log has its output. What it is: {shown}",
+                f"the archiver's last attempt failed, on {failure}",
+                f"fix archive_command, and archiving resumes; the server's log has its output. To show it: {shown}",
                 answer.name,
             )
 
@@ -138,7 +138,7 @@ def rewind(reading: Reading) -> Iterator[Fact]:
 
 
 def server_versions(reading: Reading) -> Iterator[Fact]:
-    """But for one that has another major version because of an upgrade."""
+    """Reports different server versions. A member that has another major version because of an upgrade is ignored."""
     plan = reading.cluster.upgrade if reading.cluster else UpgradePlan()
 
     def version(answer: PeerStatus) -> str:

@@ -30,11 +30,11 @@ from pgctl.units import parse_bool
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
 _SHOWN_WITHIN = 3.0
 _BY_SERVER = "FATAL"
-"""Part of the message if the server itself refuses. Other failures are those of the network, which other checks report."""
+"""Marks a refusal by the server itself. Other failures come from the network, and other checks report them."""
 
 
 def tried(host: Host, cluster: Cluster) -> Host:
-    """The host with the results of the logins, and the end of the server's certificate."""
+    """Tries the agent's logins, and returns the host with their results and the expiry of the server's certificate."""
     running = {str(member.name): member for member in cluster.members if member.state == State.RUNNING}
     own = addresses.host_port(running[host.name].conn_url or "") if host.name in running else None
     if host.postgres is None or own is None:
@@ -51,8 +51,10 @@ def tried(host: Host, cluster: Cluster) -> Host:
 
 
 def _to_servers(postgres: PostgresSection, cluster: Cluster, here: tuple[str, int], other: Member | None) -> Iterator[Login]:
-    """To the own server, unless over a socket: there it may go by the user who asks, and that is not the agent here. And to
-    the leader; the leader itself to the first standby, which has the same roles.
+    """Tries the logins to the local server and to `other`: the leader, or on the leader the first standby.
+
+    The local login is skipped if the agent uses a Unix socket. There it may depend on the operating system user, and this
+    command may not run as the agent's user.
     """
     database = {"dbname": postgres.database}
     if parse_bool(_setting(postgres, cluster, "use_unix_socket")) is not True:
@@ -72,7 +74,7 @@ def _to_poolers(postgres: PostgresSection, cluster: Cluster) -> Iterator[Login]:
 
 
 def _setting(postgres: PostgresSection, cluster: Cluster, key: str) -> object:
-    """The host's own value wins."""
+    """Returns a key of the section `postgresql`. The host's own value overrides the cluster's."""
     return postgres.local.get(key, cluster.settings.postgresql.get(key))
 
 
@@ -84,9 +86,9 @@ def _try(
     keywords: Mapping[str, str],
     by: str = _BY_SERVER,
 ) -> Iterator[Login]:
-    """What went wrong; nothing for a role without a password, which may be let in for other reasons than are here.
+    """Tries a login, and yields a refusal whose message contains `by`.
 
-    Only what has the text `by` counts.
+    A role without a password is skipped, because the agent may authenticate in a way that this command cannot.
     """
     if not role.username or not role.password:
         return
@@ -105,7 +107,7 @@ def _refusal(role: Credentials, password: str, place: tuple[str, int], keywords:
 
 
 def _shown(host: str, port: int) -> datetime | None:
-    """The end of the server's certificate; None where it shows none. Source: PostgreSQL 15, 55.2.10."""
+    """Returns when the server's certificate expires, or None if it presents none. Source: PostgreSQL 15, 55.2.10."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
@@ -122,11 +124,11 @@ def _shown(host: str, port: int) -> datetime | None:
 
 _OWN = (".certfile", ".cert", ".sslcert")
 _AUTHORITIES = (".cafile", ".cacert", ".sslrootcert")
-"""Ends of the places that name a certificate of this host, and those of authorities."""
+"""Suffixes of the keys that name this host's own certificates, and of those that name authorities."""
 
 
 class _SeenByAnother(ThisMachine):
-    """This host as seen by another user than the agent's, who may be able to read each file that exists."""
+    """This host for a user other than the agent's. Every existing file counts as readable, as it may be for the agent."""
 
     def readable(self, path: str) -> bool:
         try:
@@ -139,9 +141,10 @@ class _SeenByAnother(ThisMachine):
 
 
 def read(context: CommandContext, name: str | None) -> Reading:
-    """What can be read of the cluster called `name`, else of the configured one.
+    """Reads the cluster called `name`, else the configured one, as far as possible.
 
-    Raises NoSuchCluster, and ConfigError where that is not a fault of an agent's configuration, which the checks name.
+    Raises NoSuchCluster. Raises ConfigError unless the cause is a fault in an agent's configuration, which the checks
+    report.
     """
     host = read_host(context.options.config_file)
     try:
@@ -156,7 +159,7 @@ def read(context: CommandContext, name: str | None) -> Reading:
         api_urls = {str(member.name): member.api_url or "" for member in health.with_silent(cluster)}
     else:
         api_urls = without_store.api_urls(without_store.last_cluster(context, scope) or {})
-    now = _now(context)  # of the moment when all are asked: their clocks are compared with it
+    now = _now(context)  # taken just before the members are asked, to compare their clocks with it
     budget = context.budget(3.0) if error is None else without_store.BUDGET
     answers = context.client.status(tuple(api_urls.items()), budget=budget)
     if host is not None and cluster is not None:
@@ -177,7 +180,7 @@ def _now(context: CommandContext) -> datetime:
 
 
 def read_host(path: str | None) -> Host | None:
-    """The configuration of this host's agent; None where there is none. Raises ConfigError when it is not even YAML."""
+    """Reads the local agent's configuration, or returns None if there is none. Raises ConfigError for invalid YAML."""
     document, source, known = load.ctl_document(path)
     if not isinstance(document.get("postgresql"), dict):
         return None
@@ -195,7 +198,7 @@ def read_host(path: str | None) -> Host | None:
 
 
 def _owns(data_dir: str) -> bool:
-    """Whether this is the agent's user, to whom the data belong."""
+    """Whether this process runs as the agent's user, who owns the data directory."""
     try:
         return os.stat(data_dir).st_uid == os.geteuid()
     except OSError:
@@ -203,7 +206,7 @@ def _owns(data_dir: str) -> bool:
 
 
 def _certificates(reader: Reader) -> tuple[Certificate, ...]:
-    """The certificates and their ends: the earliest of a chain, the latest of several authorities."""
+    """Returns the configured certificates with their expiry: the earliest of a chain, the latest of several authorities."""
     found = []
     for place in (key.place for key in table.TABLE if key.place.endswith((*_OWN, *_AUTHORITIES))):
         path = reader.text(place)

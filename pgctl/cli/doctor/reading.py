@@ -1,4 +1,4 @@
-"""What the checks are given, and what they give back. Values only."""
+"""The input and the output of the checks. Values only."""
 
 import shlex
 from collections.abc import Mapping
@@ -16,7 +16,7 @@ from pgctl.model.values import json_values
 from pgctl.model.values.votes import Vote
 
 MUCH_WAL = 1024**3
-"""Bytes: PostgreSQL's default of max_wal_size, so more than a server keeps for itself."""
+"""Bytes. This is PostgreSQL's default max_wal_size: a server keeps no more for itself."""
 
 
 class Severity(StrEnum):
@@ -25,7 +25,7 @@ class Severity(StrEnum):
 
 
 class Fact(NamedTuple):
-    """Something that a check found. `remedy` is the command that mends it, or says where to look."""
+    """Something that a check found. `remedy` is the command that fixes it, or says where to look."""
 
     problem: str
     evidence: str
@@ -36,7 +36,7 @@ class Fact(NamedTuple):
 
 
 class Certificate(NamedTuple):
-    """A file of this host's configuration, and when it ends."""
+    """A certificate that this host's configuration names, and when it expires."""
 
     place: str
     path: str
@@ -44,10 +44,10 @@ class Certificate(NamedTuple):
 
 
 class Login(NamedTuple):
-    """One that this host's agent makes, and that was refused, or let in with the previous password alone."""
+    """A login of this host's agent that was refused, or that succeeded only with the previous password."""
 
     place: str
-    """The place of the role in the configuration."""
+    """The role's key in the configuration."""
     role: str
     server: str
     refusal: str
@@ -64,9 +64,9 @@ class Host:
     faults: tuple[Fault, ...] = ()
     certificates: tuple[Certificate, ...] = ()
     postgres: PostgresSection | None = None
-    """None: its configuration does not say where its server listens."""
+    """None if the configuration does not say where the server listens."""
     server_certificate: datetime | None = None
-    """The end of the one that the server shows."""
+    """When the certificate that the server presents expires."""
     logins: tuple[Login, ...] = ()
     pooler_logins: tuple[Login, ...] = ()
 
@@ -78,7 +78,7 @@ class Reading:
     scope: str
     now: datetime
     cluster: Cluster | None = None
-    """None: the store did not answer, or is not configured as it should be."""
+    """None if the store did not answer, or is configured wrongly."""
     store_error: PgctlError | None = None
     answers: tuple[PeerStatus, ...] = ()
     host: Host | None = None
@@ -90,10 +90,10 @@ class Reading:
         return {answer.name: answer for answer in self.answers}
 
     def command(self, name: str, *words: str) -> str:
-        """`pgctl restart prod --pending`, as a shell takes it."""
+        """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
         return shlex.join(("pgctl", name, self.scope, *words))
 
 
 def own_fields(answer: PeerStatus) -> Mapping[str, object]:
-    """What only pgctl's agents tell of themselves; empty for others."""
+    """Returns the part of a status that only pgctl's agents send. It is empty for Patroni."""
     return json_values.fields(answer.body.get("pgctl"))

@@ -1,6 +1,6 @@
 """The remedy for each reason why a server, a pooler or an agent refuses a login. Pure.
 
-Servers say why in their own language. The names of files and settings are the same in all of them.
+A server's messages may be translated, but the names of files and settings in them are not.
 """
 
 import re
@@ -18,7 +18,7 @@ _WHO_IS_CONNECTED = (
 
 
 def of_agent(answer: PeerStatus) -> str:
-    """The remedy for an agent whose answer does not tell its member's state."""
+    """Returns the remedy for an agent that does not answer with its member's state."""
     found = (remedy for words, remedy in _OF_AGENTS if words in answer.problem)
     return next(found, "on its host: systemctl status pgctl-agent")
 
@@ -33,7 +33,7 @@ _OF_AGENTS = (
 
 
 def of_login(login: Login, host: Host, reading: Reading, to_renew: str) -> str:
-    """`to_renew` says how the other side gets another password."""
+    """Returns the remedy for a refused login. `to_renew` says how to change the password on the other side."""
     found = next((remedy for words, remedy in _OF_LOGINS if re.search(words, login.refusal)), None)
     if found is not None:
         return found(login, reading)
@@ -41,7 +41,7 @@ def of_login(login: Login, host: Host, reading: Reading, to_renew: str) -> str:
 
 
 def _missing_line(login: Login, reading: Reading) -> str:
-    """The missing line of pg_hba.conf. As the first line it also counts if another one rejects the connection."""
+    """Suggests a line for pg_hba.conf. It must come first, so that it also overrides a line that rejects the connection."""
     kind = "replication" if login.place.endswith(".replication") else "all"
     role = login.role if re.fullmatch(r"\w+", login.role) else sql_names.quoted(login.role)
     line = f"host {kind} {role} {_address(login.refusal)} scram-sha-256"
@@ -62,7 +62,7 @@ def _address(refusal: str) -> str:
 
 def _no_room(login: Login, reading: Reading) -> str:
     who = reading.command("query", "-r", "leader", "-c", _WHO_IS_CONNECTED)
-    return f"end unneeded sessions, or raise max_connections. Who has them: {who}"
+    return f"end unneeded sessions, or raise max_connections. To list them: {who}"
 
 
 def _not_ready(login: Login, reading: Reading) -> str:
@@ -79,4 +79,4 @@ _OF_LOGINS: tuple[tuple[str, Callable[[Login, Reading], str]], ...] = (
     (r"the database system is", _not_ready),
     (r'role "[^"]*" does not exist', _unknown_name),
 )
-"""Part of the refusal → remedy; any other refusal is taken for a wrong password."""
+"""Pattern of the refusal → remedy. Any other refusal counts as a wrong password."""

@@ -1,1 +1,1 @@
-"""What commands request of agents or write to the store, and how they follow it to its end."""
+"""Sends orders to agents or writes them to the store, and follows them until they end."""

@@ -1,4 +1,4 @@
-"""What an order would do: for `--dry-run`, and before a command asks. Changes nothing."""
+"""Shows what an order would do, for `--dry-run` and before a confirmation. Changes nothing."""
 
 from collections.abc import Sequence
 
@@ -15,7 +15,7 @@ from pgctl.rest import schema
 
 
 def render(scope: str, forecast: Forecast) -> CommandOutput:
-    """The exit code is that of the order, as far as it can be told."""
+    """Returns a forecast as output. The exit code is the one that the order is expected to have."""
     value = document(scope, forecast)
     lines = (
         *forecast.steps,
@@ -35,7 +35,7 @@ def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: st
 
 
 def unready(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
-    """Name → why a member would not take an order now: no answer, or (`busy`) a job under way."""
+    """Returns name → why a member would not accept an order now: it does not answer, or, with `busy`, it runs a job."""
     calls = [member_orders.request(member, "GET", schema.EXPLAIN) for member in members]
     found = {}
     for answer in context.client.call_all(calls, budget=context.budget(3.0)):

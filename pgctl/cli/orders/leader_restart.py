@@ -1,6 +1,6 @@
-"""`pgctl restart --switchover`: the lead moves, and the former leader's server comes back as a standby.
+"""`pgctl restart --switchover`: another member takes the lead, and the former leader's server comes back as a standby.
 
-It was stopped for that, so it is restarted already. What a switchover refuses keeps the server as it is.
+The switchover stops and starts that server, so it needs no further restart. A refused switchover leaves it running.
 """
 
 from collections.abc import Mapping
@@ -20,15 +20,15 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.units import Instant, version_number
 
 _JOURNAL_WITHIN = 5.0
-"""Seconds in which the new leader tells for how long writes were refused."""
+"""Seconds for the new leader to record how long writes were refused."""
 
 
 def restart(
     context: CommandContext, scope: str, member: Member, until: Instant, *, pending: bool = False, version: str | None = None
 ) -> MemberResult | None:
-    """What became of it; None when the member does not lead any more, and is restarted as any other.
+    """Restarts the leader by a switchover. Returns None if the member no longer leads: it then needs an ordinary restart.
 
-    `pending`, `version`: only a server that needs a restart, or is older.
+    With `pending` the server restarts only if it needs to, and with `version` only if it is older than that.
     """
     cluster = _await_other_orders(context, scope, member, until)
     leader = cluster.leader_member
@@ -54,7 +54,7 @@ def restart(
 
 
 def objection(context: CommandContext, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str:
-    """Why the lead cannot move; empty when it can."""
+    """Returns why a switchover is not possible, or "" if it is."""
     request = FailoverRequest(cluster.leader_name)
     try:
         switchover.check_objections(cluster, request, statuses, context.local_time())
@@ -64,7 +64,7 @@ def objection(context: CommandContext, cluster: Cluster, statuses: Mapping[str, 
 
 
 def _await_other_orders(context: CommandContext, scope: str, member: Member, until: Instant) -> Cluster:
-    """The cluster, once no switchover is under way any more: cron's run on another host may have ordered this very one."""
+    """Waits until no switchover is under way, because a cron job on another host may have ordered the same one."""
 
     def free(cluster: Cluster) -> bool:
         request = cluster.failover_request
@@ -75,7 +75,7 @@ def _await_other_orders(context: CommandContext, scope: str, member: Member, unt
 
 
 def _writes_waited(context: CommandContext, scope: str, before: Journal) -> str:
-    """`; writes waited 0.3s`, by the journal; empty when that does not tell in time."""
+    """Returns a text such as `; writes waited 0.3s` from the journal, or "" if the event does not arrive in time."""
     known = {(event.at, event.member) for event in before.events}
 
     def refused(cluster: Cluster) -> Refused:

@@ -1,4 +1,4 @@
-"""Requests to members' agents, and what became of them."""
+"""Requests to members' agents, and their results."""
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
@@ -30,7 +30,7 @@ class RequestOutcome(StrEnum):
 
 
 Progress = tuple[RequestOutcome, str]
-"""DONE, FAILED, STARTED while it is under way, or UNKNOWN: it has not begun, or does not answer."""
+"""An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
 SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
 NO_ADDRESS = "the address of its API is not known: look at pgctl-agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
@@ -38,11 +38,11 @@ _LOOK_EVERY = 1.0
 LONGEST = 7 * 86400.0
 """Seconds to wait for a copy or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
 _PATIENCE = 90.0
-"""Seconds without an answer, or without a beginning, after which a member is not waited for any longer."""
+"""Seconds after which the command stops waiting for a member that does not answer or does not begin."""
 
 
 class MemberResult(NamedTuple):
-    """What became of a request to one member; `text` is its own answer where there is one, `status` that of HTTP."""
+    """The result of a request to one member. `text` is the member's answer if there is one, and `status` its HTTP status."""
 
     member: str
     outcome: RequestOutcome
@@ -57,7 +57,7 @@ def request(member: Member, method: str, path: str, body: Mapping[str, object] |
 
 
 def announce_restart(context: CommandContext, name: str, later: Sequence[str]) -> None:
-    """Says which server restarts now, and which ones will; also for Ctrl-C, which leaves those as they are."""
+    """Shows which server restarts now and which ones follow, and records both for the message after Ctrl-C."""
     context.sent_requests[:] = [f"restart of {name}"]
     context.not_begun = f"restart of {', '.join(later)}" if later else ""
     context.print_status(f"restarting {name}" + (f", then {', '.join(later)}" if later else ""))
@@ -69,18 +69,18 @@ def longest_restart(settings: Settings, start_timeout: float) -> float:
 
 
 def ask_status(context: CommandContext, members: Sequence[Member]) -> tuple[PeerStatus, ...]:
-    """What each member says of itself, all asked at once."""
+    """Asks all these members for their status at once."""
     return context.client.status([(member.name, member.api_url or "") for member in members], budget=context.budget(3.0))
 
 
 def ask_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
-    """What each member with an API says of itself, by its name."""
+    """Asks each member that has an API for its status, and returns the answers by name."""
     members = [member for member in cluster.members if member.api_url]
     return {status.name: status for status in ask_status(context, members)}
 
 
 def explain(context: CommandContext, *members: Member) -> list[Mapping[str, object]]:
-    """Why each member does what it does, by its own word; empty where it does not say."""
+    """Asks the members for their explanations. That of a member that does not answer is empty."""
     answers = context.client.call_all([request(each, "GET", schema.EXPLAIN) for each in members], budget=Seconds(2.0))
     return [answer.document for answer in answers]
 
@@ -88,9 +88,9 @@ def explain(context: CommandContext, *members: Member) -> list[Mapping[str, obje
 def follow(
     context: CommandContext, members: Sequence[Member], judge: Callable[[PeerStatus, Mapping[str, object]], Progress]
 ) -> dict[str, MemberResult]:
-    """Waits until each member is done or has failed, and prints how far it is, which `judge` tells from its answers.
+    """Waits until each member is done or has failed, and prints the progress that `judge` reads from its answers.
 
-    Returns the results by name. The outcome of a member that stays silent, or does not begin, is unknown.
+    Returns the results by name. The outcome is unknown for a member that stays silent or does not begin.
     """
     deadline, waiting = context.deadline(LONGEST), {str(member.name): member for member in members}
     results: dict[str, MemberResult] = {}
@@ -113,7 +113,7 @@ def follow(
 
 
 def job(explanation: Mapping[str, object]) -> str:
-    """The work that a member has begun and not ended, and how far it is; empty where there is none."""
+    """Returns the name and progress of the job that a member is running, or "" if there is none."""
     found = json_values.fields(explanation.get("job"))
     return f"{found.get('name')}: {found.get('progress') or 'under way'}" if found and not found.get("ended") else ""
 
@@ -126,7 +126,7 @@ def call(
     body: Mapping[str, object] | None = None,
     timeout: float = 10.0,
 ) -> MemberResult:
-    """What became of one request."""
+    """Sends one request, and returns its result."""
     (result,) = send(context, [member], method, path, body, timeout)
     return result
 
@@ -139,7 +139,7 @@ def send(
     body: Mapping[str, object] | None = None,
     timeout: float = 10.0,
 ) -> list[MemberResult]:
-    """What became of the same request to each member, all asked at once."""
+    """Sends the same request to all these members at once, and returns the results in their order."""
     requests = [request(member, method, path, body) for member in members]
     return [read_answer(answer) for answer in context.client.call_all(requests, budget=context.budget(timeout))]
 
@@ -147,7 +147,7 @@ def send(
 def send_to_any(
     context: CommandContext, cluster: Cluster, method: str, path: str, body: Mapping[str, object] | None = None
 ) -> MemberResult | None:
-    """The answer of the leader's agent, else of the first other that answers; None when none does."""
+    """Tries the leader's agent, then the others, and returns the first answer. Returns None if no agent answers."""
     for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
         result = call(context, member, method, path, body, 5.0)
         if result.outcome not in _NO_ANSWER:
@@ -156,11 +156,11 @@ def send_to_any(
 
 
 _TO_CHECK = (("certificate", "ctl.certfile"), ("Access is denied", "the member's restapi.allowlist"))
-"""What a refusal says, of any kind of member, and where its cause is."""
+"""Words in a refusal by pgctl or Patroni, and the setting that causes it."""
 
 
 def read_answer(answer: CallResult) -> MemberResult:
-    """2xx is done, 202 scheduled, the rest refused or failed."""
+    """Maps an answer to a result: 202 is scheduled, any other 2xx done, 5xx failed, and the rest refused."""
     name = answer.call.name
     if not answer.call.api_url:
         return MemberResult(name, RequestOutcome.UNREACHABLE, NO_ADDRESS)
@@ -190,13 +190,13 @@ def exit_code(results: Sequence[MemberResult]) -> ExitCode:
 
 
 def describe(result: MemberResult) -> str:
-    """`a: done (restarted successfully)`."""
+    """Returns a line such as `a: done (restarted successfully)`."""
     detail = f" ({result.text})" if result.text and result.text != result.outcome else ""
     return f"{result.member}: {result.outcome}{detail}"
 
 
 def render(results: Sequence[MemberResult], *, already_printed: bool = False) -> CommandOutput:
-    """A line a member, unless it was printed before; objects for programs; a warning that names the failed."""
+    """Returns the results as output: a line for each member unless `already_printed`, and a warning that names failures."""
     rows = tuple((result.member, str(result.outcome), result.text) for result in results)
     value = [
         {"member": result.member, "result": str(result.outcome), "detail": result.text}

@@ -1,4 +1,4 @@
-"""Following a change of a cluster through its store."""
+"""Follows a change of a cluster through its store."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ from pgctl.units import Instant
 
 
 def standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
-    """Who streamed or led before: those that stream from the present leader, and those that do not yet."""
+    """Splits the members that streamed or led before into those that stream from the current leader, and the rest."""
     streamed = {member.name for member in before.members if is_streaming(member)}
     expected = sorted(filter(None, {*streamed, before.leader_name} - {now.leader_name}))
     timeline = now.leader_member.timeline if now.leader_member else None
@@ -21,21 +21,22 @@ def standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
 
 @dataclass
 class ClusterMonitor:
-    """Reads a cluster again and again, and prints each phase once, with the seconds since the request. On a terminal it also
-    shows what comes next.
+    """Reads a cluster repeatedly, and prints each phase once with the seconds since the request.
+
+    On a terminal it also shows what it is waiting for.
     """
 
     context: CommandContext
     cluster: Cluster
     started: Instant
     phases: Callable[[Cluster], Iterable[str]]
-    """The sentences that hold for a reading."""
+    """Returns a sentence for each phase that the cluster has reached."""
     missing: Callable[[Cluster], str] = lambda _: ""
-    """What has not happened yet."""
+    """Returns what has not happened yet."""
     printed: set[str] = field(default_factory=set)
 
     def read(self) -> Cluster:
-        """The cluster now; the last reading while the store does not answer."""
+        """Reads the cluster and prints new phases. Returns the last reading while the store does not answer."""
         try:
             self.cluster = self.context.read_cluster(self.cluster.scope)
         except StoreUnreachable as error:
@@ -48,7 +49,7 @@ class ClusterMonitor:
         return self.cluster
 
     def print(self, line: str, key: str = "") -> None:
-        """One phase; of those with the same `key` only the first."""
+        """Prints a phase, unless one with the same `key`, or by default the same text, was printed before."""
         if (key or line) not in self.printed:
             self.printed.add(key or line)
             self.context.print_message(f"{self.context.clock.now() - self.started:6.1f}s  {line}")

@@ -1,4 +1,4 @@
-"""Changes of the cluster-wide settings: through the leader's agent, else another's, else in the store itself."""
+"""Changes the cluster-wide settings through the leader's agent, else through another agent, else in the store itself."""
 
 from collections.abc import Mapping
 
@@ -32,7 +32,7 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
 def rejected_parameters(
     context: CommandContext, cluster: Cluster, stored: Mapping[str, object], changed: Mapping[str, object]
 ) -> tuple[str, ...]:
-    """What members' servers could not take of the parameters that change, a sentence each. Warns when no agent says."""
+    """Returns a sentence for each changed parameter that a member's server would reject. Warns if no agent checks them."""
     sections = [json_values.fields(document.get("postgresql")) for document in (stored, changed)]
     parameters = postgresql_section.changed_parameters(*sections)
     if not parameters:

@@ -1,7 +1,7 @@
-"""Checks and requests a switchover or failover, and follows it through the store to its end.
+"""Checks and requests a switchover or failover, and follows it through the store until it ends.
 
-The request goes to an agent that answered just now: the leader's, else the candidate's, else any. When none did, it is
-written to the store itself. A request whose answer has not come is never sent a second time.
+The request goes to an agent that has just answered: the leader's, else the candidate's, else any. If none has, it is written
+to the store itself. A request that got no answer is never sent again.
 """
 
 from collections.abc import Mapping
@@ -33,17 +33,17 @@ from pgctl.units import Instant, Seconds
 
 
 def is_requested(before: Cluster, now: Cluster) -> bool:
-    """The leader of `before` still leads, or there is none."""
+    """Whether the leader of `before` still leads, or there is no leader."""
     return now.leader_name in (None, before.leader_name)
 
 
 def is_promoted(before: Cluster, now: Cluster) -> bool:
-    """Another member holds the lease, and is primary."""
+    """Whether another member holds the lease and has been promoted."""
     return not is_requested(before, now) and health.is_leading(now.leader_member)
 
 
 def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
-    """Sentences that hold now, in the order in which they come true."""
+    """Returns a sentence for each phase that has been reached, in their order."""
     demoted, former, leader = _last_demotion(now), before.leader_name, now.leader_member
     lines = [f"poolers: {demoted.poolers}"] if demoted.poolers and demoted.at > _last_demotion(before).at else []
     lines += [f"{each.name} is {each.state}" for each in now.members if each.name == former and each.state in _DOWN]
@@ -59,7 +59,7 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
 
 
 def waiting_for(before: Cluster, now: Cluster) -> str:
-    """What has not happened yet, in words; empty when all has."""
+    """Returns what has not happened yet, or "" when the switchover is complete."""
     if is_requested(before, now):
         return "another leader"
     if not is_promoted(before, now):
@@ -68,7 +68,7 @@ def waiting_for(before: Cluster, now: Cluster) -> str:
 
 
 def _last_demotion(cluster: Cluster) -> Event:
-    """A member tells of it before the journal does."""
+    """Returns the latest demotion. A member's key has the event before the journal does."""
     told = (event for member in cluster.members for event in member.recent_events)
     demotions = (event for event in (*cluster.journal.events, *told) if event.what == "demotion")
     return max(demotions, key=lambda event: event.at, default=Event("", "demotion"))
@@ -78,9 +78,9 @@ _DOWN = (State.STOPPING, State.STOPPED)
 _FIRST_ANSWER = 0.1
 """Seconds in which a refused connection, and most other refusals, are known."""
 _ANSWER_INTERVAL = 0.5
-"""Seconds between two looks at whether the agent has answered."""
+"""Seconds between two checks for the agent's answer."""
 _SILENCE = 1.0
-"""Seconds without a first step, after which the leader is asked what it waits for."""
+"""Seconds without a new leader, after which the command asks the leader what it is waiting for."""
 _STORE_INTERVAL = 5.0
 _REJOIN = 60.0
 """Seconds for the standbys to stream again."""
@@ -88,7 +88,7 @@ _REJOIN = 60.0
 
 @dataclass(frozen=True, slots=True)
 class SwitchoverResult:
-    """`seconds` from the request to the new primary."""
+    """How a switchover ended. `seconds` is the time from the request to the promotion."""
 
     code: ExitCode
     result: str
@@ -99,14 +99,14 @@ class SwitchoverResult:
 
 @dataclass(slots=True)
 class SentRequest:
-    """A request to an agent, whose answer may still come; or (`pending` None) one that was written to the store."""
+    """A request to an agent, whose answer may still come. `pending` is None if the request was written to the store."""
 
     sent_at: Instant
     pending: PendingCall | None = None
     result: MemberResult | None = None
 
     def wait_for_result(self, longest: Seconds) -> MemberResult | None:
-        """The agent's answer, as soon as there is one."""
+        """Waits at most `longest` for the agent's answer, and returns it if it has come."""
         if self.result is None and self.pending is not None:
             answer = self.pending.answer(longest)
             self.result = member_orders.read_answer(answer) if answer else None
@@ -121,7 +121,7 @@ class SentRequest:
 def check_objections(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], now: datetime, action: str = "switchover"
 ) -> None:
-    """Raises RequestRefused with every objection. Where no agent answers, only what the store says counts."""
+    """Raises RequestRefused with every objection. If no agent answers, only the state in the store is checked."""
     any_answer = any(status.body for status in statuses.values())
     if not any_answer:
         _check_access(statuses)
@@ -143,7 +143,7 @@ def check_objections(
 
 
 def _check_access(statuses: Mapping[str, PeerStatus]) -> None:
-    """Raises PgctlError: where agents refuse us, or we them, no request may be written past all of them."""
+    """Raises PgctlError if authentication fails in either direction. A request must not bypass that through the store."""
     for status in statuses.values():
         if status.refused:
             problem = "the members do not let this program in, and nothing was ordered"
@@ -163,7 +163,7 @@ def run(
     *,
     wait: bool = True,
 ) -> SwitchoverResult:
-    """`statuses`: what the members' agents answered just now. Raises PgctlError, StoreUnreachable."""
+    """Sends the request, and with `wait` follows it. `statuses` are fresh answers. Raises PgctlError, StoreUnreachable."""
     sent = _send(context, cluster, request, statuses or {}, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
     if request.scheduled_at is not None and sent.wait_for_result(context.budget()) is None:
         detail = "the agent did not answer; `pgctl list` shows what is scheduled"
@@ -209,14 +209,14 @@ def _send(
 
 
 def _post(context: CommandContext, request: ApiCall, timeout: Seconds) -> SentRequest:
-    """Waits for the answer only a moment: the rest is seen in the store."""
+    """Sends the request and waits only briefly for the answer, because the store shows the progress."""
     sent = SentRequest(context.clock.now(), context.client.begin(request, budget=timeout))
     sent.wait_for_result(Seconds(_FIRST_ANSWER))
     return sent
 
 
 def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> SentRequest:
-    """Raises PgctlError when another request was written meanwhile."""
+    """Writes the request to the store. Raises PgctlError if another request was written meanwhile."""
     context.print_message("no agent answers: the request is written to the store itself")
     started = context.clock.now()
     signed = request._replace(by=f"{local_user()} (by the store)")
@@ -249,7 +249,7 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
             deadline = context.deadline(_REJOIN)
         if not missing:
             return _promoted(request.candidate, now, seconds)
-        # A request that is still there may be carried out, though the agent answers no more: a checkpoint takes its time.
+        # A request in the store may still be carried out after the agent's answer timed out: a checkpoint can be slow.
         closed = now.failover_request is None and (request_seen or sent.refusal is not None)
         if requested and now.leader is not None and closed:
             detail = (answer and answer.text) or "the leader's agent gave it up; `pgctl explain` says why"
@@ -265,7 +265,7 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
 
 
 def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonitor) -> None:
-    """Prints what the leader's agent waits for, once for each of its rules. Patroni does not say."""
+    """Prints what the leader's agent waits for, once for each rule. Patroni gives no explanation."""
     if now.leader_member is None:
         return
     (explanation,) = member_orders.explain(context, now.leader_member)
@@ -274,7 +274,7 @@ def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonit
 
 
 def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
-    """The promotion of another member than the candidate is a failure."""
+    """Returns the result of a promotion. It is a failure if a member other than the candidate was promoted."""
     leader = now.leader_name
     if candidate not in (None, leader):
         detail = f"{leader} was promoted instead of {candidate}{remark}"

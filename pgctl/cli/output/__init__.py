@@ -1,1 +1,1 @@
-"""Formats, tables, times and questions: what people and programs read, and what people type."""
+"""The input and output of commands: formats, tables, messages, questions and times."""

@@ -1,7 +1,7 @@
-"""A command's output as a table, TSV, JSON or YAML.
+"""Formats a command's output as a table, TSV, JSON or YAML.
 
-A command returns a `CommandOutput`: the same facts for people and for programs. What is not part of the result (warnings,
-errors, progress while a program reads stdout) goes to stderr, so that stdout is always one document of its format.
+A command returns a `CommandOutput`, which has the same facts for people and for programs. Warnings and errors go to stderr,
+and so does progress in the structured formats. stdout is then always one document.
 """
 
 import json
@@ -21,8 +21,10 @@ from pgctl.model.values import json_values
 
 
 class Narrow(NamedTuple):
-    """What a table may do to fit a narrow terminal: take shorter `headings`, leave `spare` columns out, the least needed
-    first, and write one column, the `prose`, on several lines. Columns are given by index.
+    """The ways to fit a table into a narrow terminal. Columns are given by index.
+
+    `headings` are shorter headings. `spare` are groups of columns to leave out, the least important first. `prose` is a
+    column that may be wrapped.
     """
 
     headings: tuple[str, ...] = ()
@@ -31,7 +33,7 @@ class Narrow(NamedTuple):
 
 
 class Table(NamedTuple):
-    """`right` holds the indices of right-aligned columns. A `title` stands in the border, as `list` has it."""
+    """A table of text. `right` holds the indices of right-aligned columns. A `title` is drawn in the top border."""
 
     columns: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
@@ -41,16 +43,14 @@ class Table(NamedTuple):
 
 
 def draw(table: Table) -> str:
-    """A box of plus, minus and bar signs."""
+    """Draws the table with ASCII borders."""
     columns, *rows = (tuple(map(escape_lines, row)) for row in (table.columns, *table.rows))
     table = Table(columns, tuple(rows), table.right, escape(table.title))
     return _titled(table) if table.title else _simple(table)
 
 
 def _titled(table: Table) -> str:
-    """The title stands in the first border after its first plus sign, cut to the table's width. There is a rule between all
-    rows if any cell has a line break.
-    """
+    """Draws a table with the title in its top border, cut to fit. Rows are ruled if any cell has a line break."""
     from prettytable import HRuleStyle, PrettyTable
 
     between = any("\n" in cell for row in table.rows for cell in row)
@@ -84,14 +84,14 @@ def _tsv_cell(cell: str, delimiter: str) -> str:
 
 
 _NARROWEST = 12
-"""Letters in a line of prose: with fewer a row is harder to read than one that the terminal breaks."""
+"""The least width of a wrapped column. A narrower one is harder to read than a row that the terminal wraps."""
 
 _LONGEST_WORD = 40
-"""Letters of a word that is never broken."""
+"""Words of up to this many characters are never broken."""
 
 
 def fit(table: Table, width: int) -> Table:
-    """The table within `width` columns, as far as it says how; columns that have room after all stay."""
+    """Fits the table into `width` columns, as far as its `narrow` allows. A spare column stays if there is room for it."""
     narrow = table.narrow
     if _width(table) <= width:
         return table
@@ -119,7 +119,7 @@ def _width(table: Table, left_out: Collection[int] = ()) -> int:
 
 
 def _letters(text: str) -> int:
-    """Columns that a line takes: wide letters take two."""
+    """Returns the display width of a line. Wide characters take two columns."""
     return len(text) if text.isascii() else sum(2 if east_asian_width(letter) in "WF" else 1 for letter in text)
 
 
@@ -143,7 +143,7 @@ _COLOURS = (
     ("silent|crashed|stopped|[a-z]+ failed", "1;31"),
     (r" *[\d.]+ (?:MB|GB|TB)", "33"),
 )
-"""Cells, and how a terminal shows them."""
+"""The pattern of a cell, and its colour on a terminal."""
 
 
 class Format(StrEnum):
@@ -156,7 +156,7 @@ class Format(StrEnum):
 class CommandOutput(NamedTuple):
     """A command's result: `pretty` for people, `rows` for TSV, `value` for JSON and YAML.
 
-    `warnings` go to stderr in every format. `code` is what the program ends with.
+    `warnings` go to stderr in every format. `code` is the exit code.
     """
 
     pretty: tuple[Table | str, ...] = ()
@@ -167,8 +167,9 @@ class CommandOutput(NamedTuple):
 
 
 def single_result(line: str, value: Mapping[str, object], code: ExitCode = ExitCode.DONE) -> CommandOutput:
-    """A result of one line for people, which is a warning unless all is done, and of several fields for programs, but for
-    those that are None.
+    """Returns a result of one line for people, and of the fields that are not None for programs.
+
+    Unless `code` is 0, the line is a warning.
     """
     value = {name: field for name, field in value.items() if field is not None}
     table = Table(tuple(value), (tuple(map(str, value.values())),))
@@ -176,7 +177,7 @@ def single_result(line: str, value: Mapping[str, object], code: ExitCode = ExitC
 
 
 def format_output(output: CommandOutput, output_format: Format) -> str:
-    """The result as it is written to stdout; empty or with a line end."""
+    """Returns the text for stdout, which is empty or ends with a newline."""
     if output_format is Format.TSV:
         return to_tsv(output.rows) if output.rows is not None else ""
     if output_format is Format.JSON:
@@ -187,7 +188,7 @@ def format_output(output: CommandOutput, output_format: Format) -> str:
 
 
 def _block(block: Table | str) -> str:
-    """A table or a line, within the width of the terminal."""
+    """Formats a table or a line to fit the terminal."""
     block = escape(block) if isinstance(block, str) else block
     if width := terminal_width():
         block = messages.wrap_line(block, width) if isinstance(block, str) else fit(block, width)
@@ -198,7 +199,7 @@ def _block(block: Table | str) -> str:
 
 
 def highlight(table: str) -> str:
-    """The drawn table, with colours for the leader, for failures and for lag."""
+    """Adds colours to a drawn table: for the leader, for failures and for lag."""
     headings = table.find("\n+") + 1
     rows = table[headings:]
     for cells, colour in _COLOURS:
@@ -207,12 +208,12 @@ def highlight(table: str) -> str:
 
 
 def terminal_width() -> int:
-    """Columns of the terminal that the result goes to; 0 when it goes elsewhere, or that is unknown."""
+    """Returns the width of the terminal, or 0 if stdout is no terminal or the width is unknown."""
     return messages.terminal_size().columns if sys.stdout.isatty() else 0
 
 
 def to_yaml(value: object, *, sort: bool = False) -> str:
-    """Block YAML; letters beyond ASCII are escaped only where a terminal would obey one of them."""
+    """Returns block YAML. Non-ASCII characters are escaped only if the text has one that could control a terminal."""
     import yaml
 
     plain = json.loads(json_values.dump(value))

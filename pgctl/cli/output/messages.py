@@ -1,4 +1,4 @@
-"""All printing of the command line; its errors and warnings; and what is known of the terminal."""
+"""Writes to stdout and stderr: results, errors, warnings, and the status line on a terminal."""
 
 import os
 import re
@@ -12,16 +12,16 @@ from pgctl.escapes import escape_lines
 
 _NO_PROSE = "|+-"
 _COMMAND, _GLUE = r"`[^`]*`", "\0"
-"""What is not broken though it has blanks, and what stands for these meanwhile."""
+"""A command in backquotes, and the character that replaces its blanks while a line is wrapped."""
 
 
 def terminal_size() -> os.terminal_size:
-    """Columns and lines: what COLUMNS and LINES say, else the terminal; 0 where neither does."""
+    """Returns the size from COLUMNS and LINES, else from the terminal, else 0."""
     return shutil.get_terminal_size((0, 0))
 
 
 def redraws() -> bool:
-    """Whether the terminal takes a line back."""
+    """Whether the terminal can overwrite a line."""
     return load.environment().get("TERM", "dumb") != "dumb"
 
 
@@ -32,7 +32,7 @@ class _Status:
 
 
 def write(stream: TextIO, text: str) -> None:
-    """Writes and flushes, so that a reader sees lines as they come. Letters that the stream cannot show become `?`."""
+    """Writes and flushes, so that a reader sees lines at once. Characters that the stream cannot encode become `?`."""
     if text:
         show_status("")
         encoding = stream.encoding or "utf-8"
@@ -40,7 +40,7 @@ def write(stream: TextIO, text: str) -> None:
 
 
 def show_status(text: str) -> None:
-    """What is waited for, on a terminal alone: whatever is printed next takes the place of that line."""
+    """Shows a status line if stderr is a terminal. The next output replaces it."""
     if text == _Status.shown or not (sys.stderr and sys.stderr.isatty() and redraws()):
         return
     _Status.shown = text
@@ -49,27 +49,28 @@ def show_status(text: str) -> None:
 
 
 def end_line() -> None:
-    """After Ctrl-C, for which the terminal shows ^C."""
+    """Ends the line on which the terminal has echoed ^C."""
     write(sys.stderr, "\n" if sys.stderr.isatty() and not _Status.shown else "")
     show_status("")
 
 
 def write_lines(stream: TextIO, text: str, end: str = "\n") -> None:
-    """Lines of prose; on a terminal they are broken between words."""
+    """Writes prose, and on a terminal wraps it between words."""
     text, width = escape_lines(text), terminal_size().columns if stream.isatty() else 0
     write(stream, ("\n".join(wrap_line(line, width) for line in text.split("\n")) if width else text) + end)
 
 
 def print_error(message: str, *, detail: str = "", hint: str = "") -> None:
-    """An error on stderr, as every command prints it."""
+    """Prints an error and its hint on stderr."""
     write_lines(sys.stderr, f"error: {message}" + (f": {detail}" if detail else ""))
     if hint:
         write_lines(sys.stderr, f"hint: {hint}")
 
 
 def wrap_line(line: str, width: int) -> str:
-    """A long line on several, broken between words; the later ones are indented. A command in backquotes stays on one line,
-    from where it can be copied, if it is no longer than that. Lines of tables and differences stay as they are.
+    """Wraps a long line between words, and indents the continuation. Lines of tables and diffs stay unchanged.
+
+    A command in backquotes stays on one line if it fits, so that it can be copied.
     """
     if len(line) <= width or line[0] in _NO_PROSE:
         return line

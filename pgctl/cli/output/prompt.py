@@ -30,12 +30,12 @@ def confirm(question: str, hint: str = "Use --force to go ahead without confirma
 
 
 def on_terminal() -> bool:
-    """Whether a person can be asked."""
+    """Whether stdin is a terminal."""
     return sys.stdin is not None and not sys.stdin.closed and sys.stdin.isatty()
 
 
 def ask(question: str, hint: str) -> str:
-    """A line as typed, without its end. Raises UsageError when there is no answer to read."""
+    """Asks a question, and returns the answer without its newline. Raises UsageError when there is no answer to read."""
     messages.write_lines(sys.stderr, escape(question.rstrip()), end=" ")
     if not _can_read():
         messages.write(sys.stderr, "\n")
@@ -48,7 +48,7 @@ def ask(question: str, hint: str) -> str:
 
 
 def ask_password() -> str:
-    """A password, which a terminal does not show while it is typed. Raises UsageError when there is none to read."""
+    """Asks for a password without echo. Raises UsageError when there is none to read."""
     question, hint = "Password: ", "Use PGPASSFILE or PGPASSWORD instead."
     if not on_terminal():
         return ask(question, hint)
@@ -69,7 +69,7 @@ def _can_read() -> bool:
 
 
 def _read_line() -> str:
-    """One line and no more: what a buffer took beyond it, `_can_read` would not see before the next question."""
+    """Reads one line unbuffered. A buffer could swallow the next answer, and `_can_read` would not see it."""
     try:
         with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:
             return unbuffered.readline().decode(errors="replace")

@@ -1,8 +1,8 @@
-"""Times as people write them.
+"""Parses times as people write them.
 
-`now`; `+90s`, `+30min`, `+1h`, `+2d`; a date and a clock time in every form that has one meaning, such as ISO 8601,
-`19.12.2026 2:00`, `tomorrow 11 PM` and what `date` prints. Without a date it is today, without a zone the local one. Of a
-past time also how long ago that was: `2h`, `30 minutes ago`.
+The forms are `now`; `+90s`, `+30min`, `+1h`, `+2d`; and any unambiguous date and time, such as ISO 8601, `19.12.2026 2:00`,
+`tomorrow 11 PM` or the output of `date`. The default date is today, and the default zone is the local one. A time in the
+past may also be relative: `2h`, `30 minutes ago`.
 """
 
 import re
@@ -16,7 +16,7 @@ from pgctl.units import Wall, parse_seconds
 
 _AGO = re.compile(r"-?(?P<number>\d+(\.\d+)?|an?\b)\s*(?P<unit>[a-z]+?)(\s+ago)?\Z", re.IGNORECASE)
 _UNITS = {"sec": 1.0, "second": 1.0, "minute": 60.0, "hour": 3600.0, "day": 86400.0, "week": 604800.0}
-"""Units that settings do not have."""
+"""Units that `parse_seconds` does not know."""
 _WORDS = (
     ("clock", r"\d{1,2}(:\d{2}){1,2}([ap]m)?|\d{1,2}[ap]m"),
     ("offset", r"[+-]\d{2}:?(\d{2})?"),
@@ -24,23 +24,23 @@ _WORDS = (
     ("date", r"\d.*|(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*|today|tomorrow|yesterday"),
     ("zone", r"[a-z][\w/+-]*"),
 )
-"""What a word of a time may be: the first that fits."""
+"""The kinds of words in a time. The first pattern that matches counts."""
 _SPACES = ((r"\(.*?\)|,|\bat\b|(?<=\d)T(?=\d)", " "), (r"\s+([ap]m)\b", r"\1"), (r"(:\d{2}|[ap]m)(Z\b|[+-]\d)", r"\1 \2"))
-"""Put a blank between words, and none within."""
+"""Substitutions that put a blank between words, and remove blanks within a word."""
 _CLOCKS = ("%H:%M", "%H:%M:%S", "%I:%M%p", "%I:%M:%S%p", "%I%p")
 _DATES = ("%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y",
           "%d %b %Y", "%d %B %Y", "%b %d %Y", "%B %d %Y", "%d-%b-%Y")  # fmt: skip
-"""A date that two of them read differently is ambiguous."""
+"""A date is ambiguous if two of these formats read it differently."""
 _DAYS = {"": 0, "today": 0, "tomorrow": 1, "yesterday": -1}
 
 
 def local_time(wall: Wall) -> datetime:
-    """Calendar time on this host, with its zone."""
+    """Converts a timestamp to this host's time zone."""
     return datetime.fromtimestamp(wall, UTC).astimezone()
 
 
 def parse(text: str | None, now: datetime) -> datetime | None:
-    """The time, or None for now. `now` carries the local zone. Raises UsageError."""
+    """Parses a time, and returns None for "now". `now` carries the local zone. Raises UsageError."""
     words = (text or "now").strip()
     if words.lower() in ("", "now"):
         return None
@@ -57,7 +57,7 @@ def parse(text: str | None, now: datetime) -> datetime | None:
 
 
 def parse_past(text: str | None, now: datetime) -> datetime | None:
-    """The time in a text about the past. `-2h`, `2h` and `2 hours ago` are the same. None without a text.
+    """Parses a time in the past, where `-2h`, `2h` and `2 hours ago` are the same. Returns None for an empty text.
 
     Raises UsageError.
     """
@@ -81,7 +81,7 @@ def _before(now: datetime, number: str, unit: str) -> datetime:
 
 
 def _read(text: str, now: datetime) -> datetime:
-    """A time of which each word is told by its form, in any order. Raises ValueError, ZoneInfoNotFoundError, UsageError."""
+    """Parses words in any order, and recognizes each by its form. Raises ValueError, ZoneInfoNotFoundError, UsageError."""
     for pattern, blank in _SPACES:
         text = re.sub(pattern, blank, text, flags=re.IGNORECASE)
     words: dict[str, list[str]] = {kind: [] for kind, _ in _WORDS}
@@ -101,7 +101,7 @@ def _read(text: str, now: datetime) -> datetime:
 
 
 def _readings(text: str, forms: tuple[str, ...]) -> Iterator[datetime]:
-    """`text` in each form that it has. Raises ValueError when it has none."""
+    """Parses `text` in each format that fits. Raises ValueError if none does."""
     found = False
     for form in forms:
         try:
@@ -114,7 +114,7 @@ def _readings(text: str, forms: tuple[str, ...]) -> Iterator[datetime]:
 
 
 def _zone(words: tuple[str, ...], now: datetime) -> tzinfo | None:
-    """The zone of an offset or a name. None is the local zone, also for its abbreviation such as CEST."""
+    """Returns the zone of an offset or a name. None means the local zone, also for its abbreviation, such as CEST."""
     local = {datetime(now.year, month, 1).astimezone().tzname() for month in (1, 7)}
     if not words or words[0] in local:
         return None
@@ -124,7 +124,7 @@ def _zone(words: tuple[str, ...], now: datetime) -> tzinfo | None:
 
 
 def _date(text: str, today: date) -> date:
-    """Raises UsageError when there are two ways to read it, and ValueError when there is none."""
+    """Parses a date. Raises UsageError if it is ambiguous, and ValueError if it is invalid."""
     if text.lower() in _DAYS:
         return today + timedelta(days=_DAYS[text.lower()])
     days = sorted({reading.date() for reading in _readings(text, _DATES)})
@@ -135,5 +135,5 @@ def _date(text: str, today: date) -> date:
 
 
 def to_text(time: datetime) -> str:
-    """`2030-01-31T18:00:00+01:00`."""
+    """Formats a time like `2030-01-31T18:00:00+01:00`."""
     return time.isoformat(timespec="seconds")

@@ -1,1 +1,1 @@
-"""Going back to an earlier moment: what can be had, the order to a member, and how far it is."""
+"""Point-in-time recovery: `plan` chooses the member and the backup, and `follow` orders the recovery and waits for it."""

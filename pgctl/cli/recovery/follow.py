@@ -1,4 +1,4 @@
-"""Orders a member to recover to a moment, and follows it until it is there; then it may lead the whole cluster back."""
+"""Orders a member to recover to a point in time, waits for it, and then may make it the cluster's leader."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -23,11 +23,11 @@ _INTERVAL = Seconds(1.0)
 _PATIENCE = 90.0
 """Seconds without an answer, after which the command gives up waiting."""
 _IDLE = 20.0
-"""Seconds without a job, and without word of its end, after which it was cut short."""
+"""Seconds without a job and without an event for its end, after which the recovery counts as interrupted."""
 
 
 def holds(status: PeerStatus, to: datetime) -> bool:
-    """Whether the member has the data of that moment, or is on its way there."""
+    """Whether the member has the data of that time, or is recovering to it."""
     found, _ = json_values.timestamp(json_values.fields(status.body.get("pgctl")).get("restored_to"))
     return found == to
 
@@ -48,35 +48,36 @@ def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime) ->
 
 
 def _last_recovery(explanation: Mapping[str, object]) -> Mapping[str, object]:
-    """The event of the last one that the member tells of; empty where it tells of none."""
+    """Returns the event of the member's last recovery, or an empty mapping."""
     return next((row for row in reversed(json_values.rows(explanation.get("deeds"))) if row.get("what") == "recover"), {})
 
 
 def order(context: CommandContext, member: Member, to: datetime) -> None:
-    """Returns once the member has begun. Raises PgctlError, and nothing was changed; OutcomeUnknown."""
+    """Orders the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
     body = {"to": to.isoformat()}
     result = member_orders.call(context, member, "POST", schema.RECOVER, body, _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} did not say whether it has begun", detail=result.text)
     if result.outcome not in member_orders.SUCCESSFUL:
-        raise PgctlError(f"{member.name} does not begin, and is as it was", detail=result.text)
+        raise PgctlError(f"{member.name} did not begin, and is unchanged", detail=result.text)
 
 
 def wait(context: CommandContext, scope: str, member: Member, to: datetime) -> str:
-    """Prints how far it is; what it says once it is there. Raises PgctlError, OutcomeUnknown."""
+    """Prints the member's progress until it has recovered, and returns its last text. Raises PgctlError, OutcomeUnknown."""
     followed = member_orders.follow(context, [member], lambda status, explanation: read(status, explanation, to))
     result = followed[member.name]
     if result.outcome is RequestOutcome.FAILED:
         hint = f"The member tries again by itself. `pgctl reinit {scope} {member.name}` makes it a standby again."
         raise PgctlError(f"{member.name} is not recovered", detail=result.text, hint=hint)
     if result.outcome is RequestOutcome.UNKNOWN:
-        raise OutcomeUnknown(f"{member.name} is not waited for any longer", detail=result.text)
+        raise OutcomeUnknown(f"stopped waiting for {member.name}", detail=result.text)
     return result.text
 
 
 def wait_alone(context: CommandContext, member: Member, before: str, again: str) -> None:
-    """Waits for the only member of a cluster, which leads all the while. `before`: when its last recovery was. `again`: the
-    command that tries it once more. Raises PgctlError.
+    """Waits for the recovery of a cluster's only member, which keeps leading meanwhile.
+
+    `before` is the time of its previous recovery, and `again` the command that retries. Raises PgctlError, OutcomeUnknown.
     """
     heard = busy = context.clock.now()
     deadline = context.deadline(LONGEST)
@@ -107,9 +108,9 @@ def last_recovery(context: CommandContext, member: Member) -> str:
 
 
 def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: datetime, again: str) -> None:
-    """Takes the whole cluster back: the member gets the lead, and all others follow it.
+    """Makes the recovered member the leader, and waits until all others follow it.
 
-    `again`: the command that tries it once more. Raises PgctlError, OutcomeUnknown.
+    `again` is the command that retries. Raises PgctlError, OutcomeUnknown.
     """
     request = FailoverRequest(None, member.name, restored_to=to.astimezone(UTC).isoformat())
     result = switchover.run(context, cluster, request)

@@ -1,4 +1,4 @@
-"""Chooses the moment, the member and the backup before the user is asked. A refusal tells which moments are possible."""
+"""Chooses the time, the member and the backup before the user is asked. A refusal says which times are possible."""
 
 import shlex
 from collections.abc import Iterable
@@ -31,14 +31,14 @@ class RecoveryPlan(NamedTuple):
     archive: str
     backup: Backup
     wal: int
-    """About how many bytes of it are to be replayed."""
+    """The estimated bytes of WAL to replay."""
     lost: int
-    """About how many bytes were written after the moment."""
+    """The estimated bytes of WAL that were written after the target time."""
     ago: float
 
 
 def moment(context: CommandContext, text: str) -> datetime:
-    """Raises UsageError for what is no time, or none in the past."""
+    """Parses the target time. Raises UsageError unless it is a time in the past."""
     now = context.local_time()
     found = times.parse_past(text, now)
     if found is None or found >= now:
@@ -47,14 +47,15 @@ def moment(context: CommandContext, text: str) -> datetime:
 
 
 def command(scope: str, member: Member, to: datetime, *, only: bool) -> str:
-    """What goes on with this recovery later: `30 minutes ago` would be another moment by then."""
+    """Returns the command that continues this recovery. Its time is absolute, because `30 minutes ago` would move."""
     words = ["pgctl", "recover", scope, "--to", to.isoformat(), "--member", member.name, *(["--only"] if only else [])]
     return f"`{shlex.join(words)}`"
 
 
 def select_member(cluster: Cluster, statuses: Iterable[PeerStatus], name: str | None, to: datetime, *, only: bool) -> Member:
-    """The member to restore on, which must not lead: the one that is named, else one that has that moment already, else one
-    that is missed least. Raises PgctlError.
+    """Chooses the member to restore on: the named one, else one that has that data already, else the one least needed.
+
+    The leader is chosen only if it is the only member. Raises PgctlError.
     """
     if alone(cluster) and not only and name in (None, cluster.leader_name):
         return cluster.members[0]
@@ -74,12 +75,12 @@ def select_member(cluster: Cluster, statuses: Iterable[PeerStatus], name: str | 
 
 
 def alone(cluster: Cluster) -> bool:
-    """Whether the leader is the only member: it restores beside its running server, and changes over then."""
+    """Whether the leader is the only member. It then restores beside its running server, and switches to that data."""
     return [member.name for member in cluster.members] == [cluster.leader_name]
 
 
 def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime) -> RecoveryPlan:
-    """Raises PgctlError where that moment cannot be had."""
+    """Chooses the backup and estimates the WAL. Raises PgctlError if no backup is old enough."""
     found = _backups(context, member)
     own = [backup for backup in found.backups if backup.identifier in ("", cluster.known_identifier)]
     line = backup_lists.present_line(cluster)
@@ -98,7 +99,7 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
 
 
 def check(context: CommandContext, cluster: Cluster, member: Member, to: datetime, needed: int) -> None:
-    """Checks what can be checked before the restore. `needed`: bytes of a copy of the data. Raises PgctlError."""
+    """Checks that the leader could hand over, and has `needed` bytes free for a copy of the data. Raises PgctlError."""
     leader = cluster.leader_member
     if leader is None:
         raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why; --only restores all the same.")
@@ -122,12 +123,12 @@ def _backups(context: CommandContext, member: Member) -> BackupList:
     found = schema.read_backups(result.body) if result.status == 200 else None
     if found is None:
         why = "its agent is too old for this" if result.status == 501 else result.text
-        raise PgctlError(f"{member.name} does not tell which backups there are", detail=why)
+        raise PgctlError(f"{member.name} did not list its backups", detail=why)
     return found
 
 
 def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Forecast:
-    """`plan` None: the member has that data already."""
+    """Returns what the recovery would do. `plan` is None if the member has that data already."""
     at, leader = times.to_text(to), cluster.leader_name
     steps = [f"{member.name} has the data of {at}, or is on its way there."]
     if plan is not None:

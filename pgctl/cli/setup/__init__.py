@@ -1,1 +1,1 @@
-"""Making a host a member of a cluster: what `setup`, `join`, `token` and `reset-votes` share."""
+"""The code that `setup`, `join`, `token` and `reset-votes` share."""

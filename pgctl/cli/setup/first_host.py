@@ -1,4 +1,4 @@
-"""What `pgctl setup` is told about the first host, or asks, and what it refuses before anything is changed."""
+"""Collects and checks the choices of `pgctl setup` before anything is changed."""
 
 import ipaddress
 from contextlib import closing
@@ -20,7 +20,7 @@ from pgctl.spelling import did_you_mean
 
 
 class Wanted(NamedTuple):
-    """The options of the command; None where the user may be asked."""
+    """The options of the command. None means that the option was not given."""
 
     scope: str
     name: str | None
@@ -33,7 +33,7 @@ class Wanted(NamedTuple):
 
 
 def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, look_only: bool) -> Member:
-    """The first member. Raises UsageError, ConfigError, StoreUnreachable, and Declined if the user says no."""
+    """Returns the first member. Raises UsageError, ConfigError, StoreUnreachable, and Declined if the user says no."""
     if why := authority.name_fault(wanted.scope):
         raise UsageError(why, hint="Name the cluster with --cluster.")
     address, store = _address(here, wanted.address, ask=ask), _store(wanted.store, wanted.scope) if wanted.store else None
@@ -52,12 +52,12 @@ def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, lo
     if store is not None and not look_only:
         _check_store(context, store)
     if ask:
-        prompt.confirm(_question(member), hint="Use --yes to be asked nothing, --dry-run to see what would be done.")
+        prompt.confirm(_question(member), hint="Use --yes to skip the questions, or --dry-run to see what would be done.")
     return member
 
 
 def _adopt_or_port(server: DebianServer, wanted: Wanted) -> Wanted:
-    """Asks whether to make it the cluster's first one, or to leave it alone."""
+    """Asks whether to adopt the existing server, or to leave it alone and use another port."""
     free = next(port for port in range(server.port + 1, 65536) if machine.ThisMachine().port_free("", port))
     question = (
         f"The server {server.name} has port {server.port}, and databases of its own. Make it the first one of the cluster? "
@@ -69,7 +69,7 @@ def _adopt_or_port(server: DebianServer, wanted: Wanted) -> Wanted:
 
 
 def read_member(text: str) -> Member:
-    """What an earlier run has chosen."""
+    """Returns the member that an earlier run has configured."""
     server = configuration.section(text, "postgresql")
     place = addresses.split(str(server.get("connect_address")), 5432) or ("", 5432)
     scope, name = configuration.names(text)
@@ -80,14 +80,16 @@ def read_member(text: str) -> Member:
 
 
 def _store(url: str, scope: str) -> StoreSection:
-    """Raises ConfigError for one that hosts cannot share."""
+    """Parses --store. Raises ConfigError for a store that hosts cannot share, and UsageError for an unknown option."""
     section = dcs_url.section(url, {"scope": scope})
     if section.kind == "sqlite":
-        raise ConfigError("the embedded store serves members on one host only", hint="Leave --store out: etcd comes along.")
+        raise ConfigError(
+            "the embedded store serves members on one host only", hint="Leave out --store: setup then runs etcd."
+        )
     if section.kind == "kubernetes":
         raise ConfigError(
             "with Kubernetes as the store each member is a pod, and this is a host",
-            hint="docs/kubernetes.md has a cluster to start from. On hosts leave --store out: etcd comes along.",
+            hint="docs/kubernetes.md has a cluster to start from. On hosts leave out --store: setup then runs etcd.",
         )
     known = [key.place.partition(".")[2] for key in table.TABLE if key.place.startswith(f"{section.kind}.")]
     if wrong := [name for name in section.options if name not in known]:
@@ -96,7 +98,7 @@ def _store(url: str, scope: str) -> StoreSection:
 
 
 def _check_store(context: CommandContext, section: StoreSection) -> None:
-    """Raises StoreUnreachable where it does not answer this host, and ConfigError where the cluster is there already."""
+    """Raises StoreUnreachable if the store does not answer, and ConfigError if it already has this cluster."""
     with closing(ClusterStore(factory.open_store(section, context.clock), section.scope)) as store:
         found = store.read(budget=context.budget(), journal=False).revisions
     if found:
@@ -107,7 +109,7 @@ def _check_store(context: CommandContext, section: StoreSection) -> None:
 
 
 def _networks(given: tuple[str, ...]) -> tuple[str, ...]:
-    """Raises UsageError for what is none."""
+    """Normalizes the networks. Raises UsageError for an invalid one."""
     try:
         return tuple(str(ipaddress.ip_network(each)) for each in given)
     except ValueError as error:
@@ -115,20 +117,20 @@ def _networks(given: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _address(here: Host, given: str | None, *, ask: bool) -> str:
-    """Raises UsageError for one that this host does not have."""
+    """Returns the address at which other hosts reach this one. Raises UsageError if this host does not have it."""
     found = list(here.addresses)
     chosen = given or next(iter(found), "")
     if len(found) > 1 and not given and ask:
         question = f"At which address do the other hosts reach this one: {', '.join(found)}? [{chosen}] "
         chosen = prompt.ask(question, "Name it with --address.").strip() or chosen
     if chosen not in found:
-        has = f"it has {', '.join(found)}" if found else "it has none but those of the loopback"
+        has = f"it has {', '.join(found)}" if found else "it has only loopback addresses"
         raise UsageError(f'this host does not have the address "{chosen}": {has}', hint="Name one of these with --address.")
     return chosen
 
 
 def _check_free(member: Member, here: Host) -> None:
-    """Raises ConfigError for a port that another program has; that of an empty server of the distribution becomes free."""
+    """Raises ConfigError if another program uses a needed port. That of the distribution's empty server is freed."""
     own = {each.port for each in here.servers}
     own_etcd = () if member.store else (configuration.CLIENT_PORT, configuration.PEER_PORT)
     ports = {configuration.REST_PORT: "", **dict.fromkeys(own_etcd, member.address)}

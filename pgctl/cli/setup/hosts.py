@@ -1,4 +1,4 @@
-"""What `setup`, `join` and `token` share: who is asked, what is waited for, and the line for the next host."""
+"""The options, the wait for the server, and the join command that `setup`, `join` and `token` share."""
 
 import secrets
 from collections.abc import Sequence
@@ -33,14 +33,14 @@ dry_run = click.option("--dry-run", is_flag=True, help="Change nothing: print ea
 
 
 def read_host(context: CommandContext, etcd: str | None = None) -> Host:
-    """What is there already. `etcd`: a program that was named."""
+    """Reads what this host already has. `etcd` is the program that --etcd names."""
     here = host.read(LAYOUT)
     missing = tuple(name for name in here.missing if name != "etcd" or not etcd)
     return here._replace(missing=missing, spare_etcd=etcd_members.is_spare(context.clock), etcd=etcd or "")
 
 
 def member_name(given: str | None, here: Host) -> str:
-    """Raises UsageError for one that cannot be used."""
+    """Returns the given name, else the host's. Raises UsageError if it is not valid."""
     chosen = given or here.name
     if why := authority.name_fault(chosen):
         raise UsageError(why, hint="Name this member with --name.")
@@ -48,7 +48,7 @@ def member_name(given: str | None, here: Host) -> str:
 
 
 def own_file(purpose: str) -> str | None:
-    """The configuration that an earlier run has left on this host, if any. Raises ConfigError for another one."""
+    """Returns the configuration that an earlier run wrote, if any. Raises ConfigError if the file has another origin."""
     text = host.text_of(LAYOUT.configuration)
     if text is not None and not (
         configuration.has_vote(text, LAYOUT) or configuration.section(text, "ctl").get("cacert") == LAYOUT.authority
@@ -61,12 +61,12 @@ def own_file(purpose: str) -> str | None:
 
 
 def print_steps(context: CommandContext, steps: Sequence[Step]) -> None:
-    """What would be done."""
+    """Prints the steps of a dry run."""
     context.print_text("\n".join(map(show, steps)))
 
 
 def use_file_of_agent(context: CommandContext) -> None:
-    """The cluster is the one of this host, whatever else is configured for the command line."""
+    """Makes the command use this host's agent configuration, whatever the options and variables say."""
     context.options = context.options._replace(config_file=LAYOUT.configuration, dcs_url=None)
 
 
@@ -75,7 +75,7 @@ def wait_until_up(context: CommandContext, name: str) -> None:
     deadline, seen = context.clock.now() + _UP_WITHIN, ""
     while context.clock.now() < deadline:
         cluster = None
-        with suppress(StoreUnreachable, NoSuchCluster):  # yet
+        with suppress(StoreUnreachable, NoSuchCluster):  # the store and the agent may still be starting
             cluster = context.read_cluster(journal=False)
         member = cluster.member(name) if cluster else None
         if cluster is None or member is None:
@@ -88,22 +88,22 @@ def wait_until_up(context: CommandContext, name: str) -> None:
         context.wait_for_change(cluster, _LOOK_EVERY)
     raise PgctlError(
         f"PostgreSQL is not up after {_UP_WITHIN:.0f} s",
-        detail=seen or "its agent has not been heard of",
-        hint="`journalctl -u pgctl-agent` and `pgctl explain` tell why. Through a firewall open its port among the hosts, "
-        "too. The agent goes on trying.",
+        detail=seen or "its agent has not reported to the store",
+        hint="`journalctl -u pgctl-agent` and `pgctl explain` tell why. If there is a firewall, open the server's port "
+        "between the hosts. The agent keeps trying.",
     )
 
 
 def new_token(context: CommandContext) -> str:
-    """What another host runs to join. Raises ConfigError where hosts cannot join by a token."""
+    """Creates a token, and returns the command by which another host joins. Raises ConfigError if hosts cannot join so."""
     own = context.configuration()
     certificate = host.text_of(own.ctl.cacert) if own.ctl.cacert else None
     if certificate is None or host.text_of(LAYOUT.authority_key) is None:
         if configuration.has_vote(host.text_of(LAYOUT.configuration) or "", LAYOUT):
-            raise ConfigError("a witness lets no host join", hint="Run this on a host that has a server.")
+            raise ConfigError("a witness cannot create tokens", hint="Run this on a host that has a server.")
         raise ConfigError(
             "hosts cannot join this cluster by a token",
-            hint="They can where `pgctl setup` has made it; else: docs/install.md.",
+            hint="Only a cluster from `pgctl setup` has tokens. For others see docs/install.md.",
         )
     store = context.store(context.scope(None))
     token = admission.new_token(store, certificate, secrets.token_hex(16), context.clock.wall())

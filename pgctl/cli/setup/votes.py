@@ -15,7 +15,7 @@ _LEAVE_WITHIN = Seconds(20.0)
 
 
 def read(context: CommandContext, options: Mapping[str, object]) -> tuple[Vote, ...]:
-    """The vote of each host; empty if etcd does not answer, which the user has been told before."""
+    """Reads the vote of each host. Returns none if etcd does not answer, which the command has already reported."""
     try:
         return etcd_members.read_votes(options, context.clock, context.budget(_ANSWER_WITHIN))
     except (StoreUnreachable, OutcomeUnknown):
@@ -23,13 +23,13 @@ def read(context: CommandContext, options: Mapping[str, object]) -> tuple[Vote, 
 
 
 def line(context: CommandContext, options: Mapping[str, object]) -> str:
-    """What may fail, as a line below the members."""
+    """Returns the line below the members that says how many votes may fail."""
     votes = read(context, options)
     return f"{describe(votes)}\n" if votes else ""
 
 
 def take(context: CommandContext, options: Mapping[str, object], name: str) -> str:
-    """Takes the vote of a host that is gone; what became of it, or "" for a host without one.
+    """Removes the vote of a host that is gone. Returns the message to print, or "" if the host has no vote.
 
     Raises StoreUnreachable, OutcomeUnknown.
     """

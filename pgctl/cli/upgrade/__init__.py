@@ -1,4 +1,5 @@
-"""What `pgctl upgrade` asks and says: `read` does all I/O, `checks` judges, `catalogs` has the queries.
+"""The client side of `pgctl upgrade`: `read` gathers facts with the queries of `catalogs`, and `checks` judges them.
 
-The server's side of it is in `pgctl.postgresql.upgrade`. Both know `pgctl.model.orders.upgrade_objects`.
+`minor` and `major` plan an upgrade, and `minor_run` and `major_run` carry it out. The server side is in
+`pgctl.postgresql.upgrade`. Both sides use `pgctl.model.orders.upgrade_objects`.
 """

@@ -1,4 +1,4 @@
-"""What a new major version needs once it takes writes: extensions of its own, and the planner's statistics.
+"""Updates extensions and gathers planner statistics once a new major version accepts writes.
 
 Source: PostgreSQL 18, pg_upgrade (Post-upgrade processing) and vacuumdb --analyze-in-stages.
 """
@@ -20,16 +20,16 @@ _STAGES = (
     ("better", "SET default_statistics_target = 10; SET vacuum_cost_delay = 0"),
     ("full", "RESET default_statistics_target; RESET vacuum_cost_delay"),
 )
-"""First a little for every table, for without any statistics queries can take very long."""
+"""Rough statistics for all tables come first, because queries can take very long without any."""
 _BRINGS_STATISTICS = 18
 
 
 def tend(
     context: CommandContext, cluster: Cluster, login: Login, *, extensions: bool = True, statistics: bool = True
 ) -> Iterator[str]:
-    """Does it in every database, a line for each step; what fails is told, and left to the operator.
+    """Updates and analyzes every database, and yields a line for each step. A failure is reported and left to the operator.
 
-    Without `extensions` these keep their version: a former major version that follows does not have the new ones.
+    `extensions=False` keeps their versions, because a former major version that follows does not have the new ones.
     """
     connect = read.on_leader(cluster, login)
     try:

@@ -1,4 +1,4 @@
-"""The queries of an upgrade check: each gives a name and a detail a row. They read catalogs alone, and change nothing.
+"""The queries of an upgrade check. Each returns rows of a name and a detail. They only read catalogs.
 
 Source: PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
 """
@@ -8,7 +8,7 @@ from pgctl.model.orders.upgrade_objects import HAS_DATA, KINDS, OWN, OWN_TABLES
 _OWN_COLUMNS = f"""FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
 WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND {OWN} AND a.attnum > 0 AND NOT a.attisdropped"""
 
-# What the server that follows finds a row by. A deferrable key will not do, nor an index that is not valid.
+# The subscriber finds rows by this key. A deferrable key or an invalid index does not qualify.
 _KEY = "EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate AND i.{})"
 _IDENTITY = f"""CASE c.relreplident WHEN 'd' THEN {_KEY.format("indisprimary")}
   WHEN 'i' THEN {_KEY.format("indisreplident")} ELSE false END"""
@@ -16,7 +16,7 @@ _IDENTITY = f"""CASE c.relreplident WHEN 'd' THEN {_KEY.format("indisprimary")}
 QUERIES = {
     "replica-identity": f"""SELECT c.oid::regclass::text, '' {OWN_TABLES.format("p")}
   AND c.relreplident <> 'f' AND NOT {_IDENTITY} ORDER BY 1""",
-    # Without a key it compares whole rows, by the equality operators of their types. Types such as json have none, nor have
+    # Without a key the subscriber compares whole rows with equality operators. Types such as json have none, nor have
     # their domains and arrays.
     "incomparable": f"""WITH RECURSIVE basis AS (
   SELECT oid AS type, oid AS basis FROM pg_type
@@ -36,13 +36,13 @@ GROUP BY c.oid ORDER BY 1""",
     "generated": f"""SELECT DISTINCT c.oid::regclass::text,
   CASE WHEN {_KEY.format("indisprimary")} THEN 'has a primary key' END
 {_OWN_COLUMNS} AND a.attgenerated <> '' AND NOT {_IDENTITY} ORDER BY 1""",
-    # Their values are not sent, so a key with one of them identifies no row on the server that follows.
+    # Generated values are not sent, so a key that includes one identifies no row on the subscriber.
     "generated-keys": f"""SELECT c.oid::regclass::text, string_agg(quote_ident(attname), ', ' ORDER BY attnum)
 {_OWN_COLUMNS} AND a.attgenerated <> '' AND EXISTS (
   SELECT FROM pg_index i WHERE i.indrelid = c.oid AND a.attnum = ANY (i.indkey)
   AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END)
 GROUP BY c.oid ORDER BY 1""",
-    # A column for a key has to be added where the table inherits its columns from.
+    # A column for a key must be added to the table at the top of the inheritance tree.
     "inheriting": """WITH RECURSIVE above AS (
   SELECT c.oid AS member, c.oid AS top FROM pg_class c
   WHERE c.relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE c.oid IN (inhrelid, inhparent))
@@ -57,9 +57,9 @@ FROM pg_collation WHERE collversion <> pg_collation_actual_version(oid) ORDER BY
 FROM pg_database WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)""",
     **{kind.id: kind.query() for kind in KINDS},
 }
-"""For every database."""
+"""These run in every database."""
 SINCE = {"database-collation": 15}
-"""The first major version that has what a query asks for."""
+"""Query → the first major version on which it can run."""
 
 SERVER = """SELECT current_setting('server_version_num')::int, current_setting('wal_level'),
   sum(pg_database_size(oid))::bigint,
@@ -74,4 +74,4 @@ LIMITS = """SELECT name, setting::int, CASE name
   WHEN 'max_worker_processes' THEN 1 ELSE 0 END
 FROM pg_settings WHERE name IN ('max_logical_replication_workers', 'max_worker_processes', 'max_wal_senders',
   'max_replication_slots', 'max_active_replication_origins') ORDER BY name"""
-"""What a live upgrade needs one of for each database, on either server, and how many are taken."""
+"""The limits of which a live upgrade needs one unit per database on either server: name, value, and units in use."""

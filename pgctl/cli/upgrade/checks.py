@@ -1,7 +1,7 @@
-"""The table of checks before an upgrade to another major version, and the findings that it gives. Pure.
+"""The table of checks before a major upgrade. Pure.
 
-Live: a member is upgraded beside the others and catches up by logical replication. In place: all are down while pg_upgrade
-works.
+In a live upgrade one member is upgraded while the others serve, and catches up by logical replication. In an upgrade in
+place all servers are down while pg_upgrade runs.
 """
 
 from collections.abc import Callable, Iterable
@@ -16,7 +16,7 @@ from pgctl.model.orders.upgrade_objects import KINDS, Way
 
 
 class Obstacle(NamedTuple):
-    """A finding; its fields are those of JSON and YAML, and those of `doctor` but for `way`."""
+    """A finding. Its fields are those of JSON and YAML: the fields of `doctor`, and `way`."""
 
     check: str
     severity: Severity
@@ -43,16 +43,16 @@ CHECKS = (
     Check("programs", _ERROR, Way.BOTH, "A member without them cannot be upgraded.", hosts.programs),
     Check("pg-upgrade", _ERROR, Way.BOTH, "It would refuse, or fail halfway.", hosts.objections),
     Check("definition", _ERROR, Way.BOTH, "pg_upgrade fails halfway.", hosts.refused),
-    Check("pg-upgrade-not-run", _WARNING, Way.BOTH, "What it alone looks at is not known.", hosts.not_tried),
+    Check("pg-upgrade-not-run", _WARNING, Way.BOTH, "Obstacles that only pg_upgrade finds may remain.", hosts.not_tried),
     Check("row-type-mark", _ERROR, Way.IN_PLACE, "pg_upgrade fails halfway.", hosts.marks),
-    Check("extension", _ERROR, Way.BOTH, "What uses it cannot be carried over.", hosts.extensions),
+    Check("extension", _ERROR, Way.BOTH, "Objects that use it cannot be upgraded.", hosts.extensions),
     Check("closed-database", _ERROR, Way.BOTH, "pg_upgrade refuses them.", databases.closed),
     Check("dropped-slot", _ERROR, Way.IN_PLACE, "Agents drop it before its consumer is back.", databases.dropped_slots),
     Check(
         "output-plugin", _ERROR, Way.BOTH, "Consumers of logical slots stop.",
         lambda reading: hosts.plugins(reading.scope, reading.hosts),
     ),
-    Check("physical-slot", _WARNING, Way.BOTH, "The new version has a log of its own.", databases.physical_slots),
+    Check("physical-slot", _WARNING, Way.BOTH, "The new version does not continue the old WAL.", databases.physical_slots),
     Check("wal-level", _ERROR, Way.LIVE, "The new version could not catch up.", databases.wal_level),
     Check(
         "replica-identity", _ERROR, Way.LIVE, "Once they are replicated, UPDATE and DELETE fail on them.",
@@ -74,13 +74,13 @@ CHECKS = (
     Check("parameter", _WARNING, Way.BOTH, "The server starts without it, or with another value.", hosts.parameters),
     Check("extension-version", _WARNING, Way.BOTH, "It works as the old one until it is updated.", hosts.extension_versions),
     Check("collation", _WARNING, Way.BOTH, "Queries miss rows, and unique indexes let duplicates in.", databases.collations),
-    Check("programs-apart", _WARNING, Way.BOTH, "After a failover the cluster has other faults than before.", hosts.apart),
-    Check("database", _WARNING, Way.BOTH, "What is in it may stand in the way.", databases.not_read),
+    Check("programs-apart", _WARNING, Way.BOTH, "After a failover the server has different bugs and fixes.", hosts.apart),
+    Check("database", _WARNING, Way.BOTH, "It may contain obstacles.", databases.not_read),
 )  # fmt: skip
 
 
 def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
-    """All that is found, errors first, each kind in the order of the table."""
+    """Runs all checks. Errors come first, and otherwise the order is that of the table."""
     running = reading.running // 10000
     kinds = (
         Check(
@@ -98,5 +98,5 @@ def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
 
 
 def in_the_way(found: Iterable[Obstacle], way: Way) -> tuple[Obstacle, ...]:
-    """The errors that keep an upgrade from going that way."""
+    """Returns the errors that prevent this kind of upgrade."""
     return tuple(each for each in found if each.severity is Severity.ERROR and each.way in (way, Way.BOTH))

@@ -20,7 +20,9 @@ def _has(found: Sized) -> str:
 
 
 def _tables(reading: Reading, database: Database) -> tuple[dict[str, str], dict[str, str], dict[str, str]]:
-    """Those that need a key, those that can do with a whole row for an identity, and those with generated columns."""
+    """Groups the tables without a usable identity: they need a key, can use REPLICA IDENTITY FULL, or have generated
+    columns.
+    """
     keyless = dict(database.rows("incomparable"))
     generated = dict(database.rows("generated")) if reading.to >= _CHECKS_GENERATED else {}
     plain = {name: "" for name, _ in database.rows("replica-identity") if name not in keyless and name not in generated}
@@ -45,7 +47,7 @@ def _keys(reading: Reading, database: Database) -> Iterator[str]:
 
 
 def _other_keys(_: Reading, database: Database) -> Iterator[str]:
-    """Beside the primary key, which stays."""
+    """Yields statements that add a unique key as the replica identity. The primary key stays."""
     origins = dict(database.rows("inheriting"))
     for name, _detail in database.rows("generated-keys"):
         index = quoted(f"{re.sub(r'[^a-zA-Z0-9]+', '_', name)[-50:]}_pgctl_key")
@@ -72,7 +74,7 @@ def objects(kind: Kind, reading: Reading) -> Iterator[Fact]:
 
 
 def mends(reading: Reading) -> Iterator[str]:
-    """A script for psql with all that can be mended by a statement for each object, and without a loss."""
+    """Yields a psql script that fixes every obstacle that one statement per object can fix without loss."""
     for database in reading.databases:
         statements = [kind.mend(name) for kind in KINDS if kind.for_each for name, _ in _rows(kind, reading, database)]
         statements += [sql for each in (_identities, _keys, _other_keys) for sql in each(reading, database)]
@@ -110,7 +112,7 @@ def generated_keys(reading: Reading) -> Iterator[Fact]:
 
 
 def limits(reading: Reading) -> Iterator[Fact]:
-    """Of one server: the other has the same parameters."""
+    """Reports limits that are too low. It checks one server, because the other has the same parameters."""
     needed = max(1, sum(bool(each.rows("followed")) for each in reading.databases))
     short = {name: taken + needed for name, (value, taken) in reading.limits.items() if value < taken + needed}
     if short:
@@ -130,14 +132,14 @@ def collations(reading: Reading) -> Iterator[Fact]:
         refresh = [f"ALTER DATABASE {name} REFRESH COLLATION VERSION"] if own else []
         refresh += [f"ALTER COLLATION {others[0].name} REFRESH VERSION"] if others else []
         yield Fact(
-            f"text in {database.name} is sorted otherwise than when its indexes were built",
+            f"text in {database.name} sorts differently than when its indexes were built",
             listed([f"{each.name}: {each.detail}" for each in (*own, *others)]),
             f"{reading.query(database.name, f'REINDEX DATABASE {name}')}, then {' and, for each, '.join(refresh)}",
         )
 
 
 def dropped_slots(reading: Reading) -> Iterator[Fact]:
-    """Of those that pg_upgrade carries over."""
+    """Reports logical slots that pg_upgrade would carry over, and that the agents would then drop."""
     for database in reading.databases if reading.running // 10000 >= KEEPS_REPLICATION else ():
         for slot in database.rows("logical-slot"):
             if slot.name not in reading.kept_slots:
@@ -149,16 +151,18 @@ def dropped_slots(reading: Reading) -> Iterator[Fact]:
 
 def physical_slots(reading: Reading) -> Iterator[Fact]:
     if reading.slots:
-        remedy = "afterwards have them begin again, backups of the log with a new base backup"
+        remedy = "these programs must begin again afterwards; a WAL backup needs a new base backup"
         yield Fact(
-            f"others than members receive the log by {show_count(len(reading.slots), 'slot')}", listed(reading.slots), remedy
+            f"programs other than members receive WAL through {show_count(len(reading.slots), 'slot')}",
+            listed(reading.slots),
+            remedy,
         )
 
 
 def not_read(reading: Reading) -> Iterator[Fact]:
     for each in reading.databases:
         if each.problem:
-            yield Fact(f"{each.name} was not looked at", each.problem, "log in as a superuser: -U, PGPASSFILE")
+            yield Fact(f"{each.name} was not checked", each.problem, "log in as a superuser: -U, PGPASSFILE")
 
 
 def closed(reading: Reading) -> Iterator[Fact]:
@@ -171,7 +175,7 @@ def wal_level(reading: Reading) -> Iterator[Fact]:
     if reading.wal_level != "logical":
         change = reading.command("edit-config", "-p", "wal_level=logical")
         yield Fact(
-            "the log lacks what logical replication needs",
+            "the WAL lacks what logical replication needs",
             f"wal_level is {reading.wal_level}",
             f"{change}, then {reading.command('restart', '--pending')}",
         )

@@ -1,6 +1,6 @@
-"""Has etcd on the cluster's hosts run the version that is installed there, one host after the other, who leads it last.
+"""Restarts etcd with the installed version on the cluster's hosts, one at a time, and etcd's leader last.
 
-It is told from what runs, so a run that was cut short is gone on with by the next one.
+The steps follow from the versions that are running, so the next run continues an interrupted one.
 """
 
 from collections.abc import Mapping
@@ -15,20 +15,20 @@ from pgctl.rest import schema
 
 _LOOK = 10.0
 _RESTART = 95.0
-"""Seconds; the agent gives itself 90."""
+"""Seconds. The agent's own limit is 90."""
 _UNKNOWN = (404, 501)
 Hosts = Mapping[str, EtcdHost]
 
 
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
-    """What the members' hosts have. Nothing with a store elsewhere, and from older agents."""
+    """Asks each member about the etcd on its host. The result is empty with an external store, and with older agents."""
     results = member_orders.send(context, cluster.members, "POST", schema.RESTART_ETCD, {"dry_run": True}, _LOOK)
     found = {result.member: _read_host(result) for result in results}
     return {name: each for name, each in sorted(found.items()) if each.installed or each.problem}
 
 
 def waiting(hosts: Hosts) -> tuple[str, ...]:
-    """In the order in which they restart."""
+    """Returns the hosts whose etcd needs a restart, in the order of the restarts."""
     changes = [name for name, host in hosts.items() if host.running != host.installed or not host.installed]
     return tuple(sorted(changes, key=lambda name: (hosts[name].leads, name)))
 
@@ -38,7 +38,7 @@ def objections(hosts: Hosts) -> tuple[str, ...]:
 
 
 def describe(hosts: Hosts) -> tuple[str, ...]:
-    """A line for each host that runs another version than it has, or has no agent that could restart it."""
+    """Returns a line for each host that does not run the installed version, or has no agent that could restart etcd."""
     lines = [
         f"  {name}: etcd {host.installed} installed, {host.running} running"
         for name, host in hosts.items()
@@ -54,7 +54,7 @@ def steps(hosts: Hosts) -> tuple[str, ...]:
 
 
 def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
-    """Each result is printed as it comes; the first that is no success is the last."""
+    """Restarts etcd on each host in turn and prints the result. Stops at the first failure."""
     results: list[MemberResult] = []
     while names := waiting(read(context, cluster)):
         member = cluster.member(names[0])
@@ -70,7 +70,7 @@ def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
 
 
 def _read_host(result: MemberResult) -> EtcdHost:
-    """Empty from an agent that does not know the request."""
+    """Parses an agent's answer. The result is empty if the agent does not know the request."""
     if result.outcome is RequestOutcome.DONE:
         return json_values.record(EtcdHost, json_values.load(result.body))
     return EtcdHost() if result.status in _UNKNOWN else EtcdHost(problem=f"{result.member}: {result.text}")

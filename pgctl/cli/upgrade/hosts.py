@@ -11,7 +11,7 @@ from pgctl.model.values.sql_names import quoted
 from pgctl.units import show_bytes, show_count, show_version
 
 IN_PLACE_ROOM = 512 * 1024**2
-"""Bytes; the data stay where they are."""
+"""Bytes for the new catalogs. The data itself is not copied."""
 _CATALOGS = "the new version's catalogs take up to"
 
 
@@ -94,7 +94,7 @@ def parameters(reading: Reading) -> Iterator[Fact]:
 
 
 def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Fact]:
-    """Of logical slots, which only the parameter of the new programs lets in."""
+    """Reports output plugins of logical slots that the new programs load only if a parameter names them."""
     refused = {
         name: each.reason
         for name, host in hosts.items()
@@ -112,14 +112,14 @@ def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Fact]
 
 
 def room_live(reading: Reading) -> Iterator[Fact]:
-    """The leader keeps its data beside the copy that it gets; a standby can do with its own, linked to the new version."""
+    """Checks free space for a live upgrade. The leader needs room for a copy, while a standby can link its own data."""
     yield from _room(reading, [reading.leader], reading.size, "a copy of the databases takes")
     others = [name for name in reading.hosts if name != reading.leader]
     yield from _room(reading, others, min(reading.size, IN_PLACE_ROOM), _CATALOGS)
 
 
 def room_for_copies(reading: Reading) -> Iterator[Fact]:
-    """Of the standbys one needs none, which gets the new version first."""
+    """Reports standbys without room for a copy. One such standby is fine, because it gets the new version first."""
     others = [name for name in reading.hosts if name != reading.leader]
     found = tuple(_room(reading, others, reading.size, "a copy of the databases takes"))
     return iter(found if len(found) > 1 else ())
@@ -130,7 +130,7 @@ def room_for_catalogs(reading: Reading) -> Iterator[Fact]:
 
 
 def roomy(reading: Reading) -> tuple[str, ...]:
-    """The members that have room for a copy of the databases, and can change over to it."""
+    """Returns the members that have room for a copy of the databases, and can switch to it."""
     return tuple(name for name, host in reading.equipped.items() if host.can_copy(reading.size))
 
 
@@ -143,7 +143,7 @@ def _room(reading: Reading, names: Iterable[str], needed: int, what: str) -> Ite
 
 
 def movable(reading: Reading) -> tuple[str, ...]:
-    """The members whose data could be exchanged for another version's; an older agent does not say."""
+    """Returns the members whose data directory can be replaced by another version's. An older agent does not report this."""
     return tuple(name for name, host in reading.equipped.items() if not host.fixed)
 
 
@@ -152,7 +152,7 @@ def fixed_leader(reading: Reading) -> Iterator[Fact]:
 
 
 def fixed_standbys(reading: Reading) -> Iterator[Fact]:
-    """One that is not is enough."""
+    """Reports standbys whose data directory cannot be replaced, unless at least one standby's can."""
     others = [name for name in reading.equipped if name != reading.leader]
     return iter(()) if set(others) & set(movable(reading)) else _fixed(reading, others)
 
@@ -179,7 +179,7 @@ def refused(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"PostgreSQL {reading.to} does not take {show_count(len(host.refused), 'definition')}",
                 "; ".join(host.refused),
-                "change each such that the new version takes it, or drop it; then check again",
+                "change each so that the new version accepts it, or drop it; then check again",
                 name,
             )
 
@@ -200,5 +200,5 @@ def not_tried(reading: Reading) -> Iterator[Fact]:
         if host.not_run:
             why, _, hint = host.not_run.partition("  hint: ")
             yield Fact(
-                f"not all that pg_upgrade does could be tried on {name}", why, hint or reading.command("explain", name), name
+                f"the trial of pg_upgrade on {name} was incomplete", why, hint or reading.command("explain", name), name
             )

@@ -1,4 +1,4 @@
-"""What an upgrade in place to another major version would do, and how far one is. Pure."""
+"""Describes a major upgrade, live or in place: its forecast and its progress. Pure."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
@@ -15,14 +15,14 @@ from pgctl.model.upgrade import LIVE, HostReport, Step, UpgradePlan
 from pgctl.units import show_bytes, show_seconds, show_version
 
 _COPIED_A_SECOND = 100 * 1024**2
-"""Bytes: what a usual disk and network manage."""
+"""Bytes that a typical disk and network copy in a second."""
 _WAIT = WritesWait(
     "as long as pg_upgrade takes: some 5 to 30 s, more with many thousands of tables; their size does not matter"
 )
 
 
 def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> Forecast:
-    """For --dry-run, and for people before they are asked."""
+    """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
     standbys = sorted(member.name for member in cluster.members if member.name != leader)
     took = show_seconds(max(1.0, reading.size / _COPIED_A_SECOND))
@@ -39,7 +39,7 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
-    loss = "nothing; but what only the new version has is lost if its host is, before a standby has copied it"
+    loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
     return Forecast("upgrade", tuple(steps), _WAIT, loss, _problems(cluster, found, Way.IN_PLACE))
 
 
@@ -88,12 +88,12 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
 
 
 def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Parts:
-    """Who gets the new version first, and who copies it before it leads."""
+    """Chooses the member that gets the new version first, and the members that copy it before it leads."""
     return live_upgrade.assign(cluster, reading.leader, hosts.roomy(reading), hosts.movable(reading))
 
 
 def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle], keep: bool = False) -> Forecast:
-    """For --dry-run, and for people before they are asked. `keep`: a way back."""
+    """Returns the forecast of a live upgrade, for --dry-run and the confirmation. `keep` asks for a way back."""
     leader, parts = reading.leader, assign(cluster, reading)
     first, took = parts.first or "A standby", show_seconds(max(1.0, reading.size / _COPIED_A_SECOND))
     size = f"{show_bytes(reading.size)}, about {took} each at 100 MB/s"
@@ -113,11 +113,11 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
             f"Some seconds later it has a standby, {' and '.join(parts.copies)}. Until then no member can take over."
         )
         steps += [f"The new data are copied to {', '.join(late)} afterwards."] if late else []
-        loss = "nothing; but what the new version takes in its first seconds is lost if its host is"
+        loss = "nothing, unless the new leader's host is lost in its first seconds"
     else:
         copied = f"The new data are copied to {', '.join(late)}: {size}. Until the first is done no member can take over."
         steps += [copied] if late else []
-        loss = "nothing; but what only the new version has is lost if its host is, before a standby has copied it"
+        loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     wait = "about as long as in a switchover" + (", and until that standby confirms them" if strict else "")
     problems = _problems(cluster, found, Way.LIVE, parts.copies)
@@ -140,7 +140,7 @@ def forecast_under_way(cluster: Cluster) -> Forecast:
 
 
 def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Forecast:
-    """What is kept of former versions, and would be removed."""
+    """Returns the forecast of --finish: the remains of former versions that it would remove."""
     plan, steps = cluster.upgrade, list[str]()
     if plan.keeper and plan.step == Step.DONE:
         steps.append(f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no way back then.")
@@ -155,7 +155,7 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
 
 
 def follows(cluster: Cluster) -> set[str]:
-    """The standbys that stream from the upgraded leader. What a member says of the time before is on another timeline."""
+    """Returns the standbys that stream from the upgraded leader. A state from before the upgrade has another timeline."""
     leader = cluster.leader_member
     if leader is None or not is_leading(leader):
         return set()
@@ -163,7 +163,7 @@ def follows(cluster: Cluster) -> set[str]:
 
 
 def missing(cluster: Cluster) -> set[str]:
-    """Who is yet to follow the new version: as its standby, or with the former one."""
+    """Returns the members that do not follow the new version yet, as a standby or as a subscriber with the former one."""
     plan, late = cluster.upgrade, {str(member.name) for member in standbys(cluster)} - follows(cluster)
     settled = plan.keeper and (plan.back_step == Step.FOLLOWING or plan.fault)
     return late - {plan.keeper} if settled else late

@@ -1,4 +1,4 @@
-"""Orders an upgrade, or the way back from one, and follows it through the store. Another run goes on with that."""
+"""Orders a major upgrade or a return from one, and follows it through the store. A later run can resume following it."""
 
 from collections.abc import Iterable, Mapping
 
@@ -21,7 +21,7 @@ _BACK_WITHIN = 15.0
 
 
 def order(context: CommandContext, cluster: Cluster, body: Mapping[str, object]) -> None:
-    """Raises PgctlError when the leader's agent refuses."""
+    """Sends the order to the leader's agent. Raises PgctlError if it refuses."""
     if first := str(body.get("first") or ""):  # if it does not stream in time, the leader's agent refuses
         deadline = context.deadline(_BACK_WITHIN)
         context.read_until(cluster.scope, deadline, lambda now: health.is_streaming(now.member(first)), _LOOK_AGAIN)
@@ -31,7 +31,7 @@ def order(context: CommandContext, cluster: Cluster, body: Mapping[str, object])
 
 
 def check_way_back(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
-    """What the leader's agent finds in the way, if anything."""
+    """Asks the leader's agent for its objections to a return."""
     if cluster.leader_member is None:
         return ("there is no leader",)
     result = _ask(context, cluster, "POST", {"way": BACK, "dry_run": True}, 125.0)
@@ -41,14 +41,14 @@ def check_way_back(context: CommandContext, cluster: Cluster) -> tuple[str, ...]
 def _ask(
     context: CommandContext, cluster: Cluster, method: str, body: Mapping[str, object] | None = None, within: float = 30.0
 ) -> MemberResult:
-    """What the leader's agent says. Raises PgctlError when there is no leader."""
+    """Sends a request to the leader's agent. Raises PgctlError when there is no leader."""
     if cluster.leader_member is None:
         raise PgctlError("there is no leader, so nothing was changed", hint="`pgctl list` shows the members.")
     return member_orders.call(context, cluster.leader_member, method, schema.UPGRADE, body, within)
 
 
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
-    """Until all other members follow again, or the upgrade is given up."""
+    """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up."""
     ordered = cluster.upgrade
     context.sent_requests.append(f"the upgrade, which goes on; `{_again(cluster.scope, ordered)}` follows it")
     started, deadline, tended = context.clock.now(), context.deadline(LONGEST), ordered.returns
@@ -60,7 +60,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
             raise PgctlError(
                 f"{cluster.scope} {'did not go back' if ordered.returns else 'was not upgraded'}, and runs as before",
                 detail=plan.fault,
-                hint="Mend that, and run the same command again.",
+                hint="Fix that, and run the same command again.",
             )
         if plan.step == Step.DONE and not tended:
             tended = True
@@ -73,13 +73,13 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
             context.print_message(f"{cluster.scope} runs PostgreSQL {plan.to}. {_next(now, plan)}")
             return ExitCode.DONE
         if context.clock.now() >= deadline:
-            context.warn(f"not waited for any longer: {', '.join(sorted(missing)) or plan.step}")
+            context.warn(f"stopped waiting for: {', '.join(sorted(missing)) or plan.step}")
             return ExitCode.UNKNOWN
         context.wait_for_change(now, context.time_left(deadline, _LOOK_AGAIN))
 
 
 def _phases(now: Cluster, ordered: UpgradePlan) -> Iterable[str]:
-    """Nothing of another plan, such as the one that a failed way back leaves."""
+    """Returns the phases of the ordered upgrade. Ignores another plan, such as the one that a failed return leaves."""
     return major.describe(now.upgrade, now) if now.upgrade.to == ordered.to else ()
 
 
@@ -89,7 +89,7 @@ def _again(scope: str, ordered: UpgradePlan) -> str:
 
 
 def _next(cluster: Cluster, plan: UpgradePlan) -> str:
-    """What can be done now."""
+    """Returns what the operator can do next."""
     if plan.keeper:
         return f"{cluster_view.way_back(cluster)}."
     return f"`pgctl upgrade {cluster.scope} --finish` removes the former version's files."
@@ -100,14 +100,14 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
         cluster = _end_way_back(context, cluster)
     plan = cluster.upgrade
-    if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also one that ended by itself
+    if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the way back ended by itself
         for line in afterwards.tend(context, cluster, login, statistics=False):
             context.print_message(line)
     return member_orders.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
 
 
 def _end_way_back(context: CommandContext, cluster: Cluster) -> Cluster:
-    """Waits until its member is a standby of the new version. Raises PgctlError when the leader's agent refuses."""
+    """Ends the way back, and waits until its member is a standby of the new version. Raises PgctlError."""
     plan, result = cluster.upgrade, _ask(context, cluster, "DELETE")
     if result.outcome not in SUCCESSFUL:
         raise PgctlError(f"{cluster.leader_name} did not end the way back", detail=result.text)
@@ -119,6 +119,8 @@ def _end_way_back(context: CommandContext, cluster: Cluster) -> Cluster:
 
     ended = context.read_until(cluster.scope, context.deadline(LONGEST), follows, _LOOK_AGAIN)
     if not follows(ended):
-        raise PgctlError(f"{plan.keeper} is no standby yet", hint="`pgctl list` shows why; then run the same command again.")
+        raise PgctlError(
+            f"{plan.keeper} is not a standby yet", hint="`pgctl list` shows why; then run the same command again."
+        )
     context.sent_requests.clear()
     return ended

@@ -1,6 +1,6 @@
-"""What it takes until every server runs the programs that are installed on its host: a minor upgrade. Pure.
+"""Plans a minor upgrade, after which every server runs the programs that are installed on its host. Pure.
 
-It is told from the servers as they are, so a run that was cut short is gone on with by the next one.
+The plan follows from the servers' current state, so the next run continues an interrupted one.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +18,7 @@ Hosts = Mapping[str, HostReport | str]
 
 
 class Plan(NamedTuple):
-    """`members` in the order in which their servers restart, the leader's last. `objections`: why that is not begun."""
+    """`members` are in the order of their restarts, the leader last. `objections` prevent the upgrade."""
 
     members: tuple[Member, ...]
     objections: tuple[str, ...]
@@ -36,7 +36,7 @@ def plan(cluster: Cluster, hosts: Hosts) -> Plan:
 
 
 def _objections(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
-    """Every member has to be there, and stay there: none may be missing while another one restarts."""
+    """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
     found = list(health.problems(cluster))
     if cluster.upgrade.keeper:
         found.append(
@@ -57,13 +57,13 @@ def _objections(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
 
 
 def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
-    """With synchronous_mode_strict writes would wait until the only standby that may be synchronous is back."""
+    """Objects to a restart of the only possible synchronous standby: with synchronous_mode_strict writes would wait."""
     able = [each for each in cluster.members if each.name != cluster.leader_name and not each.tags.nosync]
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     if not strict or len(able) != 1 or able[0] not in waiting:
         return ()
     return (
-        f"writes would wait while {able[0].name} restarts, for no other standby can be synchronous: "
+        f"writes would wait while {able[0].name} restarts, because no other standby can be synchronous: "
         f"`pgctl edit-config -s synchronous_mode_strict=false` until it is done",
     )
 
@@ -85,6 +85,6 @@ def describe(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
 
 
 def of_plan(cluster: Cluster, wanted: Plan) -> Forecast:
-    """For --check."""
+    """Returns the forecast for --check."""
     found = forecast.of_restart(cluster, wanted.members, {}, moves=True)
     return found._replace(action="upgrade", problems=wanted.objections)

@@ -1,4 +1,4 @@
-"""Carries out a minor upgrade: each server restarts once all others are well, and the leader's after the lead has moved."""
+"""Carries out a minor upgrade. Each server restarts once all others are healthy, and the leader's by a switchover."""
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.orders import leader_restart
@@ -17,8 +17,9 @@ _LOOK_AGAIN = 1.0
 
 
 def run(context: CommandContext, cluster: Cluster, plan: minor.Plan) -> list[MemberResult]:
-    """Looks at all servers after each one: another command may restart them, or the lead may move. Each result is printed
-    as it comes; the first that is no success is the last.
+    """Restarts each server in turn and prints the result. Stops at the first failure.
+
+    It plans again after each restart, because another command may restart servers, or the leader may change.
     """
     results: list[MemberResult] = []
     while plan.members:
@@ -54,7 +55,7 @@ def _restart(context: CommandContext, cluster: Cluster, member: Member) -> Membe
 
 
 def _await_all(context: CommandContext, scope: str, member: Member) -> str:
-    """Waits until the member streams, as its agent says, and all others are well, as the store says; why not in time."""
+    """Waits until the member's agent reports streaming and the store shows no problem. Returns "", or why it timed out."""
     deadline = context.deadline(_STREAMS_WITHIN)
     while True:
         cluster = context.read_cluster(scope)

@@ -16,14 +16,14 @@ from pgctl.model.upgrade import HostReport
 from pgctl.rest import schema
 
 _AGENT = 305.0
-"""Seconds for an agent, which gives itself 120."""
+"""Seconds for an agent's answer. The agent's own limit is 120."""
 _QUERY = 60.0
 _FIRST = ("postgres", "template1")
-"""A database to begin with: who runs the server may have removed the first."""
+"""The databases to try for the first session. An administrator may have dropped `postgres`."""
 
 
 def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Reading:
-    """Raises PgctlError when there is no leader, or no session on its server."""
+    """Reads the databases and the hosts. Raises PgctlError if there is no leader, or no session on its server."""
     connect = on_leader(cluster, login)
     leader = str(cluster.leader_name)
     with _first(connect, leader) as session:
@@ -42,13 +42,13 @@ def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Re
 
 
 def on_leader(cluster: Cluster, login: Login) -> Callable[[str], Session]:
-    """Opens a session in a database of the leader's server. Raises PgctlError when there is no leader."""
+    """Returns a function that connects to a database on the leader. Raises PgctlError when there is no leader."""
     ((_, host, port),) = server_addresses(cluster, None, "leader")
     return lambda database: Session(host, port, Login(login.username, login.password, database))
 
 
 def _physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:
-    """Those of the leader that neither belong to a member, nor to one that is gone."""
+    """Returns the leader's physical slots that belong to no current or former member."""
     logical = {row.name for database in databases for row in database.rows("logical-slot")}
     known = {*logical, *cluster.status.retain_slots, *(slot_name(member.name) for member in cluster.members)}
     return tuple(sorted(cluster.status.slots.keys() - known))
@@ -71,7 +71,7 @@ def _texts(value: object) -> tuple[str, ...]:
 
 
 def _first(connect: Callable[[str], Session], leader: str) -> Session:
-    """Raises PgctlError."""
+    """Connects to the first database that accepts a session. Raises PgctlError."""
     problem = ""
     for name in _FIRST:
         try:
@@ -97,7 +97,7 @@ def _look(connect: Callable[[str], Session], name: str, major: int) -> Database:
 
 
 def read_hosts(context: CommandContext, cluster: Cluster, to: int | None = None) -> Mapping[str, HostReport | str]:
-    """What each member's host has of the version `to`, None: of the one that runs; or why its agent does not say."""
+    """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
     members = sorted(health.with_silent(cluster), key=lambda member: member.name)
     body: Mapping[str, object] = {} if to is None else {"to": to}
     results = member_orders.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT)

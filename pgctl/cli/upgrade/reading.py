@@ -1,4 +1,4 @@
-"""What the checks of an upgrade are given. Values only."""
+"""The input of the upgrade checks. Values only."""
 
 import shlex
 from collections.abc import Collection, Mapping
@@ -9,7 +9,7 @@ from pgctl.model.upgrade import HostReport
 
 
 class Row(NamedTuple):
-    """Something found in a database, such as a table, and what else is to say of it."""
+    """An object in a database, such as a table, and a detail about it."""
 
     name: str
     detail: str = ""
@@ -17,7 +17,7 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Database:
-    """`found`: by the names of the queries. `problem`: why it could not be looked at."""
+    """`found` holds the rows of each query by its name. `problem` says why the database could not be read."""
 
     name: str
     found: Mapping[str, tuple[Row, ...]]
@@ -29,7 +29,7 @@ class Database:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """Everything that was read. `hosts`: what each member's agent said, or why it said nothing."""
+    """Everything that was read. `hosts` holds each member's report, or the reason why it gave none."""
 
     scope: str
     to: int
@@ -43,12 +43,12 @@ class Reading:
     closed: tuple[str, ...]
     """Databases that accept no connections, besides template0."""
     slots: tuple[str, ...]
-    """Physical slots that are no member's."""
+    """Physical slots that belong to no member."""
     hosts: Mapping[str, HostReport | str]
     kept_slots: Collection[str] = ()
     """Logical slots that agents keep, also while they are not in use."""
     limits: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """Parameter → its value, and how much of that is taken."""
+    """Parameter → its value, and how much of it is in use."""
 
     @property
     def equipped(self) -> Mapping[str, HostReport]:
@@ -56,7 +56,7 @@ class Reading:
         return {name: host for name, host in self.hosts.items() if isinstance(host, HostReport) and host.bin_dir}
 
     def command(self, name: str, *words: str) -> str:
-        """`pgctl restart prod --pending`, as a shell takes it."""
+        """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
         return shlex.join(("pgctl", name, self.scope, *words))
 
     def query(self, database: str, sql: str) -> str:

@@ -1,4 +1,4 @@
-"""The way back from a live upgrade, in words: whether one is kept, and what it would take. Pure."""
+"""Describes the way back from a live upgrade: whether one is kept, and what a return would do. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping
 
@@ -10,13 +10,13 @@ from pgctl.model.upgrade import HostReport, Step, UpgradePlan
 
 
 def wanted(cluster: Cluster, asked: bool | None) -> bool:
-    """By default, if one more member than the first gets the new version, which then has a standby."""
+    """Whether to keep a way back. The default is yes if the new leader would still have a standby that may lead."""
     able = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
     return len(able) > 1 if asked is None else asked
 
 
 def promise(cluster: Cluster, former: int, keep: bool) -> str:
-    """What is told of it before an upgrade."""
+    """Returns the sentence about the way back in an upgrade's forecast."""
     leader, again = cluster.leader_name, f"pgctl upgrade {cluster.scope}"
     if not keep:
         more = " --way-back would keep one, and no member could take over meanwhile." if len(cluster.members) == 2 else ""
@@ -29,7 +29,7 @@ def promise(cluster: Cluster, former: int, keep: bool) -> str:
 
 
 def phases(plan: UpgradePlan) -> Iterator[str]:
-    """Of an upgrade whose new version serves."""
+    """Yields the state of the way back, once the new version serves."""
     if plan.keeper and plan.back_step == Step.FOLLOWING:
         yield f"{plan.keeper} follows with PostgreSQL {plan.former}"
     elif plan.keeper and plan.fault:
@@ -37,12 +37,12 @@ def phases(plan: UpgradePlan) -> Iterator[str]:
 
 
 def roomy(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
-    """The members that have room for another copy of the databases, and can change over to it."""
+    """Returns the members that have room for another copy of the databases, and can switch to it."""
     return tuple(name for name, host in reports.items() if isinstance(host, HostReport) and host.can_copy(host.size))
 
 
 def forecast(cluster: Cluster, with_room: Collection[str] = ()) -> Forecast:
-    """For --dry-run, and for people before they are asked. `with_room`: for another copy."""
+    """Returns the forecast of a return. `with_room` are the members that have room for another copy."""
     plan, leader = cluster.upgrade, cluster.leader_name or ""
     copies = live_upgrade.able_to_copy(cluster, (leader, plan.keeper), with_room)
     others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
@@ -57,7 +57,7 @@ def forecast(cluster: Cluster, with_room: Collection[str] = ()) -> Forecast:
         else f"{late}. Until the first is done no member can take over.",
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
-    loss = "nothing; but what only the former version has is lost if its host is, before a standby has copied it"
+    loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
     missing = "" if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.way_back(cluster) or _NONE
     problems = tuple(filter(None, (missing, live_upgrade.stops_writes(cluster, copies))))
     return Forecast("return", steps if plan.keeper else (), WritesWait("about as long as in a switchover"), loss, problems)

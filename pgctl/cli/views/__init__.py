@@ -1,3 +1,1 @@
-"""What commands show: each module turns a cluster, or members' answers, into text and values, and reads nothing itself,
-except `without_store`.
-"""
+"""Turns a cluster or its members' answers into output. Only `without_store` does I/O."""

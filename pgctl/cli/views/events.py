@@ -1,4 +1,4 @@
-"""Events of the cluster's journal, as lines for people and rows for programs. What is not known is left out."""
+"""Formats the events of the cluster's journal. Unknown values are left out."""
 
 from datetime import UTC, datetime
 
@@ -33,7 +33,7 @@ def _time(event: Event) -> datetime:
 
 
 def render(journal: Journal, since: datetime | None, limit: int | None) -> CommandOutput:
-    """The newest `limit` events since then, the newest last."""
+    """Returns the newest `limit` events from `since` on, the newest last."""
     selected = [event for event in sorted(journal.events, key=_time) if since is None or _time(event) >= since]
     selected = selected[-limit:] if limit else selected
     if not journal.known:

@@ -9,7 +9,7 @@ Explanation = Mapping[str, object]
 
 
 def summary(explanations: Sequence[Explanation]) -> tuple[str, ...]:
-    """Whether the cluster is paused, has no leader, or its store cannot be read; nothing while all is well."""
+    """Returns lines that say if the cluster is paused, has no leader, or cannot read its store."""
     answered = [explanation for explanation in explanations if "rule" in explanation]
     lines = []
     if any(explanation.get("pause") is True for explanation in answered):
@@ -39,7 +39,7 @@ def _without_leader(explanations: Sequence[Explanation], answered: Sequence[Expl
 
 
 def reason(explanation: Explanation) -> str:
-    """The sentence of the rule, and the reason in this case; of a member that does not answer its problem."""
+    """Returns the rule's sentence and its reason, or the problem of a member that does not answer."""
     sentence, detail = text(explanation, "sentence") or text(explanation, "problem"), text(explanation, "reason")
     return f"{sentence} ({detail})" if detail else sentence
 
@@ -75,7 +75,7 @@ def notes(explanation: Explanation) -> tuple[str, ...]:
 
 
 def in_full(explanation: Explanation) -> tuple[str, ...]:
-    """One member: its rule, since when, why, what it waits for, and why no earlier rule applied."""
+    """Returns one member's whole explanation: its rule, since when, why, and why no earlier rule applied."""
     name = str(explanation["name"])
     if "rule" not in explanation:
         return (f"{name}: {text(explanation, 'problem')}",)

@@ -1,4 +1,4 @@
-"""Every cluster of a namespace in a line, those in trouble first: what `list --all` shows."""
+"""The output of `list --all`: a line for each cluster of the namespace, those with problems first."""
 
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
@@ -10,29 +10,29 @@ from pgctl.model.cluster import Cluster
 from pgctl.units import show_bytes
 
 _LONGEST_PROBLEM = 48
-"""Letters: a line of 80 then has room for names, too."""
+"""Characters. This leaves room for the names in a line of 80."""
 
 
 class ClusterRow(NamedTuple):
-    """A cluster at a glance, as JSON, YAML and TSV have it. The lag is that of the last standby."""
+    """The summary of a cluster, with the fields of JSON, YAML and TSV. The lag is the largest of any standby."""
 
     cluster: str
     leader: str | None
     members: int
     members_well: int
-    """Those without a problem."""
+    """The number of members without a problem."""
     timeline: int | None
     lag_bytes: int
     paused: bool
     problems: tuple[str, ...]
     leads: bool
-    """Whether the leader's server runs as one: for the order and the last line only."""
+    """Whether the leader's server runs in its role. Only the sort order and the last line use this."""
 
 
 def row(cluster: Cluster) -> ClusterRow:
-    """As `list` judges the cluster alone."""
+    """Summarizes a cluster, with the same problems that `list` finds."""
     troubled = health.problems_by_member(cluster)
-    names = {*troubled, *(member.name for member in cluster.members)} - {""}  # who is silent is in trouble
+    names = {*troubled, *(member.name for member in cluster.members)} - {""}  # `troubled` includes the silent members
     leader = cluster.leader_member
     return ClusterRow(
         cluster.scope,
@@ -48,12 +48,12 @@ def row(cluster: Cluster) -> ClusterRow:
 
 
 def rows(clusters: Sequence[Cluster]) -> tuple[ClusterRow, ...]:
-    """First those that take no writes, then those with other problems; by name."""
+    """Sorts the clusters: first those without a working leader, then those with other problems, each group by name."""
     return tuple(sorted(map(row, clusters), key=lambda each: (each.leads, not each.problems, each.cluster)))
 
 
 def _summary(each: ClusterRow) -> str:
-    """The first problem, as far as it goes into a few words, and how many there are; JSON has them all."""
+    """Returns the first problem, shortened, and the number of the others. JSON has them all."""
     if not each.problems:
         return ""
     more = f" (and {len(each.problems) - 1} more)" if len(each.problems) > 1 else ""
@@ -74,7 +74,7 @@ _NARROW = Narrow(spare=((3,), (4,), (5,)))
 
 
 def render(found: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
-    """`timestamp` is a line to stand first."""
+    """Returns the output. `timestamp` is its first line."""
     cells = tuple(tuple(str(show(each)) for show in _COLUMNS.values()) for each in found)
     table = Table(tuple(_COLUMNS), cells, _RIGHT, " All clusters ", _NARROW)
     value = [{name: field for name, field in each._asdict().items() if name != "leads"} for each in found]
@@ -91,6 +91,6 @@ def _cell(value: object) -> str:
 
 
 def _total(found: Sequence[ClusterRow]) -> str:
-    """Below a long table the first lines are out of sight."""
+    """Returns the totals, because the first rows of a long table scroll out of sight."""
     troubled, headless = sum(bool(each.problems) for each in found), sum(not each.leads for each in found)
     return f" Clusters: {len(found)}, with problems: {troubled}, without a working leader: {headless}"

@@ -1,7 +1,7 @@
-"""What can be shown while the store does not answer: what this host's agent read last, and what each member answers now.
+"""Shows a cluster while the store does not answer, from the local agent's last reading and the members' own answers.
 
-The agent's last reading tells who belongs to the cluster, and may be old; so every member is asked, and its answer takes
-precedence. The command ends with the store's exit code all the same.
+The agent's last reading names the members, but may be old. So every member is asked, and its answer takes precedence. The
+command still ends with the exit code for an unreachable store.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -27,9 +27,9 @@ BUDGET = Seconds(2.0)
 
 
 def last_reading(context: CommandContext, scope: str, path: str = schema.CLUSTER) -> str | None:
-    """What this host's agent read last of the cluster; None without an agent, an answer or a reading.
+    """Asks this host's agent for its last reading. Returns None without an agent, an answer or a reading.
 
-    The agent answers 503 with the document while it cannot read the store either.
+    An agent that cannot read the store either sends the document with status 503.
     """
     api_url = context.configuration().api_url
     if not api_url or scope != context.configuration().scope:
@@ -42,7 +42,7 @@ def last_reading(context: CommandContext, scope: str, path: str = schema.CLUSTER
 
 
 def last_cluster(context: CommandContext, scope: str) -> Mapping[str, object] | None:
-    """The document of `GET /cluster` as this host's agent has it; None as in `last_reading`."""
+    """Asks this host's agent for `GET /cluster`. Returns None as `last_reading` does."""
     document = json_values.mapping(json_values.load(last_reading(context, scope) or ""))
     return document if document is not None and "members" in document else None
 
@@ -55,7 +55,7 @@ def api_urls(cluster: Mapping[str, object]) -> dict[str, str]:
 def show(
     context: CommandContext, scope: str, render: Callable[[tuple[Cluster]], CommandOutput], error: StoreUnreachable
 ) -> ExitCode:
-    """Shows what the members answer. Raises `error` when this host's agent does not know them, or has another cluster."""
+    """Shows what the members answer. Raises `error` if this host's agent does not know them, or serves another cluster."""
     document = last_cluster(context, scope)
     if document is None:
         raise error
@@ -75,12 +75,12 @@ def report_error(context: CommandContext, error: StoreUnreachable, *warnings: st
 
 
 def describe_sources(statuses: Sequence[PeerStatus]) -> tuple[str, ...]:
-    """Which members the table is from."""
+    """Returns warnings that say which members answered."""
     answered = ", ".join(status.name for status in statuses if status.body)
     return (
         f"members asked directly: {answered}" if answered else "members were asked directly, and none answers",
         *(
-            f"{status.name} does not answer ({status.problem}): what is shown of it may be old"
+            f"{status.name} does not answer ({status.problem}): its row may be out of date"
             for status in statuses
             if not status.body
         ),
@@ -88,7 +88,7 @@ def describe_sources(statuses: Sequence[PeerStatus]) -> tuple[str, ...]:
 
 
 def brought_up_to_date(document: Mapping[str, object], statuses: Sequence[PeerStatus]) -> Cluster:
-    """The agent's last reading with what the members answer. Only the store knows the synchronous standbys."""
+    """Updates the agent's last reading with the members' answers. Only the reading names the synchronous standbys."""
     heard = {status.name: status for status in statuses if status.body}
     rows = {str(row.get("name")): row for row in json_values.rows(document.get("members"))}
     roles = {name: str(row.get("role")) for name, row in rows.items()}

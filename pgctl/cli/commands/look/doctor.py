@@ -1,4 +1,4 @@
-"""`pgctl doctor`: what is wrong or risky, how that shows, and what to do."""
+"""`pgctl doctor`: find what is wrong or risky, with the evidence and a remedy."""
 
 from collections.abc import Sequence
 
@@ -32,7 +32,7 @@ def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitC
 
 
 def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
-    """Four lines a finding, and the sum; for programs a list of findings."""
+    """Returns four lines for each finding and the totals, or for programs a list of findings."""
     lines = [line for finding in found for line in lines_of(finding)]
     errors = sum(finding.severity is Severity.ERROR for finding in found)
     total = f"{reading.scope}: {show_count(errors, 'error')}, {show_count(len(found) - errors, 'warning')}"
@@ -54,7 +54,7 @@ def lines_of(finding: Finding) -> tuple[str, ...]:
 
 
 def _not_read(reading: Reading) -> tuple[str, ...]:
-    """What the findings say nothing of."""
+    """Returns warnings about what could not be checked."""
     missing = []
     if reading.host is None:
         missing.append("no agent's configuration was checked: run it on a member's host, or name the file with -c")

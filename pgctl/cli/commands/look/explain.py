@@ -42,7 +42,7 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
 
 
 def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tuple[str, str]], StoreUnreachable | None]:
-    """(name, API URL) of the members to ask; when the store does not answer, as this host's agent knows them."""
+    """Returns (name, API URL) of the members to ask. While the store does not answer, they come from this host's agent."""
     try:
         cluster, names = target.read_target(context, words)
         if not cluster.members:
@@ -60,7 +60,7 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tu
 
 
 def read_explanation(answer: CallResult) -> Mapping[str, object]:
-    """The member's explanation; without a `rule` where it gave none, and then with a `problem`."""
+    """Parses a member's explanation. If the member gave none, the result has a `problem` and no `rule`."""
     name = answer.call.name
     if answer.response is None:
         return {"name": name, "problem": answer.problem if answer.call.api_url else member_orders.NO_ADDRESS}
@@ -80,7 +80,7 @@ def read_explanation(answer: CallResult) -> Mapping[str, object]:
 
 
 def render(explanations: Sequence[Mapping[str, object]], in_full: bool) -> CommandOutput:
-    """What holds for the whole cluster, then a line for each member, or its whole explanation."""
+    """Returns the summary of the cluster, then a line or the whole explanation for each member."""
     rows = tuple(_row(explanation) for explanation in explanations)
     pretty: list[Table | str] = list(explain_view.summary(explanations))
     if in_full:

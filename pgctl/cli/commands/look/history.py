@@ -27,9 +27,9 @@ _LOST = "Lost WAL"
 def history(context: CommandContext, cluster: str | None, events: bool, limit: int | None, since: str | None) -> ExitCode:
     """Show past leaders by timeline.
 
-    Each line tells where a timeline ended, why, who was promoted then, and what of the former leader's WAL was lost, if the
-    journal of events knows of any. JSON, YAML and TSV give positions and sizes in bytes. With --events: the last 200 events
-    or so, the newest last.
+    Each line shows where and why a timeline ended, and which member was promoted. It also shows how much WAL was lost, if
+    the journal of events records that. JSON, YAML and TSV give positions and sizes in bytes. --events shows about the last
+    200 events, the newest last.
     """
     if not events and (limit or since):
         raise UsageError("--limit and --since are for events", hint="Add --events.")
@@ -51,7 +51,7 @@ def history(context: CommandContext, cluster: str | None, events: bool, limit: i
 
 
 def render(history: History, journal: Journal = Journal()) -> CommandOutput:
-    """Oldest first; positions as X/Y for people, in bytes for programs. The last column only where something was lost."""
+    """Returns the history, oldest first. Positions are X/Y for people, else bytes. The last column appears after a loss."""
     right = frozenset({0, 1})
     lost = {event.timeline: event.lost for event in journal.events if event.what in LEADER_CHANGES and event.lost}
     rows = [(line, lost.get(line.timeline + 1)) for line in history.lines]

@@ -32,7 +32,7 @@ def list_(
 ) -> ExitCode:
     """Show the members of a cluster.
 
-    JSON and YAML are one list of members, also for several clusters; what is true of a whole cluster stands in each.
+    JSON and YAML are one list of members, also for several clusters. Each member repeats the fields of its cluster.
     """
     if everything and clusters:
         raise UsageError("--all and a cluster's name exclude each other")
@@ -61,8 +61,9 @@ def show(
     extended: bool = False,
     tree: bool = False,
 ) -> tuple[ExitCode, Cluster | None]:
-    """Shows the clusters as they are now; returns the first of them. With an `interval` also the last events, where the
-    terminal has room for them.
+    """Shows the clusters, and returns the exit code and the first cluster.
+
+    With an `interval` it also shows the latest events, if the terminal has room for them.
     """
     events = interval is not None and watch.on_terminal(context)
     render = partial(cluster_view.render, timestamp=_now(context) if timestamp else "", extended=extended, tree=tree)
@@ -90,7 +91,7 @@ def show(
 
 
 def _print_last_events(context: CommandContext, clusters: Sequence[Cluster], used: int) -> None:
-    """Prints as many as fit below the `used` lines, at most ten."""
+    """Prints as many events as fit below the `used` lines, at most ten."""
     room = min(10, (messages.terminal_size().lines or 24) - used - 4)
     if len(clusters) == 1 and clusters[0].journal.events and room > 0:
         context.print_text("\n")
@@ -98,7 +99,7 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster], use
 
 
 def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[ExitCode, None]:
-    """Shows every cluster in the store. As one of many changes all the time, they are read after each interval."""
+    """Shows every cluster in the store. A watch reads them once per interval, because some cluster changes all the time."""
     namespace = load_module("views.namespace")
     rows = namespace.rows(context.read_all_clusters())
     context.print_output(namespace.render(rows, _now(context) if timestamp else ""))
@@ -106,7 +107,7 @@ def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[Ex
 
 
 def _warn(context: CommandContext, clusters: Sequence[Cluster]) -> None:
-    """What members say could be better, and is no problem."""
+    """Prints the members' warnings, which do not count as problems."""
     for cluster in clusters:
         for member in cluster.members:
             context.warn(*(f"{cluster.scope}: {member.name}: {warning}" for warning in member.warnings))
@@ -123,7 +124,7 @@ def _now(context: CommandContext) -> str:
 
 
 def read_clusters(context: CommandContext, names: Sequence[str], *, journal: bool = False) -> tuple[Cluster, ...]:
-    """Each named cluster, else the configured one. Raises NoSuchCluster, StoreUnreachable."""
+    """Reads each named cluster, else the configured one. Raises NoSuchCluster, StoreUnreachable."""
     clusters = tuple(context.read_cluster(name, journal=journal) for name in dict.fromkeys(names or (None,)))
     for cluster in clusters:
         context.warn(*(f"{cluster.scope}: {note}" for note in context.store(cluster.scope).notes))

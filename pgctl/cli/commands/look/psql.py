@@ -25,9 +25,9 @@ def psql(
 ) -> ExitCode:
     """Open a session on a member, by default the leader.
 
-    Of several members with the role the first that answers is taken, the leader before others. psql takes the place of
-    this program, and reads stdin: `pgctl psql < changes.sql`. On a member's host the login is its agent's, where its
-    configuration can be read.
+    If several members have the role, the first that answers is used, and the leader is tried first. psql replaces this
+    program and reads stdin: `pgctl psql < changes.sql`. On a member's host the agent's login is used, if its configuration
+    is readable.
     """
     found = context.read_cluster(cluster)
     servers = sorted(target.server_addresses(found, member, role), key=lambda server: server[0] != found.leader_name)

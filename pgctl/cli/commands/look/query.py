@@ -55,9 +55,9 @@ def query(
 ) -> ExitCode:
     """Run SQL on a member.
 
-    On the leader, unless --role or --member is given; of several members with the role, the first whose server answers
-    is used. On a member's host the login is its agent's, where its configuration can be read; --username, PG* variables
-    and the password file work as with psql. Of several statements the last result is shown.
+    The SQL runs on the leader, unless --role or --member is given. If several members have the role, the first that answers
+    is used. On a member's host the agent's login is used, if its configuration is readable. --username, PG* variables and
+    the password file work as with psql. Only the last statement's result is shown.
     """
     if (command is None) == (file is None):
         raise UsageError("give either --command or --file")
@@ -83,7 +83,7 @@ def query(
 def _query_first(
     servers: Sequence[tuple[str, str, int]], role: str | None, login: Login, sql: str, timeout: float
 ) -> QueryResult:
-    """The result of the first server that accepts the connection and has the role. Raises PgctlError with all reasons."""
+    """Runs the SQL on the first server that connects and has the role. Raises PgctlError with every server's reason."""
     problems = []
     for member, host, port in servers:
         try:
@@ -113,7 +113,7 @@ def _wrong_role(session: Session, role: str | None) -> str:
 
 
 def _cell(value: object) -> str:
-    """NULL is empty; other values nearly as psql shows them."""
+    """Formats a value much as psql does. NULL is empty."""
     if value is None:
         return ""
     if isinstance(value, bool):
@@ -123,7 +123,7 @@ def _cell(value: object) -> str:
 
 
 def to_json_value(value: object) -> object:
-    """Numbers stay numbers where JSON keeps their digits; what JSON does not have becomes text."""
+    """Converts a value for JSON. A number stays one if JSON keeps its digits, and what JSON lacks becomes text."""
     if isinstance(value, Decimal):
         return int(value) if value == value.to_integral_value() and abs(value) < 2**53 else str(value)
     if isinstance(value, float) and not math.isfinite(value):
@@ -140,7 +140,7 @@ def to_json_value(value: object) -> object:
 
 
 def render(result: QueryResult, show: Callable[[object], str] = _cell) -> CommandOutput:
-    """The result as output, or the command tag of a statement without one. `show` writes a value in a table."""
+    """Returns the rows as output, or the command tag if there are none. `show` formats a value for a table."""
     if not result.columns:
         return CommandOutput((result.status,), Table(("Status",), ((result.status,),)), {"status": result.status})
     value = [dict(zip(result.columns, map(to_json_value, row), strict=True)) for row in result.rows]

@@ -69,7 +69,7 @@ def select_settings(cluster: Cluster, effective: bool) -> Mapping[str, object]:
 
 
 def render(document: Mapping[str, object], output_format: Format) -> str:
-    """The settings with sorted keys. Raises PgctlError for more than can be written as YAML within a second or two."""
+    """Formats the settings with sorted keys. Raises PgctlError if YAML would take more than a second or two."""
     if output_format is Format.YAML:
         size = len(cluster_documents.write_config(document))
         if size > _LARGEST:

@@ -20,7 +20,7 @@ _COLUMNS = ("Member", "Agent", "PostgreSQL", "Problem")
 def version(context: CommandContext, cluster: str | None, members: tuple[str, ...]) -> ExitCode:
     """Show the version of this program, or of each member.
 
-    When a cluster is named: the versions of its agents and servers.
+    If a cluster is named, the command shows the versions of its agents and servers.
     """
     if cluster is None:
         own = pgctl.__version__
@@ -31,7 +31,7 @@ def version(context: CommandContext, cluster: str | None, members: tuple[str, ..
 
 
 def render(statuses: tuple[PeerStatus, ...]) -> CommandOutput:
-    """`a: Patroni 4.1.0 PostgreSQL 16.4`; an agent of pgctl is named as such."""
+    """Returns a line for each member, such as `a: Patroni 4.1.0 PostgreSQL 16.4`."""
     rows = tuple(
         (status.name, status.software, show_version(status.version), "" if status.body else status.problem)
         for status in statuses

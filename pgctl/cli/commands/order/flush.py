@@ -23,7 +23,7 @@ from pgctl.rest import schema
 def flush(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> ExitCode:
     """Cancel a scheduled restart or switchover.
 
-    Restarts are those of all members, or of the members named.
+    `restart` applies to the named members, by default to all.
     """
     what = words[-1] if words else ""
     if what not in choices.FLUSHABLE:
@@ -54,12 +54,12 @@ def _cancel_restarts(context: CommandContext, members: tuple[Member, ...], force
 
 
 def _accept_missing(result: MemberResult) -> MemberResult:
-    """404: it is not scheduled any more."""
+    """Treats 404 as success: nothing is scheduled any more."""
     return result._replace(outcome=RequestOutcome.ALREADY) if result.status == 404 else result
 
 
 def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResult:
-    """Through an agent; where none answers, in the store itself."""
+    """Cancels the switchover through an agent, or in the store itself if no agent answers."""
     request = cluster.failover_request
     if request is None or not (request.scheduled_at or request.schedule_fault):
         return MemberResult(cluster.scope, RequestOutcome.ALREADY, "no switchover is scheduled")

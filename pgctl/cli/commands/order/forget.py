@@ -1,4 +1,4 @@
-"""`pgctl forget`: nothing is kept any more for a member that is gone for good."""
+"""`pgctl forget`: release everything that the cluster keeps for a member that is gone for good."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,7 +20,7 @@ from pgctl.spelling import did_you_mean
 
 _ASK_WITHIN = 3.0
 _AFTER_LEASE = 10.0
-"""Seconds beyond the `ttl` in which every store lets go of a member's key."""
+"""Seconds beyond the `ttl` within which every store deletes a member's key."""
 
 
 @options.command("forget")
@@ -29,8 +29,8 @@ _AFTER_LEASE = 10.0
 def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> ExitCode:
     """Forget a member that is gone for good, and drop its replication slot.
 
-    Without it the other servers keep the WAL that the member lacks for another `member_slots_ttl`. Stop its agent and its
-    server first: a member that still runs is refused.
+    Otherwise the other servers keep the WAL that the member lacks for another `member_slots_ttl`. Stop its agent and its
+    server first: the command refuses a member that still runs.
     """
     etcd = context.own_etcd
     witnesses = {vote.name for vote in votes.read(context, etcd)} & set(words[-1:]) if etcd else set()
@@ -75,7 +75,7 @@ def _forget_vote(context: CommandContext, etcd: Mapping[str, object], name: str,
 
 
 def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
-    """Names of members, also of those that are gone. Of some the slot alone is known, which is not spelt as the name."""
+    """Returns the names of current and former members, and the `words` whose slot is retained. A slot's name may differ."""
     slots = cluster.status.retain_slots
     return target.registered(cluster) | {word for word in words if slot_name(word) in slots}
 
@@ -95,22 +95,20 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
     if cluster.leader_name in names:
         raise RequestRefused(f"{cluster.leader_name} is the leader", hint="Use `pgctl switchover` first, and then stop it.")
     if cluster.leader_member is None:
-        raise RequestRefused(
-            f"{cluster.scope} has no leader, who would have to drop the slot", hint="`pgctl explain` says why."
-        )
+        raise RequestRefused(f"{cluster.scope} has no leader to drop the slot", hint="`pgctl explain` says why.")
     if cluster.settings.pause:
         raise RequestRefused("no slot is dropped in maintenance mode", hint="Use `pgctl resume` first.")
 
 
 def _ask(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
-    """The answers of all members, those to forget among them."""
+    """Asks all members for their status, including those to forget."""
     members = [member for member in health.with_silent(cluster) if member.api_url]
     calls = [member_orders.request(member, "GET", schema.STATUS) for member in members]
     return context.client.call_all(calls, budget=context.budget(_ASK_WITHIN))
 
 
 def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[CallResult]) -> Mapping[str, str]:
-    """Name → why that member cannot be gone: its agent answers, or its server streams from another member."""
+    """Returns name → why that member is not gone: its agent answers, or its server streams from another member."""
     found: dict[str, str] = {}
     for answer in answers:
         if answer.response is None:
@@ -126,9 +124,9 @@ def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[Call
 
 
 def _await_keys(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
-    """Waits until the members' keys have run out with their leases, which only a member that is gone lets happen.
+    """Waits until the members' keys expire with their leases, which proves that no agent renews them.
 
-    Raises RequestRefused when one stays.
+    Raises RequestRefused if a key stays.
     """
 
     def left(cluster: Cluster) -> str:
@@ -146,7 +144,7 @@ def _await_keys(context: CommandContext, cluster: Cluster, names: Sequence[str])
 
 
 def explain_result(name: str, result: MemberResult) -> MemberResult:
-    """The leader's answer, as that of the member it is about."""
+    """Turns the leader's answer into the result for the forgotten member."""
     if result.status == 501:
         text = f"{result.member} runs Patroni, or an older pgctl, and keeps the slot for `member_slots_ttl`"
         return MemberResult(name, RequestOutcome.REFUSED, text, result.status)

@@ -14,8 +14,8 @@ from pgctl.model.cluster import Cluster
 def pause(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
     """Turn automatic failover off (maintenance mode).
 
-    Until `pgctl resume` servers are started, stopped and promoted only by order. The agents follow at once
-    as a rule; --wait waits for all of them.
+    Until `pgctl resume`, servers are started, stopped and promoted only by order. The agents usually follow at once; --wait
+    waits for all of them.
     """
     return run(context, cluster, True, wait)
 
@@ -41,7 +41,7 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
 
 
 def _wait(context: CommandContext, cluster: Cluster, paused: bool) -> tuple[str, ...]:
-    """Waits until every agent has followed; the members whose agents have not in time."""
+    """Waits until every agent has applied the mode. Returns the members that have not done so in time."""
 
     def late(now: Cluster) -> tuple[str, ...]:
         if now.settings.pause is not paused:

@@ -1,4 +1,4 @@
-"""`pgctl recover`: back to an earlier moment."""
+"""`pgctl recover`: point-in-time recovery."""
 
 from datetime import datetime
 
@@ -34,9 +34,9 @@ def recover(
 ) -> ExitCode:
     """Take a cluster back to an earlier moment, or fetch rows from there.
 
-    One member is restored from a base backup and the archived WAL while the cluster goes on. Then it takes the lead, and
-    what was written since that moment is gone for the cluster; it is kept on the former leader. With --only the member can
-    be read from instead, until `pgctl reinit` makes it a standby again.
+    One member is restored from a base backup and the archived WAL while the cluster keeps running. Then it takes the lead,
+    and the cluster loses what was written since that moment. The former leader keeps a copy of that data. With --only the
+    member is opened for reading instead, until `pgctl reinit` makes it a standby again.
     """
     if only and name is None:
         raise UsageError("--only needs --member", hint="Name a member that the cluster can do without.")
@@ -78,7 +78,7 @@ def recover(
 
 
 def _finish(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
-    """`before`: the cluster as the former leader led it."""
+    """Prints the result. `before` is the cluster under its former leader."""
     line = f"{before.scope} is back at {times.to_text(to)}, and {member.name} leads"
     value = {"cluster": before.scope, "member": member.name, "to": times.to_text(to), "result": "recovered"}
     context.print_output(formats.single_result(line, value))

@@ -53,7 +53,7 @@ def reinit(
 
 
 def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]:
-    """Only members that are named, and never the leader. Raises PgctlError."""
+    """Returns the named members. Raises PgctlError if none is named, or one is the leader."""
     if not names:
         standbys = [member.name for member in target.select_members(cluster, role="replica")]
         raise UsageError("no member is named", hint=f"Standbys of {cluster.scope}: {', '.join(standbys) or 'none'}.")
@@ -66,7 +66,7 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
 
 
 def explain_result(result: MemberResult) -> MemberResult:
-    """A copy that has begun may yet fail."""
+    """Reports an accepted order as started, because the copy may still fail."""
     if result.outcome is RequestOutcome.DONE:
         return MemberResult(result.member, RequestOutcome.STARTED, "--wait tells how it ends", result.status)
     if result.outcome is RequestOutcome.FAILED and result.text.endswith("already in progress"):
@@ -75,7 +75,7 @@ def explain_result(result: MemberResult) -> MemberResult:
 
 
 def compare(before: PeerStatus, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
-    """`before` is the member's status before the request: while the same server still runs, nothing has begun."""
+    """Returns a member's progress. `before` is its status before the request: while that server runs, nothing has begun."""
     if not now.body:
         return RequestOutcome.UNKNOWN, f"does not answer ({now.problem})" if now.problem else "does not answer"
     if job := member_orders.job(explanation):

@@ -16,7 +16,7 @@ from pgctl.rest import schema
 def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> ExitCode:
     """Make members read their configuration files again.
 
-    All members, or those named, at the same time.
+    The named members, by default all, reload at the same time.
     """
     cluster, names = target.read_target(context, words)
     members = target.select_members(cluster, names, role)
@@ -29,7 +29,7 @@ def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bo
 
 
 def explain_result(result: MemberResult) -> MemberResult:
-    """Agents answer 202, or 200 when there is nothing to apply. Patroni's are done a moment later."""
+    """Reports 202 as done. Agents answer 202, or 200 when there is nothing to apply. Patroni reloads a moment later."""
     if result.outcome is RequestOutcome.SCHEDULED:
         text = "reads its file again now" if result.text == "reload scheduled" else result.text
         return result._replace(outcome=RequestOutcome.DONE, text=text)

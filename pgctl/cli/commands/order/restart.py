@@ -65,9 +65,9 @@ def restart(
 ) -> ExitCode:
     """Restart the servers, the leader's last.
 
-    Those of all members, or of the members named, one after another. A member that does not answer is skipped. If a
-    server does not start again, the rest are not restarted. For cron: `pgctl restart --pending --force` prints nothing
-    unless something went wrong.
+    The named members, by default all, restart one after another. A member that does not answer is skipped. If a server does
+    not start again, the rest are not restarted. For cron: `pgctl restart --pending --force` prints nothing unless something
+    went wrong.
     """
     at = times.parse(scheduled, context.local_time())
     wanted = RestartOptions(scheduled_at=at, **options)
@@ -100,8 +100,10 @@ def _check_timeout(text: str | None) -> None:
 
 
 def select_members(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> tuple[Member, ...]:
-    """The members in the order of their restarts. Raises UsageError for a time in maintenance mode, or with a switchover,
-    and RequestRefused where a switchover would not do.
+    """Returns the members in the order of their restarts.
+
+    Raises UsageError for --scheduled in maintenance mode or with --switchover. Raises RequestRefused if a parameter requires
+    the leader to restart without a switchover.
     """
     if options.scheduled_at is not None and options.switchover:
         raise UsageError("--switchover and --scheduled exclude each other", hint="Schedule a `pgctl switchover`.")
@@ -121,13 +123,13 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
 
 
 def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
-    """Standbys by name, then the leader; the leader first where a setting shrinks that no standby may have less of."""
+    """Sorts standbys by name, then the leader. The leader comes first if a parameter is `shrinking`."""
     leader_first = bool(shrinking(cluster.leader_member))
     return tuple(sorted(members, key=lambda member: ((member.name == cluster.leader_name) != leader_first, member.name)))
 
 
 def shrinking(leader: Member | None) -> tuple[str, ...]:
-    """Parameters for which the leader has to restart first."""
+    """Returns the parameters that are about to be lowered, and that must not be lower on a standby than on the leader."""
     reasons = leader.pending_restart_reason if leader else ()
     return tuple(reason.name for reason in reasons if _shrinks(reason.name, reason.old, reason.new))
 
@@ -172,7 +174,7 @@ def _forecast(context: CommandContext, cluster: Cluster, members: Sequence[Membe
 def _restart(
     context: CommandContext, cluster: Cluster, members: Sequence[Member], options: RestartOptions
 ) -> list[MemberResult]:
-    """One after another; each result is printed as it comes."""
+    """Restarts the members one after another, and prints each result."""
     settings = cluster.settings
     start_timeout = parse_seconds(options.timeout) if options.timeout else settings.primary_start_timeout
     timeout = member_orders.longest_restart(settings, start_timeout)
@@ -202,12 +204,11 @@ def _restart_in_turn(
     timeout: float,
     others: set[str],
 ) -> MemberResult:
-    """Restarts one server at a time, also if other users order restarts. With `pending`, a member that restarts already is
-    waited for.
+    """Restarts a member once no other server restarts. With `pending` it waits for a member that is already restarting.
 
-    Runs that begin at the same time, such as cron's on each host, so go through the members together: each run asks the same
-    member, which restarts once, and answers the others that nothing is pending any more. `others` are the members that this
-    run saw restart without its order.
+    Runs that begin at the same time, such as cron jobs on each host, thus go through the members together. Each run asks the
+    same member, which restarts once and tells the other runs that nothing is pending. `others` collects the members that
+    this run saw restart by another order.
     """
     until = context.clock.now() + timeout
     while True:
@@ -228,7 +229,7 @@ def _restart_in_turn(
 
 
 def _await_others(context: CommandContext, scope: str, until: float, others: set[str]) -> str:
-    """Waits until no server restarts; returns the members that are not up in time, or none if the store is away."""
+    """Waits until no server restarts. Returns a member that is not up in time, or "", also if the store does not answer."""
     while True:
         try:
             cluster = context.read_cluster(scope)
@@ -256,7 +257,7 @@ def request_body(options: RestartOptions) -> dict[str, object]:
 
 
 def explain_result(result: MemberResult, options: RestartOptions) -> MemberResult:
-    """The answer in clearer words. Conditions that are not met leave nothing to do, which is no failure."""
+    """Rewords an answer. Unmet conditions leave nothing to do, which is not a failure."""
     if result.outcome is RequestOutcome.SCHEDULED and options.scheduled_at:
         return result._replace(text=f"restarts at {times.to_text(options.scheduled_at)}")
     if result.status == 503 and "conditions are not satisfied" in result.text:
@@ -267,6 +268,6 @@ def explain_result(result: MemberResult, options: RestartOptions) -> MemberResul
 
 
 def left_down(result: MemberResult) -> bool:
-    """The server was stopped and is not up again, as far as is known."""
+    """Whether the server may have been stopped and not started again."""
     failed = "restart failed" in result.text or "still starting" in result.text
     return (result.outcome is RequestOutcome.FAILED and failed) or result.outcome is RequestOutcome.UNKNOWN

@@ -24,7 +24,7 @@ _INTERVAL = 5.0
 
 
 class RoleChange(NamedTuple):
-    """What the cluster's leader becomes, and the setting standby_cluster for that: None for a cluster of its own."""
+    """The leader's new role, and the new value of the setting standby_cluster. None makes the cluster independent."""
 
     action: str
     leader_role: Role
@@ -87,7 +87,7 @@ def run(context: CommandContext, name: str | None, change: RoleChange, force: bo
 
 
 def check_possible(cluster: Cluster, change: RoleChange) -> None:
-    """Raises RequestRefused."""
+    """Raises RequestRefused if the cluster already follows another primary, has no leader, or is paused."""
     refused = f"no {change.action} of {cluster.scope}"
     current = cluster.settings.standby_cluster
     if change.section is not None and current is not None:
@@ -104,7 +104,7 @@ def check_possible(cluster: Cluster, change: RoleChange) -> None:
 
 
 def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
-    """What will happen."""
+    """Returns the steps to show before the confirmation."""
     leader = cluster.leader_name
     if change.section is not None:
         section = ", ".join(f"{key} {value}" for key, value in change.section.items())
@@ -126,7 +126,7 @@ def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
 
 
 def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str]:
-    """The last reading, and what has not happened in time."""
+    """Follows the change. Returns the last reading, and what has not happened in time."""
     phases, waiting_for = partial(describe_phases, cluster, change), partial(find_missing, cluster, change)
     following = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
     stop_timeout = _STOP_TIMEOUT if change.section is not None else 0
@@ -140,7 +140,7 @@ def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tu
 
 
 def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[str, ...]:
-    """Sentences that hold now."""
+    """Returns a sentence for each phase that has been reached."""
     leader = now.leader_member
     if leader is None:
         return ("no member holds the lease",)
@@ -153,7 +153,7 @@ def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[
 
 
 def find_missing(before: Cluster, change: RoleChange, now: Cluster) -> str:
-    """What has not happened yet, in words; empty when all has."""
+    """Returns what has not happened yet, or "" when the change is complete."""
     leader = now.leader_member
     if leader is None or not change.is_complete(leader):
         return f"a {change.leader_title}"

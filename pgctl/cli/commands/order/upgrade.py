@@ -28,7 +28,7 @@ from pgctl.model.upgrade import BACK
 _OTHER_WAY = " With --in-place nothing is in the way; writes then wait for some seconds."
 
 _BY_HAND = 3
-"""Lines that need no script."""
+"""--check suggests the script of --sql only if it has more lines than this."""
 
 
 @options.command("upgrade")
@@ -46,7 +46,7 @@ _BY_HAND = 3
 @click.option("--finish", is_flag=True, help="End the way back, and remove what is kept of the former major version.")
 @options.dry_run
 @options.force
-@click.option("-U", "--username", metavar="NAME", help="With --to: who looks into the databases.  [default: as psql]")
+@click.option("-U", "--username", metavar="NAME", help="With --to: the role that reads the databases.  [default: as psql]")
 @click.option("--password", "ask_password", is_flag=True, help="Ask for the password.")
 @click.option("--json", "as_json", is_flag=True, help="The same as -f json.")
 def upgrade(
@@ -67,9 +67,9 @@ def upgrade(
 ) -> ExitCode:
     """Have all servers run the minor version that is installed on their hosts.
 
-    The standbys restart one by one, each once all others stream; then the lead moves, and the former leader's server
-    comes back as a standby. Then etcd on these hosts does the same, where `pgctl setup` has made it. A run that was cut
-    short is gone on with by the next one.
+    The standbys restart one by one, each once all others stream. Then a switchover restarts the leader's server as a
+    standby. If `pgctl setup` made the cluster, etcd on these hosts restarts in the same way. If a run is interrupted, the
+    next one continues it.
 
     With --to the cluster gets a later major version. --check names what stands in the way, and ends with 1 if anything does.
     """
@@ -165,7 +165,7 @@ def _back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool)
 
 
 def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run: bool, force: bool) -> ExitCode:
-    """Asks people alone: scripts have always done without --force here."""
+    """Removes the remains of the former version. It asks only on a terminal, because scripts call it without --force."""
     plan = major.forecast_finish(cluster, read.read_hosts(context, cluster))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
@@ -194,7 +194,7 @@ def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) 
         return context.print_output(forecast.render(cluster.scope, told))
     if plan.objections:
         raise RequestRefused(
-            "nothing was restarted", detail="; ".join(plan.objections), hint="All members have to be well: `pgctl doctor`."
+            "nothing was restarted", detail="; ".join(plan.objections), hint="All members must be healthy: `pgctl doctor`."
         )
     if not force:
         context.print_message(*told.steps)
@@ -206,7 +206,7 @@ def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) 
 
 
 def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
-    """Five lines an obstacle, and the sum; for programs a list of them."""
+    """Returns five lines for each obstacle and the totals, or for programs a list of obstacles."""
     lines = [line for each in found for line in _lines(each)]
     sums = [f"{way}: {_errors(len(checks.in_the_way(found, way)))}" for way in (Way.LIVE, Way.IN_PLACE)]
     lines.append(f"{reading.scope} to PostgreSQL {reading.to}, {', '.join(sums)}")
