@@ -271,6 +271,8 @@ def guard(run_dir: str, data_dir: str, lock: int, file: int) -> None:
         fence.act(record, now)
         latest = record if due(record, now) == NOTHING else read_record(file, boot) or record
         if not agent.lives(latest):
+            if (read_record(file, boot) or latest).sequence != latest.sequence:
+                continue  # the agent may have armed the fence between our read and its death
             if os.path.exists(f"{run_dir}/{WATCHDOG}") and idle(latest, now_ns(), data_dir, fence.program):
                 close_watchdog(run_dir)
             if over(latest, now_ns(), fence):

@@ -65,7 +65,7 @@ class FencedServer:
         self.run = root / "run"
         self.data.mkdir()
         self.run.mkdir()
-        self.started: list[subprocess.Popen[bytes]] = []
+        self.started: list[subprocess.Popen] = []
 
     def server(self, mode: str) -> subprocess.Popen[bytes]:
         process = subprocess.Popen([sys.executable, "-S", "-c", POSTMASTER, mode], cwd=self.data)
@@ -95,8 +95,8 @@ def fenced(tmp_path: Path) -> Iterator[FencedServer]:
     fenced = FencedServer(tmp_path)
     yield fenced
     for process in fenced.started:
-        process.kill()
-        process.wait()
+        with process:  # which closes its pipes: a leak would fail a later test, with a ResourceWarning
+            process.kill()
     if (fenced.data / "child").exists() and signals.started(fenced.child):
         os.kill(fenced.child, signal.SIGKILL)
     if (fenced.run / "fence").exists() and signals.started(fenced.fence_pid()):
@@ -271,6 +271,7 @@ class Agent:
             stdout=subprocess.PIPE,
             text=True,
         )
+        fenced.started.append(self.process)
         self.armed = self.answer() == "True"
 
     def answer(self) -> str:
@@ -300,15 +301,29 @@ def test_a_killed_agent_leaves_a_fence_that_acts_and_then_ends(fenced: FencedSer
     assert eventually(lambda: signals.started(fence) == 0)
 
 
+def test_a_fence_that_is_armed_during_a_look_outlives_its_agent(fenced: FencedServer) -> None:
+    """The agent arms it and dies after the fence has read the record, and before it looks for the agent."""
+    server = fenced.server("obedient")
+    pid_file = fenced.data / "postmaster.pid"
+    real = pid_file.rename(fenced.data / "real.pid")
+    os.mkfifo(pid_file)
+    agent = Agent(fenced)
+    with open(pid_file, "wb"):  # holds the fence in its first look
+        agent.tell("arm 2.5")
+        agent.end()
+        real.rename(pid_file)
+    assert eventually(lambda: server.poll() is not None)
+
+
 def test_an_agent_that_comes_back_in_time_adopts_fence_and_deadline(fenced: FencedServer) -> None:
     server = fenced.server("obedient")
     first = Agent(fenced)
-    first.tell("arm 4")
+    first.tell("arm 120")
     fence = fenced.fence_pid()
     first.end()
     second = Agent(fenced)
     assert second.armed
-    second.tell("arm 4")
+    second.tell("arm 120")
     assert fenced.fence_pid() == fence and signals.started(fence)
     assert server.poll() is None
     second.tell("disarm")
