@@ -69,12 +69,10 @@ class PoolerWorker:
     def _resume(self, poolers: Iterable[Pooler]) -> None:
         self._given_up.set()
         self._paused, self._given_up = (), threading.Event()
-        self._threads = tuple(
-            threading.Thread(target=self._keep_resuming, args=(pooler, self._given_up), name="pooler", daemon=True)
-            for pooler in poolers
-        )
-        for thread in self._threads:
+        for pooler in poolers:
+            thread = threading.Thread(target=self._keep_resuming, args=(pooler, self._given_up), name="pooler", daemon=True)
             thread.start()
+            self._threads = (*filter(threading.Thread.is_alive, self._threads), thread)
 
     def _keep_resuming(self, pooler: Pooler, given_up: threading.Event) -> None:
         self._server.callback_ended(_CALLBACK_WITHIN)

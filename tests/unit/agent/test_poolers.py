@@ -1,5 +1,6 @@
 """Poolers are paused right before a primary stops, and none stays paused, whoever dies or is held up."""
 
+import threading
 from collections.abc import Iterator
 
 import pytest
@@ -56,8 +57,22 @@ def test_a_pooler_that_does_not_answer_is_asked_again(server: FakeServer, worker
 
 
 def test_a_pause_ends_what_still_resumes(server: FakeServer, worker: PoolerWorker) -> None:
-    server.fails[RESUMED] = [ServerError("no answer") for _ in range(100_000)]
+    server.fails[RESUMED] = [ServerError("no answer")] * 100_000
     worker.tell("on_start", "primary")
     assert eventually(lambda: len(server.calls) > 1)
     worker.pause(lambda: True)
     assert server.calls[-1] == "pause poolers"
+
+
+def test_a_pause_waits_for_an_earlier_resume_that_is_still_on_its_way(server: FakeServer, worker: PoolerWorker) -> None:
+    server.holds[RESUMED] = slow = threading.Event()
+    worker.tell("on_start", "primary")
+    assert eventually(lambda: server.calls == [RESUMED])
+    worker.resume()  # nothing was paused, so this starts no thread
+    pausing = threading.Thread(target=worker.pause, args=(lambda: True,))
+    pausing.start()
+    pausing.join(0.2)
+    early = list(server.calls)
+    slow.set()
+    pausing.join(5)
+    assert (early, server.calls) == ([RESUMED], [RESUMED, "pause poolers"])
