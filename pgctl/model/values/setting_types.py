@@ -69,11 +69,11 @@ def plain_number(kind: Kind, value: object) -> object:
     parse = _PARSERS.get(kind)
     if not isinstance(value, str) or kind not in MOST:
         return value
-    if (text := value.strip()).isdecimal() and not text.startswith("0"):
-        return int(text)
-    if parse is None or not text[-1:].isalpha():
-        return value
     try:
+        if (text := value.strip()).isdecimal() and not text.startswith("0"):
+            return int(text)  # Python refuses more than 4300 digits
+        if parse is None or not text[-1:].isalpha():
+            return value
         number = parse(value)
         return int(number) if number == int(number) else number
     except (ValueError, OverflowError):

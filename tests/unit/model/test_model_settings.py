@@ -225,3 +225,9 @@ def test_the_table_and_the_settings_have_the_same_names() -> None:
 def test_what_is_no_number_is_not_called_too_large():
     assert settings.unusable({"ttl": "at most"}) == ("ttl must be a whole number of seconds, not at most",)
     assert settings.unusable({"ttl": 99999999}) == ("ttl must be at most 3600, not 99999999",)
+
+
+def test_a_text_of_more_digits_than_python_converts_is_refused():
+    document = {"ttl": "1" * 5000}
+    assert len(settings.unusable(document)) == 1
+    assert settings.usable(document, {"ttl": 20}) == {"ttl": 20}
