@@ -116,14 +116,14 @@ class Loop:
         now = self._services.clock.now()
         self._recent.append(now)
         self._lease_renewer.note_progress(LoopProgress(self._driver.settings, now, self._last_cycle))
-        self._ensure_fence()
-        if self._reload_requested:
-            self._read_configuration()
-        view = self._services.published_state.last_view
-        if self._decided and (command := self._services.command_queue.take()):
-            self._executor.execute(command, view)
-        self._executor.begin_scheduled(view)
         try:
+            self._ensure_fence()
+            if self._reload_requested:
+                self._read_configuration()
+            view = self._services.published_state.last_view
+            if self._decided and (command := self._services.command_queue.take()):
+                self._executor.execute(command, view)
+            self._executor.begin_scheduled(view)
             self._after(self._cycle())
         except Exception as error:  # noqa: BLE001 - whatever it is, the loop must go on; without progress the lease ends
             self._log_bug(error)

@@ -106,7 +106,7 @@ class CommandExecutor:
         return None if self.scheduled is None else max(0.05, scheduled_restart.instant(self.scheduled) - self._clock.wall())
 
     def execute(self, command: Command, view: View) -> None:
-        """Carries a command out as far as is possible at once, and answers it now or later. Raises no PgctlError."""
+        """Carries a command out as far as is possible at once, and answers it now or later. Never raises."""
         log.info("%s %s was requested", command.method, command.path)
         try:
             self._until = Instant(self._clock.now() + view.settings.ttl / 3)
@@ -119,6 +119,9 @@ class CommandExecutor:
             answer = Reply(400, str(error))
         except PgctlError as error:
             answer = Reply(503, str(error))
+        except Exception:
+            log.exception("an unexpected error in %s", command.path)
+            answer = Reply(500, "internal error: the member's log has the details")
         if answer is not None:
             command.reply(answer)
 

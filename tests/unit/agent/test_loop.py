@@ -77,6 +77,23 @@ def test_a_bug_is_told_once_with_its_traceback_and_no_progress_is_noted(
     assert agent.lease_renewer.noted[-1].last_cycle > done
 
 
+def test_a_bug_in_a_command_is_answered_and_the_cycle_runs(agent: LoopingAgent) -> None:
+    replies: list[Reply] = []
+    agent.loop.turn()
+    done = agent.cycles
+    agent.command_queue.put(Command("POST", "/forget", {}, {}, "forget", replies.append))  # the body lacks its member
+    agent.loop.turn()
+    assert [reply.status for reply in replies] == [500] and agent.cycles > done
+
+
+def test_a_bug_in_a_reload_does_not_end_the_loop(agent: LoopingAgent, caplog: pytest.LogCaptureFixture) -> None:
+    agent.reloads = None
+    agent.loop.ask_reload()
+    agent.loop.turn()
+    agent.loop.turn()
+    assert "AttributeError" in caplog.text and agent.published_state.read().decision is not None
+
+
 def test_a_cycle_cut_short_is_progress_and_is_tried_again(agent: LoopingAgent) -> None:
     agent.shared_store.plan = lambda member, verb: Fault(CallOutcome.REFUSED if verb == "put" else CallOutcome.SERVED)
     agent.thread.start()
