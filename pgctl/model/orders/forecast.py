@@ -190,7 +190,7 @@ def _way_back_ends(cluster: Cluster) -> tuple[str, ...]:
 
 
 def of_reinit(cluster: Cluster, members: Sequence[Member], unready: Mapping[str, str]) -> Forecast:
-    names = {member.name for member in members}
+    names = [member.name for member in members]
     ready = [member for member in members if member.name not in unready]
     steps = [f"{member.name} is stopped, its data is deleted, and copied again." for member in ready]
     left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
