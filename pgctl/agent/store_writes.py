@@ -106,7 +106,7 @@ def _write_journal(services: Services, request: WriteJournal, budget: Seconds) -
     return Answer(reason=answer.reason)
 
 
-def written(write: Callable[[], Applied | Rejected], applied: Callable[[Applied], object] = bool) -> Answer:
+def written(write: Callable[[], Applied | Rejected], applied: Callable[[Applied], object] = lambda _: None) -> Answer:
     """A store's answer as the cycle understands it. `applied` is called for a write that was."""
     try:
         outcome = write()

@@ -67,7 +67,7 @@ class EtcdMembers:
         body = {"peerURLs": [peer_url], "isLearner": True}
         self._change("/cluster/member/add", body, within, lambda: of_host(self.list(), peer_url) is not None)
 
-    def promote(self, member: EtcdMember, within: Seconds) -> None:
+    def give_vote(self, member: EtcdMember, within: Seconds) -> None:
         """Gives a learner its vote as soon as it has caught up."""
         voter = member.id, False
         self._change(

@@ -89,7 +89,7 @@ def join_etcd(
             with _answering(
                 "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` has what it says."
             ):
-                others.promote(mine, _CATCHES_UP)
+                others.give_vote(mine, _CATCHES_UP)
         return others.list()
 
 

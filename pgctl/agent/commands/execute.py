@@ -64,7 +64,7 @@ class CommandExecutor:
         reload: Callable[[], tuple[str, ...]],
         rejected_parameters: Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]],
         begin_long: Callable[[Command], Reply | None],
-        check_set_aside: Callable[[], object] = bool,
+        check_set_aside: Callable[[], object] = lambda: None,
     ) -> None:
         """`begin_long` answers a command that takes long when it is done, or returns why not.
 

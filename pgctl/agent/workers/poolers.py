@@ -29,7 +29,7 @@ _AGAIN = 1.0
 class PoolerWorker:
     """Pausing is done in the caller's thread, a job's; resuming in a thread for each pooler, until it has answered."""
 
-    def __init__(self, server: Server, balancers_know: Callable[[bool], object] = bool) -> None:
+    def __init__(self, server: Server, balancers_know: Callable[[bool], object] = lambda leads: None) -> None:
         """`balancers_know` waits a moment for those before the servers to know that this one leads, or that it does not."""
         self._server = server
         self._balancers_know = balancers_know

@@ -35,7 +35,7 @@ class Steps:
     clock: Clock
     may_write: Callable[[], bool]
     wake: Callable[[], None]
-    cancelled: Callable[[], bool] = bool
+    cancelled: Callable[[], bool] = lambda: False
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
 
     def after(self, seconds: float) -> Instant:
