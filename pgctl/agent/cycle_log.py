@@ -1,4 +1,4 @@
-"""One line a cycle: INFO when the rule or its reason changes, WARNING if it alarms, DEBUG else. Decides nothing."""
+"""Logs one line for each cycle: at INFO when the rule or its reason changes (WARNING for an alarm), else at DEBUG."""
 
 import logging
 import re
@@ -13,7 +13,7 @@ log = logging.getLogger(__name__)
 
 
 class CycleLog:
-    """Remembers the last line. Numbers in a reason do not make it another one; what is wrong with the server does."""
+    """Remembers the last line. A changed number in the reason is no news, but a changed problem of the server is."""
 
     def __init__(self) -> None:
         self._last = ""

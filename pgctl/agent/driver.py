@@ -1,14 +1,14 @@
 """Carries out one request of a cycle: calls a service, and answers applied, rejected or unknown.
 
-It never chooses, retries or skips.
+The driver never chooses, retries or skips a request.
 
-Law. What can make the server writable (`may_write`) is refused unless a live fence is armed and more than the margin is
-left of the lease; taking the lead arms the fence before anything else is done. A write without an answer is answered
-`unknown`: the next reading of the store tells.
+Invariant: a request that can make the server writable is refused unless a live fence is armed and more than the margin of
+the lease is left (`may_write`). Taking the lead arms the fence first. A write that gets no reply is answered `unknown`; the
+next read of the store shows its outcome.
 
-Law. No request takes longer than its budget, whatever it meets: all requests of a cycle share a third of the TTL, and what
-could hang is done in a thread of its own (`workers.timed_calls`). A leader whose disk or name server hangs leads on. What
-was not waited for goes on, and nothing of its kind begins before it has ended.
+Invariant: no request takes longer than its budget. All requests of a cycle share a third of the TTL, and a call that could
+hang runs in its own thread (`workers.timed_calls`). So a leader keeps the lead when its disk or name server hangs. A call
+that timed out keeps running, and no other call in its lane starts before it ends.
 """
 
 import logging
@@ -68,7 +68,7 @@ _POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
 _LEAST = 0.5
 """Seconds that a request gets even when the cycle's time is used up, or a twentieth of a short TTL."""
 _AT_ONCE = (ShowView, AskPeers, AskMembers, KeepLogicalSlots, StartJob, CancelJob, MoveFence, ExtendLead, Quit, RefuseOrder)
-"""Requests that wait for nothing, or for threads of their own. The others have one of these lanes."""
+"""Requests that do not block, or that manage their own threads. Every other request runs in one of the lanes below."""
 _STORE, _SERVER, _QUESTIONS = "the store", "the server", "the question to a server"
 CONFIGURATION, FENCE = "the work on the server's configuration", "the start of the fence process"
 _LANES: Mapping[type[Request[Any]], str] = {
@@ -78,12 +78,12 @@ _LANES: Mapping[type[Request[Any]], str] = {
 
 
 class Driver:
-    """Used by the loop's thread. `quitting` says why the agent is to end, once a cycle has decided so."""
+    """Used by the loop's thread. `quitting` holds the reason once a cycle has decided to end the agent."""
 
     def __init__(self, services: Services, settings: Settings, calls: TimedCalls | None = None) -> None:
         self._services = services
         self.settings = settings
-        """Those of the last reading of the store."""
+        """The settings from the last read of the store."""
         self._calls = calls or TimedCalls()
         self._server, self._server_read_at = ServerState(Phase.HUNG), Instant(0)
         """The server as last read, and when."""
@@ -92,10 +92,10 @@ class Driver:
         self._last_notes: tuple[str, ...] = ()
         self.quitting = ""
         self.writes_conf = False
-        """The last configuration was not waited for: the cycle went on, and the next one is to ask for it again."""
+        """The last write of the configuration timed out. The cycle went on, so the next one must request it again."""
 
     def begin(self) -> None:
-        """A cycle begins: its requests share a third of the TTL, a leader's end in time for an orderly stop."""
+        """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
         lease, until = self._services.lease.read(), self._services.clock.now() + self.settings.ttl / 3
         self._until = Instant(
             min(until, lease.deadline - 2 * leadership.margin(lease, self.settings)) if lease.held else until
@@ -106,7 +106,7 @@ class Driver:
         return leadership.may_write(self._services, self.settings)
 
     def perform(self, request: Request[A]) -> A:
-        """The answer to any request of a cycle, in time."""
+        """Performs a request within the cycle's budget, and returns its answer."""
         if isinstance(request, (ReadCluster, ReadServer, *_AT_ONCE)):
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
@@ -124,22 +124,22 @@ class Driver:
         return answer  # type: ignore[no-any-return]
 
     def wait_for(self, lane: str, work: Callable[[], A], same: object = None) -> A:
-        """What the loop and its commands want besides, in time. Raises ServerError, also when it takes too long."""
+        """Runs work outside a cycle, for a third of the TTL at most. Raises ServerError, also on a timeout."""
         try:
             return self._in_time(lane, work, Seconds(self.settings.ttl / 3), same)
         except StillRunning as error:
             raise ServerError(str(error), hint="Try again later, and look at the load of this host.") from error
 
     def forget_configuration(self) -> None:
-        """It is to be written again, whatever was written before."""
+        """Discards the result of a write that timed out, so that the configuration is written again."""
         self._calls.forget(CONFIGURATION)
 
     def _in_time(self, lane: str, work: Callable[[], A], within: Seconds, same: object = None) -> A:
-        """Raises StillRunning, a little after `within`: what keeps its time by itself says more."""
+        """Raises StillRunning shortly after `within`, so that work with its own timeout can report a better error first."""
         return self._calls.call(lane, work, Seconds(within * 1.1), same)
 
     def _unanswered(self, request: Request[Any], error: Exception) -> Any:
-        """The answer to a request that was not waited for, or that the server here could not fulfil."""
+        """The answer to a request that timed out, or that failed on the local server."""
         late = isinstance(error, StillRunning)
         match request:
             case ReadUpstreamHistory():
@@ -181,7 +181,7 @@ class Driver:
             case HoldLease() | ReclaimLease():
                 return leadership.take(services, request, self.settings, self._budget())
             case RefuseOrder():
-                pass  # the order's executor tells, which looks at the decision
+                pass  # the command executor finds this effect in the decision, and replies
             case ReleaseLease():
                 return leadership.release(services, request, self._budget())
             case StartJob(job):
@@ -236,7 +236,7 @@ class Driver:
         return cluster
 
     def _read_server(self) -> ServerState:
-        """One that cannot be looked at in time hangs, as far as is known; to a leader its last state counts for a TTL."""
+        """Reads the server's state. After a timeout it counts as hung, but a leader uses the last state for one TTL."""
         budget, clock = self._budget(5.0), self._services.clock
         try:
             self._server = self._in_time(_SERVER, partial(self._services.server.probe, budget), budget)
@@ -248,7 +248,7 @@ class Driver:
             return replace(self._server, phase=Phase.HUNG, problem="its state cannot be read: the disk may hang")
 
     def _reading(self) -> Seconds:
-        """A leader that may have to ask the members keeps half of the cycle's time for that."""
+        """The budget for reading the store. In failsafe mode a leader keeps half of the cycle's time to ask the members."""
         asks = self.settings.failsafe_mode and self._services.lease.read().held
         return self._budget(min(self.settings.retry_timeout, self.settings.ttl / 6) if asks else None)
 
@@ -264,14 +264,14 @@ class Driver:
     def _start(self, job: Job) -> Answer:
         if job.makes_writable and not self.may_write():
             return Answer(EffectOutcome.REJECTED, "the lease has nearly expired, or the fence process is not running")
-        if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):  # it could write what the job has just replaced
+        if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):  # a late write could overwrite the job's files
             return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} goes on")
         self.forget_configuration()
         refusal = self._services.jobs.start(job)
         return Answer(EffectOutcome.REJECTED, refusal) if refusal else APPLIED
 
     def _warn_once(self, what: str, text: str) -> None:
-        """Logs a text once, whatever positions it names."""
+        """Logs a warning once. Texts that differ only in WAL positions count as the same."""
         same = _POSITION.sub("", text)
         if self._last_warnings.get(what) != same:
             self._last_warnings[what] = same

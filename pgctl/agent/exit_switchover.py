@@ -1,8 +1,7 @@
-"""Before a leader's agent ends it requests a switchover, so that writes wait for a moment only and nothing is lost.
+"""Requests a switchover before a leader's agent ends, so that writes pause only briefly and nothing is lost.
 
-The loop goes on meanwhile, and does all the work; this module only says when the agent may end. That is at once where no
-other member could take over or the cluster is paused, and in any case after `LONGEST`: an agent that is told to end ends.
-What is still to be done then, `shutdown` does.
+The loop keeps running and does the switchover; this module only says when the agent may end. It may end at once if no other
+member could take over or the cluster is paused, and always after `LONGEST`. `shutdown` then does the rest.
 """
 
 import logging
@@ -15,7 +14,7 @@ from pgctl.units import Instant
 log = logging.getLogger(__name__)
 
 LONGEST = 20.0
-"""Seconds; service managers lose patience after 30 at the earliest."""
+"""Seconds. Service managers wait at least 30 s before they kill a process."""
 
 
 class ExitSwitchover:
@@ -35,7 +34,7 @@ class ExitSwitchover:
         return now >= self._until
 
     def _request(self, now: Instant) -> Instant:
-        """Requests the switchover; until when it is waited for."""
+        """Requests the switchover, and returns the deadline for it."""
         log.info("this agent was told to stop while its member leads: switching over first")
         until = Instant(now + LONGEST)
         self._services.command_queue.put(

@@ -1,8 +1,8 @@
 """Takes, extends and gives up the lead: the lease, the promise, the fence and the watchdog change together only here.
 
-Law. Taking the lead arms the fence before anything else is done, for a server that takes writes even before the key is
-asked for, and is refused without a live fence, or while this member is bound by a promise. A lead whose giving up was
-not answered counts as given up: others may have it by now.
+Invariant: taking the lead arms the fence first. If the server already accepts writes, the fence is armed even before the key
+is requested. The lead is refused without a live fence, or while a promise binds this member. A release that gets no reply
+counts as done, because another member may lead by now.
 """
 
 import logging
@@ -64,7 +64,7 @@ def take(services: Services, request: HoldLease | ReclaimLease, settings: Settin
         answer = _ask_for_key(services, request, settings, budget)
     finally:
         services.promise.end_attempt()
-    if not armed and answer.outcome is EffectOutcome.REJECTED:  # there is no lease to guard, and certainly none on its way
+    if not armed and answer.outcome is EffectOutcome.REJECTED:  # no lease exists, and none can arrive late
         services.fence.disarm()
     return answer
 
@@ -93,7 +93,7 @@ def release(services: Services, request: ReleaseLease, budget: Seconds) -> Answe
 
 
 def compare(services: Services, leader: Leader | None) -> None:
-    """After a reading: a lead without its key has ended; one that rests on promises only when another member leads."""
+    """After a read of the store: ends a lead whose key is gone. A failsafe lead ends only when another member leads."""
     lease = services.lease.read()
     promised = lease.failsafe and (leader is None or leader.name == services.name)
     if lease.held and not promised and not (leader and leader.mine):
@@ -113,7 +113,7 @@ def move_fence(services: Services, settings: Settings, *, armed: bool) -> Answer
 
 
 def arm(services: Services, settings: Settings) -> None:
-    """All guards of a lead that is held: the kernel's first, since with it the lead is believed to end earlier."""
+    """Arms watchdog and fence for a lead that is held. The watchdog comes first, because it shortens the lead."""
     services.watchdog.arm(settings.ttl)
     believed = services.watchdog.extend(services.lease.read().deadline, settings.ttl)
     services.lease.limit(believed, settings_table.margin(services.watchdog.lead_duration(settings.ttl)))
@@ -122,7 +122,7 @@ def arm(services: Services, settings: Settings) -> None:
 
 
 def disarm(services: Services) -> None:
-    """Nothing of ours can write, or the operator wants it so."""
+    """Disarms fence and watchdog. Only if the server cannot write, or the operator asks."""
     services.fence.disarm()
     services.watchdog.close()
 
@@ -133,7 +133,7 @@ def _opens(watchdog: Watchdog, ttl: float) -> bool:
 
 
 def check_watchdog(services: Services, settings: Settings) -> str:
-    """Before a cycle: a leader whose device was lost, or allowed again, opens it. Why a required one cannot be used."""
+    """Before a cycle: opens a leader's watchdog if it was lost or enabled again. Returns why a required one is unusable."""
     if not services.fence.armed or not services.lease.read().held:
         return services.watchdog.fault(settings.ttl)
     if not services.watchdog.open:
@@ -147,7 +147,7 @@ def check_watchdog(services: Services, settings: Settings) -> str:
 
 
 def ask_members(services: Services, request: AskMembers, budget: Seconds) -> FailsafeAnswers:
-    """Asks all at once. Only status 200 with the body `Accepted` is consent."""
+    """Asks all members in parallel. Only status 200 with the body `Accepted` counts as consent."""
     sent, body = services.clock.now(), failsafe.write(request.ping)
     results = services.client.call_all([ApiCall(name, url, "POST", schema.FAILSAFE, body) for name, url in request.members],
                                   budget=budget)  # fmt: skip

@@ -1,11 +1,11 @@
-"""When to run a cycle, and what to do with its result. Never two at once; it does not read what a view says.
+"""Decides when a cycle runs, and hands its result on. Runs one cycle at a time, and does not interpret views.
 
-A cycle runs when the loop is woken (a key changed, a command came in, a job ended, the lease was lost), when the postmaster
-exits, when a look at the server shows a change, and when the last decision said to wake. Wakeups during a cycle count once,
-after it, and there are no more than twenty cycles a second.
+A cycle runs when the loop is woken (a key changed, a command arrived, a job ended, the lease was lost), when the postmaster
+exits, when a probe of the server shows a change, and at the time that the last decision set. All wakeups during a cycle
+cause one more cycle. At most twenty cycles run in a second.
 
-Law. Progress is noted only when a cycle came to its end, and the lease is renewed only while there is progress. So an
-unexpected error does not keep a leader in the lead: if it persists, the lease is lost, and the fence stops the server.
+Invariant: only a completed cycle counts as progress, and the lease is renewed only while there is progress. So if an
+unexpected error persists, a leader loses its lease and the fence stops the server.
 """
 
 import logging
@@ -38,7 +38,7 @@ _SHORTEST, _LONGEST = 0.05, 1.0
 
 
 class Backoff:
-    """Seconds to wait after a cycle that did not get to its end: none after the first, then 50 ms doubling to 1 s."""
+    """Seconds to wait after a failed cycle: none after the first, then 50 ms, doubling up to 1 s."""
 
     def __init__(self) -> None:
         self._failures = 0
@@ -75,7 +75,7 @@ class Loop:
         self.memory = Memory(settings=driver.settings)
         self._last_cycle = services.clock.now()
         self._decided = False
-        """Whether a cycle came to its end."""
+        """Whether any cycle has completed."""
         self._recent: deque[Instant] = deque(maxlen=MOST_A_SECOND)
         self._backoff = Backoff()
         self._wake_at = Instant(0)
@@ -100,7 +100,7 @@ class Loop:
         self._wakeup.set()
 
     def run(self) -> str:
-        """Cycles until `stop`, or until one has decided to end the agent: then why."""
+        """Runs cycles until `stop`, or until a cycle decides to end the agent. Returns that cycle's reason, if any."""
         while not self._may_end() and not self._driver.quitting:
             self._wait()
             if not self._may_end():
@@ -111,7 +111,7 @@ class Loop:
         return self._stopping and self._exit_switchover.done()
 
     def turn(self) -> None:
-        """Runs one cycle, after at most one command. Other commands wait for the next turn, and all for the first cycle."""
+        """Runs at most one command, then one cycle. No command runs before the first cycle has completed."""
         self._wakeup.clear()
         now = self._services.clock.now()
         self._recent.append(now)
@@ -125,7 +125,7 @@ class Loop:
                 self._executor.execute(command, view)
             self._executor.begin_scheduled(view)
             self._after(self._cycle())
-        except Exception as error:  # noqa: BLE001 - whatever it is, the loop must go on; without progress the lease ends
+        except Exception as error:  # noqa: BLE001 - the loop survives any error; without progress the lease ends
             self._log_bug(error)
 
     def _wait(self) -> None:
@@ -143,17 +143,17 @@ class Loop:
                 return
 
     def _unchanged(self) -> bool:
-        """Looks at the server: whether it is as the last cycle left it."""
+        """Probes the server, and returns whether it is unchanged since the last cycle."""
         assert self._watched_view is not None
         try:
             self._driver.begin()
             return upkeep.unchanged(self._watched_view, self._driver.perform(ReadServer()))
-        except Exception as error:  # noqa: BLE001 - the cycle that follows meets it again, and logs it
+        except Exception as error:  # noqa: BLE001 - the next cycle gets the same error, and logs it
             log.debug("a look at the server failed: %r", error)
             return False
 
     def _ensure_fence(self) -> None:
-        """Starts a fence process that died; without one no server may become writable."""
+        """Replaces a dead fence process. Without one no server may become writable."""
         fence = self._services.fence
         if fence.alive():
             self._fence_error_logged = False
@@ -205,7 +205,7 @@ class Loop:
                 return result
 
     def _after(self, result: CycleResult) -> None:
-        """Takes note of a cycle that came to its end, cut short or not."""
+        """Publishes the result of a completed cycle, even one that a failed effect cut short, and plans the next."""
         view, decision, now = result.view, result.decision, self._services.clock.now()
         self.memory, self._decided = decision.memory, True
         if self._driver.writes_conf:

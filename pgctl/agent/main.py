@@ -1,6 +1,6 @@
 """`pgctl-agent`: arguments, configuration, signals, exit codes. The only module of the agent that exits or prints.
 
-SIGTERM and SIGINT end it in order; SIGHUP reads the configuration again.
+SIGTERM and SIGINT shut the agent down; SIGHUP reloads its configuration.
 """
 
 import logging
@@ -33,7 +33,7 @@ log = logging.getLogger("pgctl.agent")
 
 @dataclass(slots=True)
 class Arguments:
-    """The words of the command line."""
+    """The parsed command line."""
 
     file: str | None = None
     validate_config: bool = False
@@ -42,9 +42,9 @@ class Arguments:
 
 
 def arguments(words: Sequence[str]) -> Arguments:
-    """The command line, parsed; wrong words end the program with 2."""
+    """Parses the command line. Exits with 2 on a usage error."""
     if not words or (len(words) == 1 and not words[0].startswith("-")):
-        return Arguments(words[0] if words else None)  # so agents are started, and need no parser
+        return Arguments(words[0] if words else None)  # the usual start of an agent needs no parser
     import argparse
 
     parser = argparse.ArgumentParser(
@@ -68,7 +68,7 @@ def arguments(words: Sequence[str]) -> Arguments:
 
 
 def main(words: list[str] | None = None) -> int:
-    """Runs the program; the exit code."""
+    """Runs the program, and returns its exit code."""
     chosen = arguments(sys.argv[1:] if words is None else words)
     environment = load.take_environment()
     try:
@@ -93,7 +93,7 @@ def main(words: list[str] | None = None) -> int:
 
 
 def write_private(path: str, text: str) -> None:
-    """Writes a file that its owner alone may read; one that holds something is left as it is. Raises ConfigError."""
+    """Writes a file that only its owner can read. Raises ConfigError, also if the file is not empty."""
     with explained(f"cannot write {path}", kind=ConfigError):
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:
@@ -104,7 +104,7 @@ def write_private(path: str, text: str) -> None:
 
 
 def print_error(error: PgctlError) -> None:
-    """Message, detail and hint on standard error, a line each."""
+    """Prints message, detail and hint to standard error, one line each."""
     print(f"pgctl-agent: error: {error.message}", file=sys.stderr)
     for word, text in (("detail", error.detail), ("hint", error.hint)):
         if text:
@@ -112,7 +112,7 @@ def print_error(error: PgctlError) -> None:
 
 
 def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool) -> int:
-    """Every fault of the configuration, a line each on standard error; warnings alone do not fail. Raises ConfigError."""
+    """Prints every fault of the configuration to standard error. Warnings alone do not fail. Raises ConfigError."""
     document, _, known = load.document(path, environment)
     faults = list(check.faults(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports))
     try:
@@ -126,8 +126,10 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
 
 
 def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Fault]:
-    """What shows only when log, store and server try it. All but a wrong setting are warnings: what they name may be made
-    later than this file. Raises PgctlError where the server cannot be asked.
+    """The faults that show only when the log, the store and the server try the configuration.
+
+    Only a wrong setting is an error. The rest are warnings, because what the file names may be created later. Raises
+    PgctlError if the server cannot be asked.
     """
     try:
         logs.check(configuration.log)
@@ -149,7 +151,7 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
 
 
 def run(path: str | None, environment: Mapping[str, str]) -> int:
-    """The agent's life. Raises PgctlError when it cannot come up."""
+    """Runs the agent until it ends. Raises PgctlError if it cannot start."""
     configuration = local.read(path, environment)
     logs.set_up(configuration.log)
     log.info(

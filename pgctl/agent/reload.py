@@ -1,6 +1,6 @@
-"""What becomes of a configuration that was read again: what can be taken while the agent runs, and what cannot. Pure.
+"""Splits a reloaded configuration into what a running agent can apply and what it cannot. Pure.
 
-The rest stays as it was and is named at every reload, until a new agent takes it.
+The second part keeps its old values, and every reload names it until the agent is restarted.
 """
 
 from dataclasses import replace
@@ -16,7 +16,7 @@ RESTART_AGENT = "restart the agent for it, which on the leader is a switchover"
 
 
 def takeable(fresh: Configuration, last: Configuration) -> tuple[Configuration, tuple[str, ...]]:
-    """`fresh` with all that only a new agent can take as it is in `last`, and the names of what differs there."""
+    """Returns `fresh` with the values of `last` for all that needs a restart, and the names of those that differ."""
     agent = last.agent._replace(tags=fresh.agent.tags)
     postgres = replace(fresh.postgres, data_dir=last.postgres.data_dir, config_dir=last.postgres.config_dir)
     differing = {"name, scope or run_dir": agent != fresh.agent, "data_dir or config_dir": postgres != fresh.postgres}
@@ -25,8 +25,9 @@ def takeable(fresh: Configuration, last: Configuration) -> tuple[Configuration, 
 
 
 def same_store(fresh: StoreSection, last: StoreSection) -> bool:
-    """Whether both mean the same store, with whatever credentials. Of etcd's hosts one that both name is enough: others
-    come and go.
+    """Whether both sections name the same store, ignoring credentials.
+
+    For etcd one common host is enough, because hosts come and go.
     """
     places = [{name: value for name, value in each.options.items() if name not in CREDENTIALS} for each in (fresh, last)]
     named, known = (place.get("hosts") for place in places)

@@ -1,4 +1,4 @@
-"""What the parts of the agent work with: references to what `wiring` constructed, no more."""
+"""References to the objects that `wiring` constructs and the agent's parts use."""
 
 from dataclasses import dataclass
 
@@ -12,7 +12,7 @@ from pgctl.agent.workers.poolers import PoolerWorker
 
 @dataclass(frozen=True, slots=True)
 class Services(SharedServices):
-    """Those of the loop's thread."""
+    """The services of the loop's thread."""
 
     fence: Fence
     watchdog: Watchdog

@@ -1,14 +1,14 @@
-"""An agent's orderly end: stop the server, run on_stop, say how far the log goes, release the leader key, say that it is
-stopped.
+"""Shuts an agent down in order: stops the server, runs on_stop, publishes the end of its WAL, releases the leader key, and
+publishes the member as stopped.
 
-A synchronous standby's agent first asks to be released, so that no commit waits for a server that is gone. The leader is
-woken by the member key and answers at once; one that does not is waited for two loops at most, and then the server is
-stopped all the same, as it must be when the store is away.
+A synchronous standby first asks the leader to release it, so that no commit waits for a stopped server. The change of the
+member key wakes the leader, which answers at once. The agent waits two loops at most and then stops the server anyway, as it
+must when the store is unreachable.
 
-Law. The leader key is given up only after the server is proven stopped; then the fence has nothing left to guard. Where
-the stop cannot be proven, key and fence stay as they are, and the fence does the rest. A member that still leads here found
-no successor to hand over to (`exit_switchover`): the key is left to expire then, which gives a member that comes back the
-time to save what the others lack. A paused cluster's server is left alone, and so is the key.
+Invariant: the leader key is released only after the server is proven stopped; the fence then has nothing left to guard.
+Without that proof key and fence stay, and the fence stops the server. A member that still leads here found no successor
+(`exit_switchover`). Its key is left to expire, which gives a returning member time to save WAL that the others lack. In a
+paused cluster the server and the key are left alone.
 """
 
 import logging
@@ -35,11 +35,11 @@ _STOP_WITHIN = 60.0
 _BUDGET = Seconds(3.0)
 _RELEASE_BUDGET = Seconds(2.0)
 _LOOK = Seconds(0.5)
-"""Time between two readings of the store, should no change of `/sync` be heard of, and between two signs of progress."""
+"""The longest time between two reads of the store, in case the watch misses `/sync`, and between two signs of progress."""
 
 
 def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:
-    """All steps in order. Raises no PgctlError: an agent that was told to end ends."""
+    """Runs all steps in order. Raises no PgctlError, because an agent that was told to stop must end."""
 
     def wait_for_job(longest: float) -> None:
         until = Instant(services.clock.now() + longest)
@@ -47,7 +47,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
             show_progress()
 
     def wait_for_change() -> None:
-        """The store watcher still works: a change of the store ends the wait."""
+        """Waits briefly. The store watcher still runs, so a change in the store ends the wait."""
         services.wakeup.wait(_LOOK)
         services.wakeup.clear()
         show_progress()
@@ -108,7 +108,7 @@ def request_sync_release(services: Services, driver: Driver, pause: Callable[[],
 
 
 def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[float], None]) -> ServerState | None:
-    """What the server is after the stop; None when it still runs. The lease is kept meanwhile."""
+    """Stops the server while the lease is still renewed. Returns its state, or None if it still runs."""
     patience = driver.settings.primary_stop_timeout or _STOP_WITHIN
     if services.server.probe(_BUDGET).running:
         services.jobs.forget(services.jobs.latest())

@@ -1,7 +1,7 @@
-"""One function a write to the store, but for the lead: calls it, and answers applied, rejected or unknown.
+"""Performs a cycle's writes to the store, except those of the leader key, and answers applied, rejected or unknown.
 
-Law. A write without an answer is `unknown`, whether or not it was sent: the next reading of the store tells. Nothing here
-repeats a write.
+Invariant: a write without a reply is `unknown`, whether or not it was sent. The next read of the store shows its outcome.
+Nothing here repeats a write.
 """
 
 import logging
@@ -98,7 +98,7 @@ def _write_history(services: Services, request: WriteHistory, budget: Seconds) -
 
 
 def _write_journal(services: Services, request: WriteJournal, budget: Seconds) -> Answer:
-    """Within a second, and whatever comes of it: the journal is never worth a cycle."""
+    """Writes the journal within a second. A failure is only logged, because the journal must never cut a cycle short."""
     short = Seconds(min(budget, JOURNAL_WITHIN))
     answer = written(lambda: services.store.write_journal(request.journal, expect=request.revision, budget=short))
     if answer.outcome is not EffectOutcome.APPLIED:
@@ -107,7 +107,7 @@ def _write_journal(services: Services, request: WriteJournal, budget: Seconds) -
 
 
 def written(write: Callable[[], Applied | Rejected], applied: Callable[[Applied], object] = lambda _: None) -> Answer:
-    """A store's answer as the cycle understands it. `applied` is called for a write that was."""
+    """Calls `write` and converts its outcome for the cycle. Calls `applied` if the store applied it."""
     try:
         outcome = write()
     except (StoreUnreachable, OutcomeUnknown) as error:

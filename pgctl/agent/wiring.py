@@ -1,8 +1,8 @@
-"""The agent put together, brought up, run and ended: what is constructed, and in which order. Holds no logic of its own.
+"""Constructs the agent's parts, starts them in order, runs the loop, and stops them.
 
-Start: the run directory and the fence, so that a server which the previous agent left is guarded; the promise that one made;
-the lease renewal, which shows the fence that this agent is alive; the name check; the REST server; the store watcher; the
-loop. It ends in the opposite order.
+The order of the start: the run directory and the fence, which guards a server that the previous agent left; that agent's
+promise; the lease renewal, which tells the fence that this agent is alive; the name check; the REST server; the store
+watcher; the loop. They stop in reverse order.
 """
 
 import logging
@@ -59,14 +59,14 @@ log = logging.getLogger(__name__)
 
 _NAME_CHECK = Seconds(3.0)
 _HOST_EVERY = 30.0
-"""Seconds between two looks at this host's certificate and etcd."""
+"""Seconds between two checks of this host's certificate and etcd."""
 _VOTES_WITHIN = Seconds(2.0)
 _STORE_TRIAL = 2.0
-"""Seconds in which the store has to answer to renewed credentials."""
+"""Seconds that the store has to accept new credentials."""
 
 
 class Agent:
-    """One member's agent. `run` returns why it ended on its own, empty when it was told to."""
+    """One member's agent. `run` returns the reason if the agent ended by itself, and "" if it was told to stop."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class Agent:
         environment: Mapping[str, str],
         set_up_logs: Callable[[LogSection], None] = lambda section: None,
     ) -> None:
-        """Constructs everything and opens nothing but what constructors must. Raises ConfigError."""
+        """Constructs all parts, and starts none. Raises ConfigError."""
         self._configuration = configuration
         self._set_up_logs = set_up_logs
         self._path = path
@@ -100,7 +100,7 @@ class Agent:
         self.loop = Loop(services, self._driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
 
     def _make_services(self, settings: Settings, host: Host) -> Services:
-        """What cycles and threads share."""
+        """Constructs the services that cycles and threads share."""
         configuration, clock = self._configuration, SystemClock()
         section, data_dir = configuration.agent, configuration.postgres.data_dir
         store = ClusterStore(factory.open_store(store_section(configuration), clock), section.scope, settings)
@@ -159,8 +159,9 @@ class Agent:
         return reason
 
     def reload(self) -> tuple[str, ...]:
-        """Reads the configuration again, and takes all that a running agent can take; what it cannot, with what to do,
-        and what in it has no effect.
+        """Reads the configuration again, and applies all that a running agent can apply.
+
+        Returns a sentence for each setting that was not applied, with its remedy, and for each that has no effect.
 
         Raises ConfigError; then everything stays as it was.
         """
@@ -201,7 +202,7 @@ class Agent:
         return (*left, *fresh.warnings)
 
     def _reload_server(self) -> tuple[str, ...]:
-        """Has it read its files in any case, such as a renewed certificate; why it could not start with them."""
+        """Always reloads the server, for a renewed certificate, say. Returns why it could not start with its files."""
         server, conf = self.services.server, self.loop.memory.conf
         try:
             if conf is not None:
@@ -213,17 +214,17 @@ class Agent:
         return ()
 
     def _set_up(self, command: Command) -> Mapping[str, object]:
-        """In a thread of its own: admits a host, or restarts etcd here. Raises PgctlError."""
+        """Admits a host, or restarts the local etcd. Runs in its own thread. Raises PgctlError."""
         own, body = self._configuration, command.body
         if command.path == schema.JOIN:
             return self._admission.admit(body, own)._asdict()
         return etcd_program.restart(own, self.services.clock, dry_run=bool(body["dry_run"]))._asdict()
 
     def _look_after_host(self) -> None:
-        """In a thread of its own: etcd and the certificate, where `pgctl setup` has made them."""
+        """Reads etcd's votes and renews the certificate, on a host that `pgctl setup` made. Runs in its own thread."""
         own, clock = self._configuration, self.services.clock
         if own.store.options.get("cacert") == own.rest.cafile:
-            with suppress(StoreUnreachable, OutcomeUnknown):  # then the last ones stay
+            with suppress(StoreUnreachable, OutcomeUnknown):  # the last votes stay published
                 self.services.published_state.votes = etcd_members.read_votes(own.store.options, clock, _VOTES_WITHIN)
         try:
             if renewal.renew(own, clock.wall()):  # the server reads its files with a reload
@@ -235,7 +236,7 @@ class Agent:
             self._host_fault = str(error)
 
     def _log_in_again(self, fresh: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
-        """The section of the store that is now in use, and why it is not the fresh one; it is tried first."""
+        """Tries the new credentials, then switches to them. Returns the store section in use, and why it is the old one."""
         last, kind = self._configuration.store, fresh.store.kind
         if not reload.same_store(fresh.store, last):
             return last, (f"{kind}: {reload.RESTART_AGENT}",)
@@ -250,11 +251,11 @@ class Agent:
         return last, (f"{kind}: {reload.RESTART_AGENT}",)
 
     def _refuse_duplicate_name(self) -> None:
-        """Raises ConfigError when an agent of this name runs already, or PostgreSQL takes another member's name for it; not
-        when the store cannot be read.
+        """Raises ConfigError if an agent of this name runs already, or if PostgreSQL would confuse the name with another
+        member's. An unreadable store is no error.
 
-        Not checked while a promise of the previous agent here stands: the name is this host's, and a leader that cannot
-        reach the store wants this member's answer before its lease ends.
+        The check is skipped while the previous agent's promise stands. The name then belongs to this host, and a leader that
+        cannot reach the store needs this member's answer before its lease ends.
         """
         name, promise = self._configuration.agent.name, self.services.promise.read()
         if promise is not None and promise.ping is not None and self.services.clock.now() < promise.until:
@@ -292,7 +293,7 @@ class Agent:
 
 
 def first_settings(configuration: Configuration) -> Settings:
-    """What counts until the store has been read: the copy in the data directory, else what a new cluster would get."""
+    """The settings until the store is read: the copy in the data directory, else those of a new cluster."""
     kept, bootstrap = settings_copy.read(Path(configuration.postgres.data_dir)), configuration.bootstrap
     return settings_table.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]
 
@@ -323,7 +324,7 @@ def store_section(configuration: Configuration) -> StoreSection:
 def make_run_dir(path: str, *, in_pod: bool = False) -> None:
     """Makes the run directory, private to its owner. Raises ConfigError.
 
-    `in_pod`: no other user sees these directories, and volumes often are writable for all.
+    `in_pod` allows parents that all may write: in a pod no other user sees them, and volumes often have that mode.
     """
     hint = "Set pgctl.run_dir to a directory that this user may write."
     with explained(f"could not make the run directory {path}", hint=hint, kind=ConfigError):

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""Carries out the commands that arrive through the REST API."""

@@ -1,8 +1,8 @@
-"""Carries out the commands that came by the REST API: as a write to the store, or as an order for the next cycle.
+"""Carries out commands from the REST API. A command becomes a write to the store or an order for the next cycle.
 
-Used by the loop's thread, between two cycles. What the published state could refuse has been refused; what needs a fresh
-reading of the store is checked here once more. A command whose result shows later is answered by a later view
-(`PendingReply`); at its deadline the REST server answers in its place.
+The loop calls this between two cycles. The REST server has already checked each command against the published state; checks
+that need a fresh read of the store are repeated here. If the result shows only later, a later view answers the command
+(`PendingReply`). At the command's deadline the REST server answers instead.
 """
 
 import logging
@@ -39,14 +39,14 @@ FindReply = Callable[[View], Reply | None]
 _LEAST = 0.5
 """Seconds that a call gets even when the command's time is used up."""
 _SEEN_AFTER = 0.1
-"""Seconds from a cycle to the next one while a member is forgotten."""
+"""Seconds between two cycles while a member is being forgotten."""
 
 
 @dataclass(frozen=True, slots=True)
 class PendingReply:
-    """A command that a later view answers; `members`: a change of a member's key may bring the answer.
+    """A command that waits for a later view. With `members`, a change of any member's key may bring the answer.
 
-    `forgets`: the member that is forgotten until then.
+    `forgets` names the member that the cycles treat as forgotten until the answer.
     """
 
     command: Command
@@ -66,9 +66,9 @@ class CommandExecutor:
         begin_long: Callable[[Command], Reply | None],
         check_set_aside: Callable[[], object] = lambda: None,
     ) -> None:
-        """`begin_long` answers a command that takes long when it is done, or returns why not.
+        """`begin_long` starts a long command and answers it when it is done, or returns a refusal at once.
 
-        `check_set_aside` raises ServerError where the data here could not be kept beside that of another leader.
+        `check_set_aside` raises ServerError if this member's data could not be kept beside a copy of another leader's.
         """
         self._store, self._client, self._clock = services.store, services.client, services.clock
         self._name = services.name
@@ -81,7 +81,7 @@ class CommandExecutor:
         self._pending: list[PendingReply] = []
         self._next_id = 1
         self.current_order: Order | None = None
-        """The restart, reinitialize or recover that the next cycle is told of."""
+        """The order to restart, reinitialize or recover that the next cycle gets."""
         self._order_until = Instant(0)
         self._last_job: JobState | None = None
         self.scheduled: ScheduledRestart | None = None
@@ -96,17 +96,17 @@ class CommandExecutor:
 
     @property
     def forgotten(self) -> frozenset[str]:
-        """Members for which the next cycle is to keep nothing."""
+        """The members for which the next cycle must keep nothing, such as a slot."""
         return frozenset(pending.forgets for pending in self._pending if pending.forgets)
 
     def wake_in(self) -> float | None:
-        """Seconds until the scheduled restart is due, or until it shows that a member is forgotten; None without both."""
+        """Seconds until this executor needs a cycle, for a scheduled restart or to forget a member; else None."""
         if self.forgotten:
             return _SEEN_AFTER
         return None if self.scheduled is None else max(0.05, scheduled_restart.instant(self.scheduled) - self._clock.wall())
 
     def execute(self, command: Command, view: View) -> None:
-        """Carries a command out as far as is possible at once, and answers it now or later. Never raises."""
+        """Carries out what can be done at once, and answers the command now or later. Never raises."""
         log.info("%s %s was requested", command.method, command.path)
         try:
             self._until = Instant(self._clock.now() + view.settings.ttl / 3)
@@ -142,11 +142,11 @@ class CommandExecutor:
         return Reply(200, done) if reply.status == 200 else reply
 
     def reload(self, command: Command, view: View) -> None:
-        """Answered once the server has its files, and has said what waits for a restart."""
+        """Reloads. The answer waits until the server's files are written and its pending restarts are known."""
         left, since = self._reload(), self._clock.now()
         self._pending.append(PendingReply(command, lambda view: results.reloaded(view, left, since)))
 
-    # --- what has a thread of its own ---------------------------------------------------------------------------------
+    # --- commands with their own thread -------------------------------------------------------------------------------
 
     def begin_long(self, command: Command, view: View) -> Reply | None:
         return self._begin_long(command)
@@ -192,7 +192,7 @@ class CommandExecutor:
         return self._store.write_failover_request(request, expect=cluster.revision("failover"), budget=self._budget())
 
     def _await_lead(self, command: Command, request: FailoverRequest, former: str | None) -> Reply | None:
-        """Another leader brings the answer, or that the request was closed."""
+        """Answers the command when another member leads, or when the request is closed."""
         self._close_reason = ""
         self._pending.append(
             PendingReply(command, lambda view: results.result(view, self._close_reason, request, former), members=True)
@@ -200,7 +200,7 @@ class CommandExecutor:
         return None
 
     def _go_back(self, command: Command, to: str) -> Reply | None:
-        """The cluster gives up all that was written after that moment. This host keeps a copy."""
+        """Hands the lead to a member with the data of `to`. All later writes are given up; this host keeps a copy."""
         cluster, name = self._store.read(budget=self._budget()), str(command.body["candidate"])
         if why := going_back.objection(cluster, self._name):
             return Reply(409, why)
@@ -228,7 +228,7 @@ class CommandExecutor:
         return Reply(200, "scheduled switchover deleted")
 
     def forget(self, command: Command, view: View) -> Reply | None:
-        """A switchover that waits for the member goes too; the cycles do the rest."""
+        """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
         cluster, name = self._store.read(budget=self._budget()), str(command.body["member"])
         if why := gone_member.objection(cluster, view, name):
             return Reply(409, why)
@@ -282,7 +282,7 @@ class CommandExecutor:
         return self._await_job(command, order, results.recovering)
 
     def _busy(self, view: View) -> str:
-        """What is under way; a job that the last cycle began is not in its view yet."""
+        """Names the job or order in progress, if any. The last cycle's view lacks a job that this cycle started."""
         job = self._last_job or view.job
         if job is not None and not job.ended:
             return f"{job.job.name} already in progress"
@@ -291,7 +291,7 @@ class CommandExecutor:
     def _await_job(
         self, command: Command, order: Order, find: Callable[[JobState | None, int], Reply | None]
     ) -> Reply | None:
-        """Gives the order to the next cycle. Its job brings the answer, or that there is none."""
+        """Gives the order to the next cycle. The answer comes from its job, or says that no job started."""
         self._give_order(order, command.deadline)
         self._pending.append(PendingReply(command, lambda view: find(view.job, order.id) or self._given_up(order.id)))
         return None
@@ -313,7 +313,7 @@ class CommandExecutor:
     # --- after a cycle ------------------------------------------------------------------------------------------------
 
     def begin_scheduled(self, view: View) -> None:
-        """Before a cycle: a scheduled restart that is due becomes an order, one that is void is dropped."""
+        """Before a cycle: turns a scheduled restart that is due into an order, and drops one that is obsolete."""
         self._restore_schedule(view)
         if self.scheduled is None or self.current_order is not None:
             return
@@ -338,7 +338,7 @@ class CommandExecutor:
         log.info("a restart was scheduled before this agent started, and still is: %s", self.scheduled.schedule)
 
     def answer_pending(self, view: View, decision: Decision, job: JobState | None) -> None:
-        """After a cycle: answers what can be answered now. `job` is as it is after the cycle."""
+        """After a cycle: answers the commands whose result is known. `job` is the job's state after that cycle."""
         self._last_job = job
         self._close_reason = next(
             (each.reason for each in decision.effects if isinstance(each, CloseFailoverRequest)), self._close_reason

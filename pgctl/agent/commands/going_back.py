@@ -1,4 +1,4 @@
-"""Returning the whole cluster to an earlier moment: what prevents a handover to a member with that data. Pure."""
+"""Checks a handover that returns the whole cluster to an earlier moment. Pure."""
 
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
@@ -16,7 +16,7 @@ def objection(cluster: Cluster, me: str) -> str:
 
 
 def unready(candidate: PeerStatus, to: str) -> str:
-    """Why that member cannot take over yet, by its own answer."""
+    """Why the candidate cannot take over yet, judged by its own status; empty if it can."""
     if not candidate.reachable:
         return f"{candidate.name} does not answer: {candidate.problem}"
     return "" if candidate.restored_to == to else f"{candidate.name} does not have the data of {to}"

@@ -23,7 +23,7 @@ def objection(cluster: Cluster, view: View, name: str) -> str:
 
 
 def forgotten(view: View, name: str) -> Reply | None:
-    """The answer once the cluster keeps nothing for the member; None before."""
+    """The reply once the cluster keeps nothing for the member; None until then."""
     cluster = view.cluster
     if cluster is None or cluster.leader_name != view.me:
         return None

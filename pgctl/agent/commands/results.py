@@ -41,7 +41,7 @@ def restarted(job: JobState | None, number: int) -> Reply | None:
 
 
 def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
-    """The answer to a reload: which settings are not in force, and what to do. `left`: those that the agent did not take."""
+    """The reply to a reload: the settings that are not in force, and what to do. `left`: those the agent did not apply."""
     settled = view.memory.conf is not None or not view.server.running or view.now > since + _RELOAD_WITHIN
     if view.now <= since or not settled:
         return None
@@ -67,7 +67,7 @@ def recovering(job: JobState | None, number: int) -> Reply | None:
 
 
 def taken_up(order: Order, job: JobState | None) -> bool:
-    """Whether the job that was ordered runs, so that no later cycle starts it again."""
+    """Whether the job for this order has started, so that no later cycle must start it again."""
     if job is None:
         return False
     if isinstance(order, RestartOrder):

@@ -1,6 +1,6 @@
-"""Restarts of this member: their conditions, judged against a view, and the one that is scheduled. Pure but for its slot.
+"""Checks the conditions and the schedule of a restart against a view. Pure.
 
-Conditions: a role, a version that the server must be below, a pending restart.
+A restart may require a role, a server version below a given one, or a pending restart.
 """
 
 from collections.abc import Mapping
@@ -13,11 +13,11 @@ from pgctl.model.values import json_values
 from pgctl.units import Wall, version_number
 
 STALE = 1.5
-"""Loops after which a scheduled restart that was missed is dropped."""
+"""A scheduled restart is dropped when it is late by this many times loop_wait."""
 
 
 def from_body(body: Mapping[str, object], view: View) -> ScheduledRestart:
-    """The order as a value; `schedule` is empty for one that is to happen now."""
+    """Reads the request's body. `schedule` is empty for an immediate restart."""
     postmaster = view.server.postmaster
     started, timeout = postmaster.start_time if postmaster else None, json_values.seconds(body.get("timeout"))
     return json_values.record(ScheduledRestart, body, postmaster_start_time=started, timeout=timeout)
@@ -36,7 +36,10 @@ def unmet(restart: ScheduledRestart, view: View) -> str:
 
 
 def objection(restart: ScheduledRestart, view: View, wall: Wall) -> str | None:
-    """Why a scheduled restart is void, or empty if it is due; None while it waits. In pause it waits until it is stale."""
+    """Why a scheduled restart must be dropped; empty if it is due; None while it waits.
+
+    In maintenance mode it waits until it is too late.
+    """
     late = wall - instant(restart)
     if replaced(restart, view.server):
         return "the server was restarted meanwhile"
@@ -56,13 +59,13 @@ def instant(restart: ScheduledRestart) -> Wall:
 
 
 def replaced(restart: ScheduledRestart, server: ServerState) -> bool:
-    """Whether another postmaster runs than when the restart was scheduled."""
+    """Whether the server was restarted after this restart was scheduled."""
     now = server.postmaster.start_time if server.postmaster else None
     return bool(restart.postmaster_start_time and now and restart.postmaster_start_time != now)
 
 
 def role(view: View) -> str:
-    """The role that orders mean: `primary`, `standby_leader` or `replica`."""
+    """This member's role as restart conditions name it: `primary`, `standby_leader` or `replica`."""
     if view.server.phase is Phase.PRIMARY:
         return "primary"
     leads = view.cluster is not None and view.cluster.leader_name == view.me

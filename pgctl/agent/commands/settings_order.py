@@ -17,7 +17,7 @@ from pgctl.units import Seconds, parse_bool
 log = logging.getLogger(__name__)
 
 AskServer = Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]]
-"""What the server here could not take of a `postgresql` section. Raises ServerError."""
+"""Returns the parameters of a `postgresql` section that the local server rejects. Raises ServerError."""
 
 _NEEDS_AN_ACCOUNT = (
     f"can run programs, read files or open the server to others, and {schema.ASKS_NO_LOGIN}. "
@@ -32,7 +32,10 @@ def change(
     budget: Callable[[], Seconds],
     kept: Mapping[str, object] | None = None,
 ) -> tuple[Reply, ConfigOrder | None]:
-    """The reply, and what was stored, if anything was. `kept`: this member's copy, which a store gets that lost them."""
+    """Changes the settings. Returns the reply, and what was stored, if anything.
+
+    `kept` is this member's copy of the settings. A patch applies to it if the store has lost them.
+    """
     cluster, body = store.read(budget=budget()), command.body
     known = kept if cluster.config is None else cluster.config
     if command.method == "PUT":
@@ -65,16 +68,16 @@ def check(command: Command, ask: AskServer) -> Reply:
 
 
 def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
-    """What the server here could not take of the parameters that change. Raises ServerError."""
+    """The changed parameters that the local server rejects. Raises ServerError."""
     sections = [json_values.mapping(document.get("postgresql")) or {} for document in (before, after)]
     changed = postgresql_section.changed_parameters(*sections)
     return ask(changed) if changed else ()
 
 
 def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> str:
-    """What no member, or the server here, could take of what changes; empty when nothing.
+    """Why the change must be refused: no member can use a new value, or the local server rejects it. Else empty.
 
-    Settings can also be changed while PostgreSQL cannot be asked.
+    If PostgreSQL cannot be asked, the change is accepted without its check.
     """
     known = _unusable(before)
     if unusable := [sentence for sentence in _unusable(after) if sentence not in known]:
@@ -88,6 +91,6 @@ def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, o
 
 
 def _unusable(document: Mapping[str, object]) -> tuple[str, ...]:
-    """What no member could use, and what of slots cannot be read: members would drop the slots that are meant."""
+    """The values that no member can use, and any fault in the slot settings: members would drop slots they cannot read."""
     slots = {key: value for key, value in document.items() if key in (*merge.SLOTS, "ignore_slots")}
     return (*settings.unusable(document), *settings.faults(slots))

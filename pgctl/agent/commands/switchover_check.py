@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 def ask(
     cluster: Cluster, request: FailoverRequest, view: View, client: MemberClient, budget: Seconds
 ) -> Mapping[str, PeerStatus]:
-    """The present state of the candidate, or of every member, and this one's own."""
+    """Fetches the status of the candidate, or of all members if none is named, and adds this member's own."""
     others = [(each.name, each.api_url) for each in cluster.members if each.api_url and each.name != view.me]
     if request.candidate:
         others = [(name, url) for name, url in others if name == request.candidate]
@@ -35,7 +35,7 @@ def refusal(
     *,
     failover: bool,
 ) -> Reply | None:
-    """Why it is not possible. A later one is checked by the store alone, without `statuses`."""
+    """The refusal of the request, or None. A scheduled request has no `statuses` and is checked against the store alone."""
     problems = objections(cluster, request, now=now, statuses=statuses, failover=failover)
     if not problems:
         return None
@@ -44,7 +44,7 @@ def refusal(
 
 
 def _own_status(view: View) -> PeerStatus:
-    """Without a leader a failover is requested of the candidate, which must count itself."""
+    """This member's status. Without a leader the candidate itself receives the failover request, so it must count."""
     server = view.server
     problem = "" if server.lsn is not None else "its server does not answer"
     return PeerStatus(

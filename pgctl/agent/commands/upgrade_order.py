@@ -20,7 +20,7 @@ _NO_STANDBY = "no standby both streams and may become the leader"
 
 
 def store(where: ClusterStore, cluster: Cluster, view: View, body: Mapping[str, object], by: str, budget: Seconds) -> Reply:
-    """Writes the order. The leader's cycles carry it out, or end it if a standby lags, for example."""
+    """Writes the order. The leader's cycles carry it out, or give it up, for example if a standby lags."""
     if body.get("way") == BACK:
         return _go_back(where, cluster, view, json_values.texts(body.get("copies")), by, budget)
     to = json_values.integer(body.get("to")) or 0
@@ -48,7 +48,7 @@ def _write(where: ClusterStore, cluster: Cluster, plan: UpgradePlan, budget: Sec
 
 
 def _go_back(where: ClusterStore, cluster: Cluster, view: View, roomy: tuple[str, ...], by: str, budget: Seconds) -> Reply:
-    """Returns to the former version, which has received all writes since."""
+    """Orders the return to the former version, whose server has received all writes since the upgrade."""
     former = former_version(cluster, view)
     if isinstance(former, str):
         return Reply(409, former)
@@ -84,7 +84,7 @@ def end_way_back(where: ClusterStore, view: View, by: str, budget: Seconds) -> R
 
 
 def not_for_subscriber(view: View) -> str:
-    """Why a server that follows one of another major version takes no order now; empty for all others."""
+    """Why this member accepts no order while its server follows another major version; else empty."""
     plan = view.stored.upgrade
     if not plan.apart(view.me):
         return ""

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""The fence process and the watchdog, which stop a primary before its lease ends."""

@@ -1,19 +1,18 @@
-"""The agent's side of the fence: keeps the process standing and tells it until when the lease holds.
+"""The agent's side of the fence: keeps the fence process running and tells it when the lease ends.
 
-LAW. Nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
+Invariant: nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
 
-Theory. The fence's own file says what it does (`guard`). This module only writes the record that it reads, in
-one pwrite under one lock, since both the cycle and the lease renewal move it: `arm` and `disarm` are decisions of the
-cycle, `move` and `tick` are the lease renewal's. `move` never arms: a renewal whose answer comes after the fence was told
-to let go must not arm it again.
+`guard` describes what the fence does. This module only writes the record that the fence reads. Two threads write it, so each
+write is one pwrite under one lock: the cycle calls `arm` and `disarm`, the lease renewal calls `move` and `tick`. `move`
+never arms the fence, because the reply to a renewal may arrive after the fence was disarmed.
 
-A restarted agent finds the fence of its former life standing, armed for the old lease, and adopts it: the record
-keeps its deadline and gets the new agent's pid. It neither extends nor lifts the fence before it has read the store,
-so that a restart costs the server nothing, and an agent that never gets that far changes nothing. A lease that has ended
-since counts only for the server that it let write: one that was started otherwise is left alone.
+A restarted agent finds the previous agent's fence, armed for the old lease, and adopts it: the record keeps its deadline and
+gets the new agent's pid. The agent neither extends nor disarms the fence before it has read the store. So a restart does not
+interrupt the server, and an agent that fails earlier changes nothing. An expired lease applies only to the server that ran
+under it; a server that was started in another way is left alone.
 
-The fence is never believed alive for having been started: it shows a mark at each look, beside the record. A fence
-that stopped showing it is killed, and another is put in its place.
+Having been started does not prove that the fence is alive. It writes a mark beside the record at each check. A fence that
+stops writing its mark is killed and replaced.
 """
 
 import fcntl
@@ -33,7 +32,7 @@ _READY_WITHIN = 10.0
 
 
 class Fence:
-    """One a run directory. `start` first; all else may be called from any thread."""
+    """Each run directory has one fence. Call `start` first; after that any thread may call any method."""
 
     def __init__(self, run_dir: str, data_dir: str) -> None:
         self._run_dir = run_dir
@@ -45,10 +44,10 @@ class Fence:
         self._file = -1
         self._record = FenceRecord()
         self._called = 0
-        """When it was armed last, and called from its rest."""
+        """When the fence was last armed and woken."""
 
     def adopt(self) -> None:
-        """Opens the record, keeps what it says, and puts this agent's pid into it. Raises ServerError."""
+        """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError."""
         path = f"{self._run_dir}/{RECORD}"
         hint = "The run directory must be writable and have room for one block."
         with self._lock, explained(f"could not prepare the fence's record {path}", hint=hint):
@@ -62,14 +61,14 @@ class Fence:
             self._tick()
 
     def _outlived(self, record: FenceRecord) -> bool:
-        """Whether a former agent's lease has ended, and nothing runs here that it let write."""
+        """Whether the previous agent's lease has ended, and no server process that ran under it is left."""
         if fence_record.now_ns() < record.deadline - record.margin or fence_record.agent_lives(record):
             return False
         server = signals.postmaster(self._data_dir)
         return not (fence_record.answers_for(record, server) if server else signals.family(self._data_dir, 0, ""))
 
     def start(self) -> None:
-        """Adopts the fence that stands, or puts one up. Raises ServerError when none can be had."""
+        """Adopts the running fence, or starts one. Raises ServerError if that fails."""
         self.adopt()
         if self._stands() and not self.alive():
             self._end_stuck()
@@ -77,7 +76,7 @@ class Fence:
             self._spawn()
 
     def alive(self) -> bool:
-        """Whether a fence for this data directory is there, and shows itself as often as it should."""
+        """Whether a fence for this data directory runs and writes its mark on time."""
         self._reap()
         if self._file < 0:
             return False
@@ -98,7 +97,7 @@ class Fence:
         """From now on the server is stopped unless the deadline is moved in time."""
         with self._lock:
             rested = not self._record.armed
-            if rested:  # before it counts as armed: others ask `alive` meanwhile
+            if rested:  # set before `armed`, because other threads may call `alive` in between
                 self._called = fence_record.now_ns()
             self._record.armed = True
             self._record.deadline, self._record.margin = _ns(deadline), _ns(margin)
@@ -107,13 +106,13 @@ class Fence:
             self._wake()
 
     def _wake(self) -> None:
-        """Makes the fence look now, and then once a second."""
+        """Makes the fence check now, and then once a second."""
         _, pid, _ = fence_record.read_mark(self._file)
         if pid and _is_fence(pid, self._run_dir):
             signals.send(pid, signals.SIGCONT)
 
     def move(self, deadline: Instant, margin: Seconds) -> None:
-        """Moves the deadline of an armed fence, as the lease was extended."""
+        """Moves the deadline after the lease was extended. Does not arm a disarmed fence."""
         with self._lock:
             if self._record.armed:
                 self._record.deadline, self._record.margin = _ns(deadline), _ns(margin)
@@ -126,13 +125,13 @@ class Fence:
             self._tick()
 
     def tick(self) -> None:
-        """Shows an armed fence that the agent works."""
+        """Tells an armed fence that the agent is alive."""
         if self._record.armed:
             with self._lock:
                 self._tick()
 
     def _tick(self) -> None:
-        """Writes the record, which says that the agent works now."""
+        """Writes the record, with the current time as the agent's sign of life."""
         self._record.alive = fence_record.now_ns()
         self._record.sequence += 1
         os.pwrite(self._file, self._record.pack(self._boot), 0)
@@ -152,7 +151,7 @@ class Fence:
             os.close(file)
 
     def _end_stuck(self) -> None:
-        """Kills a fence that holds the lock and guards nothing, or another directory."""
+        """Kills a fence that holds the lock but is stuck, or guards another data directory."""
         _, pid, _ = fence_record.read_mark(self._file)
         begun = signals.started(pid)
         if begun and _is_fence(pid, self._run_dir):

@@ -1,40 +1,36 @@
 """The fence: a small process that outlives its agent and stops the server before the lease runs out.
 
-LAW. At the deadline of the lease no process of the server can commit any more, whatever has become of the agent.
+Invariant: at the lease's deadline no process of the server can commit any more, whatever has happened to the agent.
 
-Theory. A lease lets others lead once it has ended, so a holder must have stopped writing by then, by its own clock.
-The agent cannot promise that: it may be stuck in a call, frozen, or dead. So the promise is kept by a process that
-does next to nothing and so has next to nothing to get stuck in: no thread, no network, no allocation that grows, no
-disk write that it waits for. It is told two things through a record in a file: whether it is armed, and until when.
-The agent writes the record whenever the lease was extended; the fence reads it again before it acts and at least once
-a second. While it is not armed it rests, and SIGCONT wakes it as soon as it is.
+Other members may lead once a lease has ended, so its holder must stop writing before then, by its own clock. The agent
+cannot promise that: it may be stuck in a call, frozen, or dead. So a separate process keeps the promise. It has almost
+nothing to get stuck in: no thread, no network, no growing allocation, no disk write that it waits for. A record in a file
+tells it whether it is armed, and until when. The agent writes the record whenever the lease is extended. The fence reads it
+again before it acts, and at least once a second. A disarmed fence sleeps longer, and SIGCONT wakes it when it is armed.
 
     deadline - margin      the server is asked to stop: SIGINT, "fast": it rolls back, writes a checkpoint.
     deadline - margin / 3  processes that are left are killed: SIGQUIT to the postmaster, then SIGKILL to the whole tree.
     deadline               an agent that did not tick since deadline - margin is killed too: it is frozen or stuck, and
                            must not wake up believing that it leads. An agent that ticks knows that its lease is over.
 
-* The clock is CLOCK_BOOTTIME: it counts a suspended machine's sleep. poll() does not, hence the look once a second:
-  after a resume the fence acts within a second. (Against a frozen machine there is only the kernel's watchdog: an agent
-  that dies leaves it running, and its mark in the run directory; once the server is gone the fence closes it.)
-* The whole tree is killed, since a backend outlives a killed postmaster for as long as its statement runs, and could
-  commit. The postmaster is frozen first (SIGSTOP), so that it forks no process while its children are listed. Orphans of
-  a postmaster that died before are found by their working directory, which is the data directory for all of them, and
-  by their program.
-* A pid says nothing: it is recycled. A postmaster is one whose working directory is the data directory; the agent is
-  the one whose start time is in the record. Signals go through a pidfd that was opened before the identity was
-  checked.
-* The record is one pwrite of fixed size into a file whose block exists: a full disk cannot stop it. A record torn or
-  of another boot fails its checksum or boot id; the fence then goes on with the last good one.
-* A server that is started after the fence had to act, once the agent is gone, is not that of the lease: it is left
-  alone.
-* Not armed, it leaves the server alone: a standby, or a paused cluster. It ends when it is not armed and its agent is
-  gone, when it has nothing left to kill and its agent is gone, or when another fence took the lock's place.
-* SIGINT, SIGHUP and SIGTERM are ignored: a closed terminal or a stopped service unit must not lift the fence. A fence that
-  knows nothing of SIGCONT ignores it, too.
+* The clock is CLOCK_BOOTTIME, which keeps counting while the machine is suspended. poll() does not, so the fence checks once
+  a second, and acts within a second after a resume. Only the kernel's watchdog protects against a frozen machine. An agent
+  that dies leaves the watchdog running and its mark in the run directory; the fence closes it once the server is gone.
+* The fence kills the whole process tree, because a backend outlives a killed postmaster while its statement runs, and could
+  commit. It first freezes the postmaster (SIGSTOP), so that no process is forked while the children are listed. It finds the
+  orphans of a dead postmaster by their program and their working directory, which is the data directory.
+* Pids are reused, so a pid alone identifies nothing. The postmaster is known by its working directory, and the agent by the
+  start time in the record. Signals go through a pidfd that was opened before the identity was checked.
+* The record is one pwrite of fixed size into an allocated block, so a full disk cannot stop it. A record that is torn or
+  from another boot fails its checksum or boot id; the fence then keeps the last good one.
+* A server that starts after the fence had to act, when the agent is gone, does not run under this lease. It is left alone.
+* A disarmed fence leaves the server alone, as on a standby or in a paused cluster. The fence exits when its agent is gone
+  and it is either disarmed or has nothing left to kill. It also exits when its lock file was replaced.
+* SIGINT, SIGHUP and SIGTERM are ignored: a closed terminal or a stopped service unit must not end the fence. A fence of an
+  older version, which does not expect SIGCONT, ignores that too.
 
-`process` is its program. Imports nothing of ours but `record`, `signals` and `disk_record`, and little else, for it is to
-take few megabytes (so it knows signals by number and has no dataclasses).
+`process` is the fence's main program. To stay small, this module imports only `record`, `signals` and `disk_record` of
+pgctl, and little else. That is why it names signals by number and uses no dataclasses.
 """
 
 import _signal  # type: ignore[import-not-found]  # the signal module costs a megabyte for its enums
@@ -69,7 +65,7 @@ from pgctl.agent.fencing.signals import (
 from pgctl.agent.shared.disk_record import SECOND, boot_id
 
 LONGEST_LOOK, LONGEST_REST = SECOND, 10 * SECOND
-"""How long it waits at most, armed and not. `record` says when one that shows no sign counts as dead."""
+"""The longest wait between two checks, armed and disarmed. `record` says when a silent fence counts as dead."""
 NOTHING, ASK, KILL, END = range(4)
 
 
@@ -86,7 +82,7 @@ def due(record: FenceRecord, now: int) -> int:
 
 
 def look_in(record: FenceRecord, now: int) -> int:
-    """Nanoseconds until the next look: when a step may be due, or before."""
+    """Nanoseconds until the next check, which is no later than the next step."""
     if not record.armed:
         return LONGEST_REST
     steps = (record.deadline - record.margin, record.deadline - record.margin // 3, record.deadline)
@@ -102,7 +98,7 @@ def frozen(record: FenceRecord) -> bool:
 
 
 class ServerStopper:
-    """Stops the server and a stuck agent. It remembers what was done for the present deadline: each step is done once."""
+    """Stops the server and a stuck agent. Takes each step once for each deadline."""
 
     def __init__(self, data_dir: str) -> None:
         self.data_dir = data_dir
@@ -137,7 +133,7 @@ class ServerStopper:
         self.stage = max(self.stage, stage)
 
     def remember_program(self) -> None:
-        """Which program serves, looked up once for each start: what a dead postmaster leaves behind is known by it."""
+        """Notes the postmaster's program once for each start. The orphans of a dead postmaster are recognized by it."""
         try:
             status = os.stat(f"{self.data_dir}/postmaster.pid")
         except OSError:
@@ -147,7 +143,7 @@ class ServerStopper:
             self.program, self.pid_file = program, pid_file
 
     def kill(self, server: int, record: FenceRecord, now: int) -> None:
-        """Kills the whole tree; before the deadline the postmaster has a moment to do it in its own way."""
+        """Kills the whole process tree. Before the deadline the postmaster first gets a moment for an immediate shutdown."""
         grace = min(record.deadline - now, record.margin) // 6
         if server and grace > 0 and self.stage < KILL:
             say(
@@ -180,10 +176,10 @@ class ServerStopper:
 
 
 class Agent:
-    """The agent that a record names, by a pidfd that is kept until it ends or another one takes its place."""
+    """Watches the agent that a record names. Keeps its pidfd until it ends or another agent replaces it."""
 
     def __init__(self, woken: int) -> None:
-        """`woken`: a file that can be read when the agent wants a look at once."""
+        """`woken` becomes readable when the agent asks for a check at once."""
         self.named = (0, 0)
         self.handle = -1
         self.woken = woken
@@ -219,7 +215,7 @@ class Agent:
 
 
 def idle(record: FenceRecord, now: int, data_dir: str, program: str) -> bool:
-    """Whether nothing of the server can write, once the agent is gone: it was let go of, or is stopped."""
+    """With the agent gone: whether the watchdog may be closed, because the fence is disarmed or the server is stopped."""
     return not record.armed or (due(record, now) > NOTHING and not postmaster(data_dir) and not family(data_dir, 0, program))
 
 
@@ -239,7 +235,7 @@ def close_watchdog(run_dir: str) -> None:
 
 
 def over(record: FenceRecord, now: int, fence: ServerStopper) -> bool:
-    """Whether nothing is left to guard, once the agent is gone: the server is too, or no server is to be fenced."""
+    """With the agent gone: whether the fence may exit, because it is disarmed or the server is gone too."""
     return not record.armed or (due(record, now) == END and fence.clean)
 
 
@@ -260,7 +256,7 @@ def woken_by(number: int) -> int:
 
 
 def guard(run_dir: str, data_dir: str, lock: int, file: int) -> None:
-    """Looks, acts and waits until nothing is left to guard."""
+    """Checks, acts and waits until nothing is left to guard."""
     boot = boot_id()
     record = read_record(file, boot) or FenceRecord()
     fence, agent = ServerStopper(data_dir), Agent(woken_by(SIGCONT))
@@ -281,7 +277,7 @@ def guard(run_dir: str, data_dir: str, lock: int, file: int) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    """Takes the lock, says on standard output that it stands, and guards. 3: another fence is here already."""
+    """Takes the lock, reports on standard output that it is ready, and guards. Returns 3 if another fence has the lock."""
     run_dir, data_dir = arguments
     os.chdir("/")
     for number in (1, SIGINT, 15):

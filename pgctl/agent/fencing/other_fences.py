@@ -1,10 +1,10 @@
-"""Takes over from fences that guard this data directory for another run directory.
+"""Takes over from fences that guard this data directory from another run directory.
 
-An earlier version named run directories otherwise, and where they lie by default depends on how the agent is started. A
-fence that was left there would stop the server at the end of a lease that is not renewed for it. So this life goes on with
-its records, puts up a fence of its own, and only then ends the other: the server is guarded all the time.
+An earlier version named run directories differently, and their default location depends on how the agent is started. A fence
+left in such a directory would stop the server, because no agent moves its deadline. So the new agent copies that fence's
+records, starts its own fence, and only then kills the other. The server is guarded throughout.
 
-Such a fence is known by its command line, which names both directories and is the same in all versions.
+The other fence is recognized by its command line, which names both directories and is the same in all versions.
 """
 
 import logging
@@ -27,7 +27,7 @@ _LOG = "fence.log"
 
 @contextmanager
 def taken_over(run_dir: str, data_dir: str) -> Iterator[None]:
-    """Inside, the records of a fence elsewhere are in `run_dir`; afterwards that fence is gone. Raises ServerError."""
+    """Copies other fences' records to `run_dir` on entry, and kills those fences on exit. Raises ServerError."""
     others = find(run_dir, data_dir)
     for _, _, other in others:
         _copy_records(other, run_dir)
@@ -60,7 +60,7 @@ def find(run_dir: str, data_dir: str) -> list[tuple[int, int, str]]:
             words = Path(f"/proc/{name}/cmdline").read_bytes().decode(errors="surrogateescape").split("\0")
             if os.stat(f"/proc/{name}").st_uid != os.getuid() or len(words) < 4 or not _is_fence_program(words[-4]):
                 continue
-            other, guarded = words[-3], words[-2]  # the last word is empty: each ends with a zero
+            other, guarded = words[-3], words[-2]  # the last word is empty, because each word ends with a NUL
             if os.path.realpath(guarded) == os.path.realpath(data_dir) and other != run_dir:
                 found.append((int(name), begun, other))
     return found

@@ -1,9 +1,9 @@
-"""What the agent and the fence say to each other: one file, the agent's record at its start, the fence's mark behind it.
+"""The file that agent and fence share: first the agent's record, then the fence's mark.
 
-Law. Each side writes its own part with one pwrite of fixed size into a block that exists, so a full disk cannot stop it.
-A part that is torn, blank or of another boot fails its checksum or its boot id, and says nothing.
+Invariant: each side writes its own part with one pwrite of fixed size into an allocated block, so a full disk cannot stop
+it. A part that is torn, blank or from another boot fails its checksum or its boot id, and is ignored.
 
-The fence's process is built on this module, so it imports little. What the fence guarantees is described in `guard`.
+The fence process imports this module, so it imports little. `guard` describes what the fence guarantees.
 """
 
 import binascii
@@ -19,14 +19,14 @@ RECORD, LOCK, WATCHDOG = "fence", "fence.lock", "watchdog"
 MARK_AT, SIZE = 512, 1024
 
 _STUCK, _STUCK_AT_REST = 5 * SECOND, 25 * SECOND
-"""A fence without a sign for this long is stuck, armed and not: more than twice as long as it ever waits (`guard`)."""
+"""A fence that is silent for this long is stuck, armed and disarmed. Each is over twice its longest wait (`guard`)."""
 _MAGIC = b"pgfence1"
 _RECORD = struct.Struct("<8s16sQ?qqqqQ")
 _MARK = struct.Struct("<8sqQI")
 
 
 class FenceRecord:
-    """What the agent says. Instants and durations in nanoseconds of CLOCK_BOOTTIME; `agent_started` in kernel ticks."""
+    """The agent's record. Instants and durations are nanoseconds of CLOCK_BOOTTIME; `agent_started` is in kernel ticks."""
 
     __slots__ = ("agent_pid", "agent_started", "alive", "armed", "deadline", "margin", "sequence")
 
@@ -62,13 +62,13 @@ def agent_lives(record: FenceRecord) -> bool:
 def answers_for(record: FenceRecord, server: int) -> bool:
     """Whether the lease in the record let this postmaster write.
 
-    One that began when the fence had to act already, and the agent was gone, was not started by this agent.
+    If the agent is gone, a postmaster that started after the fence had to act is not this agent's.
     """
     return agent_lives(record) or signals.begun(server) < record.deadline - record.margin
 
 
 def write_mark(file: int, now: int, data_dir: str) -> None:
-    """The fence's own sign of life, beside the record."""
+    """Writes the fence's sign of life beside the record."""
     os.pwrite(file, sealed(_MARK.pack(_MAGIC, now, os.getpid(), checksum(data_dir))), MARK_AT)
 
 
@@ -80,7 +80,7 @@ def read_mark(file: int) -> tuple[int, int, int]:
 
 
 def shown_in_time(now: int, mark: int, called: int, *, armed: bool) -> bool:
-    """Whether a fence whose last sign of life is `mark` can be believed alive; `called`: when it was armed last."""
+    """Whether a fence counts as alive. `mark` is its last sign of life, `called` when it was last armed."""
     return now < (max(mark, called) + _STUCK if armed else mark + _STUCK_AT_REST)
 
 
@@ -89,5 +89,5 @@ def now_ns() -> int:
 
 
 def checksum(data_dir: str) -> int:
-    """Stands for the data directory in the mark."""
+    """Identifies the data directory in the mark."""
     return binascii.crc32(data_dir.encode())

@@ -1,9 +1,9 @@
-"""Processes known by what they are and not by their pid, signals that reach no other, and the fence's log.
+"""Identifies processes, signals them safely, and writes the fence's log.
 
-Law. A signal reaches the process that was meant or none: it goes through a pidfd, and where a start time is known, it is
-compared after the pidfd was opened, for pids are recycled.
+Invariant: a signal reaches the intended process or none. Pids are reused, so it goes through a pidfd, and a known start time
+is compared after the pidfd was opened.
 
-The fence's process is built on this module, so it imports nothing of ours and little else.
+The fence process imports this module, so it imports nothing of pgctl and little else.
 """
 
 import _signal  # type: ignore[import-not-found]  # the signal module costs a megabyte for its enums
@@ -15,7 +15,7 @@ SIGINT, SIGQUIT, SIGKILL, SIGCONT, SIGSTOP = 2, 3, 9, 18, 19
 
 
 def _begin_of(path: str) -> bytes:
-    """The first 4 kB of a file. Unbuffered: the fence reads three at each look, for as long as the server runs."""
+    """The first 4 kB of a file. Unbuffered, because the fence reads three files at every check."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return os.read(file, 4096)
@@ -24,7 +24,7 @@ def _begin_of(path: str) -> bytes:
 
 
 def _stat(pid: int) -> list[bytes]:
-    """What the kernel tells of a process, from its state on; nothing when there is none. Source: proc_pid_stat(5)."""
+    """The fields of /proc/PID/stat from the state on; empty if there is no such process. See proc_pid_stat(5)."""
     try:
         return _begin_of(f"/proc/{pid}/stat").rpartition(b")")[2].split()
     except OSError:
@@ -43,7 +43,7 @@ def begun(pid: int) -> int:
 
 
 def program_of(pid: int) -> str:
-    """The path of a process's program, also after it was deleted; empty when it does not tell."""
+    """The path of a process's program, even if the file was deleted; empty if it cannot be read."""
     try:
         return os.readlink(f"/proc/{pid}/exe").removesuffix(" (deleted)")
     except OSError:
@@ -51,7 +51,11 @@ def program_of(pid: int) -> str:
 
 
 def _works_in(pid: int, directory: str) -> bool:
-    """Compares the directories, as a path may mean another one in another container; or the paths, if it is deleted."""
+    """Whether this is the process's working directory.
+
+    Compares inodes, because the same path may be another directory in another container. Compares paths if the directory was
+    deleted.
+    """
     process, path = f"/proc/{pid}", os.path.realpath(directory)
     try:
         if os.readlink(f"{process}/cwd") == f"{path} (deleted)":
@@ -119,7 +123,7 @@ def wait_gone(pid: int, longest: int) -> bool:
 
 
 def say(text: str) -> None:
-    """One line to standard error, which is the log; a full disk does not matter."""
+    """Writes one line to standard error, which is the log. Ignores errors, such as a full disk."""
     try:
         stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime())
         os.write(2, f"{stamp} UTC fence[{os.getpid()}] {text}\n".encode())

@@ -1,24 +1,23 @@
-"""The kernel's watchdog over a leader: it resets the machine where agent and fence can no longer stop the server.
+"""The kernel's watchdog on a leader: it resets the machine if neither agent nor fence can stop the server.
 
-LAW. While the device is open, the machine is reset before the lease ends, unless the lease was prolonged in time; and it is
-closed only when no server of ours can confirm a commit, or in pause.
+Invariant: while the device is open, the machine is reset before the lease ends, unless the lease was extended in time. The
+device is closed only when the local server cannot confirm a commit, or in maintenance mode.
 
-Theory. Three guards stand behind each other: the agent, which steps down in order; the fence, which stops the server when
-the agent does not; the watchdog, for a machine that is frozen or whose fence is dead, too. Each has to act before the next
-one does, and all before others may lead.
+Three guards back each other up. The agent steps down in order. The fence stops the server if the agent does not. The
+watchdog covers a frozen machine, or a dead fence. Each must act before the next, and all before another member may lead.
 
-* The device is pinged when the lease was prolonged (by the store or by the members), and only if the reset that this ping
-  allows comes before the lease's end, which counts from before the request was sent. A reply that comes late pings nothing:
-  the ping before it still counts.
-* So that agent and fence act before the kernel does, the lead is believed to end `slack` before the reset: what `extend`
-  answers is the deadline that shared lease and fence go by. The time-out (ttl - safety_margin) takes the ttl's place in the
-  leader's rhythm and margins (`lead_duration`). Patroni's members renew in a loop, and so ask for a time-out of at least
-  loop_wait; here it has to be as long as the shortest ttl, 5 s.
-* Who holds the device: the agent, for it knows of renewals. When it dies the device is closed without the magic letter, and
-  its clock runs on; the fence stops the server, and once that is proven gone it closes the device in the agent's place (the
-  mark in the run directory names it). A new agent that finds the mark does so, too, or opens the device again to lead.
-* `required`: without an open device this member does not take the lead, and a leader steps down (fact `watchdog_failed`).
-  `automatic`: it leads without, and says so once.
+* The device is pinged when the store or the members have extended the lease, and only if the reset after this ping would
+  still come before the lease ends. The lease counts from before the request was sent. A late reply causes no ping, so the
+  previous ping still counts.
+* Agent and fence must act before the kernel does, so the lead ends `slack` before the reset. `extend` returns that deadline,
+  and the shared lease and the fence use it. The timeout (ttl - safety_margin) replaces the ttl in the leader's renewal
+  interval and margins (`lead_duration`). Patroni renews once in each loop, so it needs a timeout of at least loop_wait. Here
+  the minimum is the shortest ttl, 5 s.
+* The agent holds the device, because it knows of the renewals. If it dies, the device is closed without the magic character
+  and its timer keeps running. The fence stops the server and, once the server is proven gone, closes the device; a mark in
+  the run directory names it. A new agent that finds the mark also closes the device, or opens it again to lead.
+* In mode `required` a member without an open device does not take the lead, and a leader steps down (fact
+  `watchdog_failed`). In mode `automatic` it leads without one, and logs that once.
 """
 
 import logging
@@ -34,7 +33,7 @@ from pgctl.units import Instant
 log = logging.getLogger(__name__)
 
 SHORTEST = 5
-"""Seconds: with a shorter time-out agent and fence could not act in their turn."""
+"""Seconds. A shorter timeout would leave agent and fence no time to act first."""
 
 
 class Watchdog:
@@ -45,11 +44,11 @@ class Watchdog:
         self._section = section
         self._device = device_of(section)
         self._mark = Path(run_dir, WATCHDOG)
-        """Names the device that a life of this agent has opened, to be closed by a later one."""
+        """Names the device that an agent has opened, so that the next agent can close it."""
         self._clock = clock
         self._wanted = self._timeout = 0
         self._ends = Instant(0)
-        """Until when the last ping lets the lead be believed."""
+        """When the lead ends, by the last ping."""
         self._last_problem = ""
 
     @property
@@ -62,7 +61,7 @@ class Watchdog:
 
     @property
     def missing(self) -> bool:
-        """It is required and does not guard."""
+        """Whether a watchdog is required and not open."""
         return self.required and not self.open
 
     def fault(self, ttl: float) -> str:
@@ -74,7 +73,7 @@ class Watchdog:
         return min(ttl, self._timeout - slack(self._timeout)) if self.open else ttl
 
     def arm(self, ttl: float) -> str:
-        """Opens the device if it is not; empty, or why a required one cannot be opened. Its clock starts now."""
+        """Opens the device if needed, which starts its timer. Returns why a required one cannot be opened, else ""."""
         with self._lock:
             if self._section.mode == "off" or self.open:
                 return ""
@@ -85,7 +84,7 @@ class Watchdog:
             return why if self.required else ""
 
     def extend(self, deadline: Instant, ttl: float) -> Instant:
-        """The lease was prolonged until `deadline`: pings, where that is allowed. Until when the lead is to be believed."""
+        """Pings the device, if that is safe, after the lease was extended to `deadline`. Returns when the lead ends."""
         with self._lock:
             if not self.open:
                 return deadline
@@ -102,7 +101,7 @@ class Watchdog:
             return min(deadline, self._ends)
 
     def close(self) -> None:
-        """Stops the clock: nothing of ours can write, or the operator wants it so. One left by an earlier life, too."""
+        """Stops the timer, also one that a previous agent left. Only if the server cannot write, or the operator asks."""
         with self._lock:
             if not self.open and not self._mark.exists():
                 return
@@ -118,7 +117,7 @@ class Watchdog:
             self._mark.unlink(missing_ok=True)
 
     def reconfigure(self, section: WatchdogSection) -> None:
-        """A new section: what is open is closed when it is another device or off, and opened again by the next cycle."""
+        """Applies a new section. Closes the device if it changed or the mode is off; the next cycle opens the new one."""
         if section == self._section:
             return
         if (section.mode == "off" or section.device != self._section.device) and self.open:
@@ -135,7 +134,7 @@ class Watchdog:
         return self._device.usable()
 
     def _open(self, ttl: float) -> str:
-        """The mark comes first: with it another process can close what this one leaves open."""
+        """Writes the mark first, so that another process can close a device that this one leaves open."""
         try:
             self._mark.write_text(self._section.device)
             self._device.open()
@@ -150,7 +149,7 @@ class Watchdog:
         return why
 
     def _set(self, ttl: float) -> str:
-        """Sets the time-out and begins to count. Empty, or why what the device offers is not enough: then it is closed."""
+        """Sets the timeout and starts the timer. If the device offers no usable timeout, closes it and returns why."""
         self._wanted = wanted(self._section, ttl)
         taken = self._device.set_timeout(self._wanted)
         if not SHORTEST <= taken <= self._wanted:
@@ -163,9 +162,9 @@ class Watchdog:
 
 
 def slack(timeout: int) -> int:
-    """Seconds before the reset at which the last other guard must be done: a sixth of the time-out, 1 to 3.
+    """Seconds before the reset by which agent and fence must be done: a sixth of the timeout, 1 to 3.
 
-    The fence closes the device only once it has seen server and agent dead, and a busy machine takes its time for that.
+    The fence closes the device only after it has seen server and agent dead, which takes time on a busy machine.
     """
     return min(3, max(1, timeout // 6))
 

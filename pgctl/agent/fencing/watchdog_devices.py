@@ -1,6 +1,6 @@
 """Watchdog devices: the kernel resets the machine when one is not pinged in time. Never decides when to ping.
 
-Opening it starts the clock. Closing it without the magic letter leaves the clock running, which is what is wanted when a
+Opening a device starts its timer. Closing it without the magic character leaves the timer running, as it should when a
 process dies. Source: the kernel's Documentation/watchdog/watchdog-api.rst. The ioctl numbers are those of x86, ARM, RISC-V
 and s390; elsewhere the ioctls fail, and the device counts as unusable.
 """
@@ -23,7 +23,7 @@ class LinuxDevice:
         self._file = -1
 
     def usable(self) -> str:
-        """Why it cannot be opened; empty when it can, as far as is known without starting the clock."""
+        """Why the device cannot be opened, as far as is known without starting its timer; else empty."""
         if not os.path.exists(self._path):
             return f"{self._path} does not exist"
         return "" if os.access(self._path, os.W_OK) else f"{self._path} may not be written by this user"
@@ -32,7 +32,7 @@ class LinuxDevice:
         self._file = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC)
 
     def set_timeout(self, seconds: int) -> int:
-        """The time-out that the device took, which may be another, in seconds. It counts from now."""
+        """Sets the timeout and restarts the timer. Returns the seconds that the device accepted, which may differ."""
         answer = fcntl.ioctl(self._file, _SETTIMEOUT, struct.pack("i", seconds))
         fcntl.ioctl(self._file, _KEEPALIVE, struct.pack("i", 0))
         return int(struct.unpack("i", answer)[0])
@@ -41,24 +41,24 @@ class LinuxDevice:
         fcntl.ioctl(self._file, _KEEPALIVE, struct.pack("i", 0))
 
     def close(self) -> bool:
-        """Stops the clock; False: this device cannot be stopped, and was pinged once more."""
+        """Stops the timer. Returns False if this device cannot be stopped; it was then pinged once more."""
         options = _INFO.unpack(fcntl.ioctl(self._file, _GETSUPPORT, bytes(_INFO.size)))[0]
         os.write(self._file, MAGIC)
         self.abandon()
         return bool(options & _MAGIC_CLOSE)
 
     def abandon(self) -> None:
-        """Lets go of it with its clock running."""
+        """Closes the file and leaves the timer running."""
         file, self._file = self._file, -1
         if file >= 0:
             os.close(file)
 
 
 class FileDevice(LinuxDevice):
-    """A file in the place of a device (`watchdog.driver: testing`): it notes what a device would be told, a line each.
+    """A file instead of a device (`watchdog.driver: testing`). It gets one line for each call.
 
-    The test plays the kernel: the clock runs from the file's last change, for the last `timeout`, unless the last
-    letter is the magic one.
+    The test plays the kernel. The timer runs from the file's last change for the last `timeout`, unless the file ends with
+    the magic character.
     """
 
     def open(self) -> None:

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""The values that the agent's threads share."""

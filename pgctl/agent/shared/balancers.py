@@ -1,6 +1,6 @@
-"""The load balancers that ask this member often whether it is the primary, and whether each acts on the answer by now.
+"""Tracks the load balancers that often ask whether this member is the primary, and whether each has accepted the answer.
 
-Clients who are let go before that are led nowhere, or to the former primary.
+Clients that a pooler releases before then would reach no server, or the former primary.
 """
 
 import threading
@@ -9,9 +9,9 @@ from typing import NamedTuple
 from pgctl.units import Instant, Seconds
 
 OFTEN = 0.4
-"""Seconds between two questions of a balancer that is worth waiting for."""
+"""Only a balancer that checks at least this often, in seconds, is worth waiting for."""
 _BELIEVED = {True: 1, False: 3}
-"""How often an answer is heard before it counts: `rise` and `fall` of `pgctl haproxy`."""
+"""How many equal answers a balancer needs to believe them: `rise` and `fall` of `pgctl haproxy`."""
 
 
 class _Asked(NamedTuple):
@@ -22,14 +22,14 @@ class _Asked(NamedTuple):
 
 
 class Balancers:
-    """The REST server notes what it answers, by the address that asked; another thread waits."""
+    """The REST server records its answers by client address, and another thread waits for them."""
 
     def __init__(self) -> None:
         self._asked: dict[str, _Asked] = {}
         self._changed = threading.Condition()
 
     def note(self, address: str, now: Instant, *, leads: bool) -> None:
-        """It was told so."""
+        """Records that `address` was just told whether this member leads."""
         with self._changed:
             last = self._asked.pop(address, None) or _Asked(Instant(now - OFTEN - 1), 0, leads, 0)
             self._asked = {other: asked for other, asked in self._asked.items() if now - asked.at <= OFTEN}
@@ -38,7 +38,7 @@ class Balancers:
             self._changed.notify_all()
 
     def wait(self, longest: Seconds, *, leads: bool) -> bool:
-        """Whether all that ask often believe, within `longest`, that this member leads, or that it does not."""
+        """Waits until all frequent balancers believe `leads`. Returns False after `longest`."""
         with self._changed:
             return self._changed.wait_for(lambda: self._all_believe(leads), longest)
 

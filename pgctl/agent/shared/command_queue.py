@@ -13,7 +13,7 @@ from pgctl.units import Instant
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
 MAX_WAITING = 64
-"""Commands that may wait; more means that the loop is stuck, and then taking another would only hide it."""
+"""The most commands that may wait. More mean that the loop is stuck, and accepting them would only hide that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,10 +30,9 @@ class Reply:
 class Command:
     """A valid request to change something. `path` is its first segment with a slash, such as `/restart`.
 
-    `reply` may be called from any thread at any time; only the first call counts, for at `deadline` the client has been
-    answered 503. `query` holds the first value of each parameter. `requested_by`: who sent it, in words.
-    `may_name_programs`: the client is on this host, or has logged in. `act` names the method of
-    `CommandExecutor` that carries it out.
+    Any thread may call `reply` at any time. Only the first call counts, and at `deadline` the client gets 503. `query` holds
+    the first value of each parameter. `requested_by` describes the sender. `may_name_programs` is true if the client is on
+    this host or has logged in. `act` names the method of `CommandExecutor` that carries the command out.
     """
 
     method: str
@@ -55,7 +54,7 @@ class CommandQueue:
         self._commands: deque[Command] = deque()
 
     def put(self, command: Command) -> bool:
-        """False: the queue is full, and the command was not taken."""
+        """Queues the command. Returns False if the queue is full."""
         if len(self._commands) >= MAX_WAITING:
             return False
         self._commands.append(command)

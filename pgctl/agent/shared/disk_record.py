@@ -1,7 +1,8 @@
 """What the records in the run directory have in common: a checksum, and the boot they were written in.
 
-A record has a fixed size and is written by one pwrite into a block that exists, so that a full disk cannot stop it. One that
-is torn or of another boot says nothing. The fence's process is built on this, so it imports nothing of ours and little else.
+A record has a fixed size and is written by one pwrite into an allocated block, so a full disk cannot stop it. A record that
+is torn or from another boot is ignored. The fence process imports this module, so it imports nothing of pgctl and little
+else.
 """
 
 import binascii
@@ -24,7 +25,7 @@ def read(file: int, size: int, at: int = 0) -> bytes:
 
 
 def boot_id() -> bytes:
-    """16 bytes that differ after each boot; zeros where the kernel does not tell."""
+    """16 bytes that differ after each boot; zeros if the kernel does not provide them."""
     try:
         with open("/proc/sys/kernel/random/boot_id", "rb") as file:
             return bytes.fromhex(file.read().decode().strip().replace("-", ""))[:16]

@@ -1,16 +1,18 @@
-"""What this member has promised a leader that cannot reach the store: in memory, and in a file that outlives the agent.
+"""This member's promise to a leader that cannot reach the store. It is kept in memory and in a file that outlives the agent.
 
-LAW. While a promise stands, the agent does not create or take over the leader key.
+Invariant: while a promise stands, the agent does not create or take over the leader key.
 
-Theory. `pgctl.ha.failover.failsafe` says what rests on this. A promise is made in the REST server's thread, the key is taken
-in the loop's; they exclude each other here, under one lock. An attempt at the key begins (`begin_attempt`) before the
-request is sent and ends (`end_attempt`) when the shared lease has the result; between the two, and while the lead is held,
-no promise is made; nor while the fence is armed, for then a server may take writes by the lease of an earlier life of this
-agent. While a promise stands no attempt begins. Nothing is promised before it is in the file, so that an agent that is
-killed and comes back finds it there; nothing waits for the disk, since a file's pages outlive a process. They do not outlive
-the machine, so a record of another boot, or none, says that a promise may have been made until a moment ago.
+`pgctl.ha.failover.failsafe` says what depends on this. The REST server makes promises and the loop takes the key; one lock
+keeps them apart. An attempt to take the key begins (`begin_attempt`) before the request is sent, and ends (`end_attempt`)
+when the shared lease has the result. No promise is made during an attempt or while the lead is held. None is made while the
+fence is armed either, because the server may then accept writes under a previous agent's lease. No attempt begins while a
+promise stands.
 
-The record is one pwrite of fixed size into a block that exists: a full disk does not stop it.
+A promise is written to the file before it is made, so an agent that is killed and restarted finds it. There is no fsync,
+because a file's pages outlive a process. They do not outlive a reboot. So a missing record, or one from another boot, means
+that a promise may have been made until a moment ago.
+
+The record is one pwrite of fixed size into an allocated block, so a full disk does not stop it.
 """
 
 import os
@@ -31,14 +33,14 @@ _RECORD = struct.Struct("<8s16sq64s")
 
 
 class PromiseFile:
-    """Keeps one promise across the lives of an agent, in the run directory. Both methods raise OSError."""
+    """Keeps one promise in the run directory across restarts of the agent. Both methods raise OSError."""
 
     def __init__(self, run_dir: str) -> None:
         self._path = f"{run_dir}/{FILE}"
         self._boot = boot_id()
 
     def load(self) -> Promise | None:
-        """The promise of an earlier life of this boot, its end long past when there was none; None: not known."""
+        """The promise of a previous agent since this boot, long expired if it made none. None if that is unknown."""
         with open(self._path, "a+b") as file:
             os.posix_fallocate(file.fileno(), 0, SIZE)
             record = disk_record.read(file.fileno(), _RECORD.size)
@@ -61,7 +63,7 @@ class SharedPromise:
     """Any thread may read it. The REST server accepts promises; the loop begins and ends attempts."""
 
     def __init__(self, lease: SharedLease, record: PromiseFile, armed: Callable[[], bool]) -> None:
-        """`armed`: whether the fence guards a server that may take writes, by an earlier life's lease, too."""
+        """`armed` tells whether the fence guards a server that may accept writes, also under a previous agent's lease."""
         self._lease = lease
         self._armed = armed
         self._record = record
@@ -70,7 +72,7 @@ class SharedPromise:
         self._attempting = False
 
     def load(self, now: Instant) -> None:
-        """A life begins `now`: takes over what an earlier one promised. Raises ServerError."""
+        """Takes over the previous agent's promise when this one starts. Raises ServerError."""
         with explained(
             "could not prepare the file of promises in the run directory",
             hint="The run directory must be writable and have room for one block.",
@@ -84,7 +86,7 @@ class SharedPromise:
         return self._promise
 
     def accept(self, ping: Ping, until: Instant, now: Callable[[], Instant]) -> str:
-        """Makes a promise; empty, or why not. A longer promise that stands stays."""
+        """Makes a promise, and never shortens one that stands. Returns why it cannot, else ""."""
         with self._lock:
             if self._attempting or self._lease.read().left(now()) > 0 or self._armed():
                 return "this member leads, or is about to, or its server may still take writes"
@@ -99,7 +101,7 @@ class SharedPromise:
             return ""
 
     def begin_attempt(self, now: Instant) -> str:
-        """The leader key is about to be asked for; empty, or why it must not be. `end_attempt` follows."""
+        """Call before requesting the leader key, and `end_attempt` after. Returns why that is forbidden, else ""."""
         with self._lock:
             promise = self._promise
             if promise is not None and promise.ping is not None and now < promise.until:
@@ -108,6 +110,6 @@ class SharedPromise:
             return ""
 
     def end_attempt(self) -> None:
-        """The answer is in the shared lease, or there is none."""
+        """Call when the shared lease has the store's answer, or when no answer came."""
         with self._lock:
             self._attempting = False

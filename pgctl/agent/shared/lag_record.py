@@ -1,7 +1,7 @@
 """The lag of the standby here over the last ten minutes, as the cycles saw it.
 
-The seconds are counted by this host's clock: for how long the leader's log has reached further than what is replayed here.
-An idle leader makes no lag, however old its last commit is.
+Lag in seconds is how long the leader's WAL has been ahead of what is replayed here, by this host's clock. So an idle leader
+causes no lag, however old its last commit is.
 """
 
 from collections import deque
@@ -13,7 +13,7 @@ from pgctl.units import Instant
 
 SPAN = 600.0
 EVERY = 5.0
-"""Seconds between two samples at least."""
+"""The least seconds between two samples."""
 
 
 class _Sample(NamedTuple):
@@ -23,7 +23,7 @@ class _Sample(NamedTuple):
 
 
 class Lag(NamedTuple):
-    """`age`: seconds ago. `size`: bytes; None: the server did not say. `seconds`: at least so many."""
+    """The lag `age` seconds ago: `size` in bytes, and a lower bound in `seconds`. Both are None if unknown."""
 
     age: float
     size: int | None
@@ -37,7 +37,7 @@ class LagRecord:
         self._samples: deque[_Sample] = deque(maxlen=int(SPAN / EVERY) + 1)
 
     def note(self, view: View) -> None:
-        """A primary has no lag, and what it was before counts no more."""
+        """Takes a sample if one is due. A primary has no lag, and drops its samples."""
         if view.server.phase is Phase.PRIMARY:
             self._samples.clear()
         elif not self._samples or view.now - self._samples[-1].at >= EVERY:

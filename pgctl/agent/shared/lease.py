@@ -1,17 +1,17 @@
 """The lease as this agent believes it to be: one value, shared by the loop and the thread that renews the lease.
 
-Two leases are one. All keys of this process hang on the *store's* lease, the member key too, so it is renewed whatever
-the role is; `session` is its deadline. When the leader key hangs on it as well, the agent *leads* until that deadline:
-that is the `Lease` which views and guards see. Both deadlines count from before the request was sent.
+One lease serves two purposes. All keys of this process are attached to the store's lease, including the member key, so it is
+renewed in every role; `session` is its deadline. If the leader key is attached too, the agent leads until that deadline.
+That is the `Lease` which views and guards see. Both deadlines count from before the request was sent.
 
-Law. An answer that was on its way while the cycle took or gave up the lead must not undo that. So a thread that renews takes
-a token before it sends, and what it brings back counts only while the token does. One thread renews, so its answers come
-in order, and the last one counts even where it is shorter: the TTL may have been lowered. A lead whose deadline has passed
-is never brought back by a renewal: what was renewed may be a new lease, which carries the member key alone. Only the
-store can tell, so the key has to be read, and taken over, first.
+Invariant: a reply that was in flight while the cycle took or gave up the lead must not undo that. So the renewing thread
+takes a token before it sends, and the reply counts only if the token is still valid. Only one thread renews, so replies
+arrive in order. The last one counts even if it is shorter, because the TTL may have been lowered. A renewal never revives a
+lead whose deadline has passed: it may have renewed a new lease, which carries only the member key. Only the store knows, so
+the key must first be read and taken over.
 
-A lead that goes on by the members' promises (`prolong`) ignores renewals for the same reason, and to their refusal,
-for the store may have dropped the lease by now: `session` follows them, the lead does not, until the key is taken again.
+A lead that rests on the members' promises (`prolong`) ignores both renewals and their refusal for the same reason: the store
+may have dropped the lease by now. `session` follows them, but the lead does not until the key is taken again.
 """
 
 import threading
@@ -41,16 +41,16 @@ class SharedLease:
         return self._session
 
     def token(self) -> int:
-        """Take it before a renewal is sent."""
+        """Returns the token to take before a renewal is sent."""
         return self._token
 
     def granted(self, deadline: Instant) -> None:
-        """A key was written on the lease. Where there was one before, its renewals know its end better."""
+        """Notes that a key was written on the lease. If a session exists already, its renewals know the deadline better."""
         with self._lock:
             self._session = self._session or deadline
 
     def hold(self, deadline: Instant, margin: float | None = None) -> Lease:
-        """This member holds the leader key. `margin` belongs to the TTL that was granted."""
+        """Notes that this member holds the leader key. `margin` belongs to the TTL that was granted."""
         with self._lock:
             self._token += 1
             self._session = deadline
@@ -58,9 +58,9 @@ class SharedLease:
             return self._lease
 
     def limit(self, deadline: Instant, margin: float | None = None) -> Lease | None:
-        """A renewal is about to be sent that promises no more than this; the lead, if that is less than it had.
+        """Shortens the lead to `deadline` before a renewal is sent. Returns the lease if it changed, else None.
 
-        The store may apply it and the answer be lost, so a lowered TTL is believed before it is asked for.
+        The store may apply the renewal and its reply may be lost, so a lowered TTL counts before it is requested.
         """
         with self._lock:
             if not self._lease.held or deadline >= self._lease.deadline:
@@ -71,7 +71,7 @@ class SharedLease:
             return self._lease
 
     def extend(self, token: int, deadline: Instant, now: Instant, margin: float | None = None) -> Lease:
-        """The store renewed the lease, as is known `now`. The lease as it is after that."""
+        """Notes a renewal whose reply arrived `now`, and returns the resulting lease."""
         with self._lock:
             if token == self._token:
                 self._session = deadline
@@ -84,7 +84,7 @@ class SharedLease:
             return self._lease
 
     def lose(self, token: int) -> bool:
-        """The store no longer knows the lease. False: the cycle was faster, and took or gave up the lead meanwhile."""
+        """Notes that the store has dropped the lease. Returns False if the cycle took or gave up the lead meanwhile."""
         with self._lock:
             if token != self._token:
                 return False
@@ -94,7 +94,7 @@ class SharedLease:
             return True
 
     def prolong(self, deadline: Instant, now: Instant, margin: float) -> Lease | None:
-        """Every member has promised not to lead before `deadline`. None: too late, the fence has begun to act."""
+        """Extends the lead to `deadline`, which all members have promised. None if the fence has already begun to act."""
         with self._lock:
             last = self._lease
             if last.left(now) < (margin if last.margin is None else last.margin):

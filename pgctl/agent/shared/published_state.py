@@ -1,7 +1,7 @@
 """What this agent knows and last decided, for the REST API's thread to read.
 
-Each part is one reference, swapped as a whole, so readers never lock and never see half of a change, and nothing is handed
-out that can be changed.
+Each part is one reference that is replaced as a whole. So readers never lock, never see half of a change, and get only
+immutable values.
 """
 
 from collections.abc import Callable
@@ -24,11 +24,11 @@ from pgctl.units import Instant, Wall
 class AgentSnapshot:
     """The published state at one moment. Before the first cycle `view` is a blank one and `decision` is None.
 
-    The server in `view` was looked at when the view began; only its positions may be newer. `cluster`: the last reading of
-    the store that worked, which may be older than the view; `cluster_read_at` and `cluster_read_wall` say when it was read.
-    `decided_view`: the view that `decision` was made of. `cycle_done_at`: when the last cycle ended in a decision.
-    `rule_since`: since when its rule has held. `lag`: how far a standby was behind lately, oldest first. `writable_at`: the
-    last cycle that found a primary at work. `votes`: those of etcd, where it runs on the cluster's own hosts.
+    The server in `view` was probed when the view began; only its positions may be newer. `cluster` is the last successful
+    read of the store, which may be older than the view; `cluster_read_at` and `cluster_read_wall` give its time. `decision`
+    was made on `decided_view`, and that cycle ended at `cycle_done_at`. Its rule has held since `rule_since`. `lag` returns
+    a standby's recent lag, oldest first. `writable_at` is the last cycle that found a working primary. `votes` are etcd's,
+    if it runs on the cluster's own hosts.
     """
 
     scope: str
@@ -48,8 +48,9 @@ class AgentSnapshot:
 
 
 class PublishedState:
-    """View and decision are set by the loop, votes by the thread that looks after the host, positions by the REST server.
-    Lease and promise are read where they are kept, so they are newer than any view.
+    """The loop sets view and decision, the host's maintenance thread sets votes, and the REST server sets positions.
+
+    Lease and promise are read from their sources, so they are newer than any view.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class PublishedState:
         promise: SharedPromise,
         serves: Callable[[Postmaster], bool] = lambda postmaster: True,
     ) -> None:
-        """Begins blank: neither server nor store has been looked at. `serves`: whether a process still does."""
+        """Starts with a blank view. `serves` tells whether a postmaster still accepts clients."""
         self._lag = LagRecord()
         self._serves = serves
         blank = View(now, wall, host, ServerState(Phase.DOWN))
@@ -71,7 +72,7 @@ class PublishedState:
         self._promise = promise
         self._positions: tuple[Positions | None, Instant] = (None, now)
         self.votes: tuple[Vote, ...] = ()
-        """Who has a vote in the store, and who answers."""
+        """The voting members of etcd, and whether each answers."""
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
@@ -93,12 +94,12 @@ class PublishedState:
         )
 
     def set_positions(self, positions: Positions, at: Instant) -> None:
-        """Publishes how far the server has got, as it said just now."""
+        """Publishes the WAL positions that the server reported `at` that instant."""
         self._positions = positions, at
 
     @property
     def last_view(self) -> View:
-        """The one published last."""
+        """The view that was published last."""
         return self._snapshot.view
 
     def read(self) -> AgentSnapshot:
@@ -118,7 +119,7 @@ class PublishedState:
 
 
 def _takes_writes(view: View) -> bool:
-    """Whether this server or, by the store, the leader's is a primary at work."""
+    """Whether a primary runs: this server or, according to the store, the leader's."""
     return view.server.phase is Phase.PRIMARY or (view.cluster is not None and is_leading(view.cluster.leader_member))
 
 

@@ -1,4 +1,4 @@
-"""What the threads of the agent work with, beside its jobs and guards."""
+"""The services that all threads of the agent use. Jobs, fence and watchdog are not among them."""
 
 from dataclasses import dataclass
 
@@ -15,7 +15,7 @@ from pgctl.rest.client import MemberClient
 
 @dataclass(frozen=True, slots=True)
 class SharedServices:
-    """`name` is this member's. `wakeup` has the loop run a cycle."""
+    """`name` is this member's name. `wakeup` makes the loop run a cycle."""
 
     name: str
     clock: Clock

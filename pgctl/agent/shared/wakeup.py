@@ -21,14 +21,14 @@ class Wakeup:
             os.eventfd_write(self._file, 1)
 
     def wait(self, seconds: float, other: int | None = None) -> bool:
-        """Whether it is set, or the other file can be read, within so many seconds."""
+        """Waits until the event is set or `other` is readable. Returns False after `seconds`."""
         waiter = select.poll()
         for file in (self._file, *(() if other is None else (other,))):
             waiter.register(file, select.POLLIN)
         return bool(waiter.poll(max(0.0, seconds) * 1000 + 1))
 
     def clear(self) -> None:
-        """Call it before looking for the reason, so that none is missed."""
+        """Clear the event before looking for its cause, so that no wakeup is missed."""
         with suppress(BlockingIOError):  # it was not set
             os.eventfd_read(self._file)
 

@@ -1,10 +1,10 @@
-"""One agent a data directory: a lock that the kernel drops the moment the agent is gone. Touches no file.
+"""Allows one agent for each data directory, by a lock that the kernel releases when the agent dies. Uses no file.
 
-Two agents with different names and run directories pass every other check; each would configure, stop and promote the
-server of the other. The lock is a name in the kernel's table of sockets, so there is no lock file to go stale, and none in
-a directory that initdb wants empty. Any user may take such a name: one that another user holds is logged and ignored.
-Its weakness: hosts, and containers with a network of their own, that share a data directory do not see each other's locks.
-See unix(7), abstract sockets and SO_PEERCRED.
+Two agents with different names and run directories pass every other check, and each would configure, stop and promote the
+other's server. The lock is an abstract socket name. So no lock file can go stale, and none lies in a directory that initdb
+wants empty. Any user can bind such a name, so a lock that another user holds is logged and ignored. Known weakness: hosts,
+or containers with their own network, that share a data directory do not see each other's locks. See unix(7), abstract
+sockets and SO_PEERCRED.
 """
 
 import errno
@@ -22,7 +22,7 @@ _CREDENTIALS = struct.Struct("3i")
 
 
 def take(data_dir: str) -> socket.socket:
-    """The lock, to be kept open as long as the agent lives. Raises ConfigError when another agent has it."""
+    """Takes the lock; keep the socket open while the agent runs. Raises ConfigError if another agent holds it."""
     digest = hashlib.sha256(os.fsencode(os.path.realpath(data_dir))).hexdigest()
     name = f"\0pgctl-agent/{digest[:32]}"
     lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)

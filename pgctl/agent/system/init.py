@@ -1,8 +1,8 @@
 """Process 1 of a container: reaps the orphans that are left to it, passes signals on, and ends as the agent does.
 
-The kernel gives every orphan to process 1, and an orphan that is not waited for stays a zombie: a postmaster that died would
-look alive. So the agent proper runs as a child, and this process does nothing else. It has no threads and no state, and a
-signal that it cannot pass on reaches no process. Source: pid_namespaces(7), waitpid(2).
+The kernel makes process 1 the parent of every orphan. An orphan that is not reaped stays a zombie, so a dead postmaster
+would look alive. Therefore the agent runs as a child, and this process only reaps and forwards signals. It has no threads
+and no state. A signal that it cannot forward reaches no process. Source: pid_namespaces(7), waitpid(2).
 """
 
 import os
@@ -18,7 +18,7 @@ def needed() -> bool:
 
 
 def run(agent: Callable[[], int]) -> int:
-    """Runs `agent` in a child; the exit code is its own, or 128 and the signal that ended it, as a shell says it."""
+    """Runs `agent` in a child. Returns its exit code, or 128 plus the signal that killed it, as a shell does."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _HEARD)
     child = os.fork()
     if child == 0:
@@ -35,7 +35,7 @@ def run(agent: Callable[[], int]) -> int:
 
 
 def _reaped(child: int) -> int | None:
-    """Waits for all that have ended; the exit code of `child`, if it is one of them."""
+    """Reaps all processes that have ended. Returns the exit code of `child` if it is one of them."""
     exit_code = None
     while True:
         try:

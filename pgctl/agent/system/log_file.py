@@ -1,4 +1,4 @@
-"""A log file that makes room for the next one, apart from `logs` for what it takes to load."""
+"""A rotating log file. It is a separate module because `logging.handlers` is costly to import."""
 
 import os
 from io import TextIOWrapper
@@ -6,7 +6,7 @@ from logging.handlers import RotatingFileHandler
 
 
 class RotatingFile(RotatingFileHandler):
-    """A file and its older ones, each with the mode asked for before a line is in it."""
+    """Sets the configured mode on each new file before the first line is written."""
 
     def __init__(self, path: str, mode: int | None, size: int, older: int) -> None:
         self._mode = mode

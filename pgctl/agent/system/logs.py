@@ -1,7 +1,7 @@
 """Logging set-up: text and JSON formatters, levels, a rotating file. Only the two programs call it.
 
-Other modules use `logging.getLogger` and never this one. No thread, no queue: a line is written when it is logged.
-Setting up again replaces what an earlier call set up, so that a reload may change everything.
+Other modules use `logging.getLogger` and never import this one. There is no thread and no queue: a line is written when it
+is logged. Each call of `set_up` replaces the previous one, so a reload may change everything.
 """
 
 import json
@@ -24,9 +24,9 @@ _MARK: Final = "pgctl"
 
 
 class TextFormatter(logging.Formatter):
-    """One line a record, whatever text is in it: a name from the store begins no line of its own, and no terminal obeys it.
+    """Writes one line for each record. Escapes control characters, so that a name cannot forge a line or control a terminal.
 
-    A traceback follows only where the section wants tracebacks; else its last line does.
+    A traceback follows if the section allows it; otherwise only the exception is appended.
     """
 
     def __init__(self, section: LogSection) -> None:
@@ -49,7 +49,7 @@ class TextFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """One JSON object a record: the fields asked for, what was passed as `extra`, and the static fields."""
+    """Writes one JSON object for each record: the configured fields, the `extra` values, and the static fields."""
 
     def __init__(self, section: LogSection) -> None:
         super().__init__(_TEXT, section.dateformat or None)
@@ -73,7 +73,7 @@ class JsonFormatter(logging.Formatter):
 
 
 class WithoutRepeats(logging.Filter):
-    """Leaves out a line of a cycle that says the same as the one before it; any other line ends the silence."""
+    """Drops a cycle's line that repeats the previous line of the log."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -133,7 +133,7 @@ def _handler(section: LogSection) -> logging.Handler:
 
 
 def _formatter(section: LogSection) -> logging.Formatter:
-    """Tried once: a field that no record has would be an error at each line."""
+    """Builds the formatter and tries it once, because an unknown field would fail on every line."""
     try:
         formatter = JsonFormatter(section) if section.type == "json" else TextFormatter(section)
         formatter.format(logging.makeLogRecord({}))
@@ -156,7 +156,7 @@ def _level(place: str, word: str) -> int:
 
 
 def _names(shape: object) -> tuple[tuple[str, str], ...]:
-    """(field, name in the output) of a format list; else the usual fields, and those in a text such as `%(name)s`."""
+    """The pairs (field, name in the output) of a format list. For a text: the default fields and those like `%(name)s`."""
     if not isinstance(shape, tuple) or not shape:
         return tuple((name, name) for name in dict.fromkeys(_FIELD.findall(f"{_TEXT} {shape}")))
     pairs = (pair for item in shape for pair in (item.items() if isinstance(item, Mapping) else [(item, item)]))
@@ -169,10 +169,10 @@ def _tracebacks(section: LogSection) -> bool:
 
 
 def _brief(record: logging.LogRecord) -> str:
-    """The kind and words of the record's exception, on one line."""
+    """The type and message of the record's exception, on one line."""
     error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
     return " ".join(f"{type(error).__name__}: {error}".split())
 
 
 _USUAL = frozenset({*logging.makeLogRecord({}).__dict__, "message", "asctime", "taskName"})
-"""What every record holds: anything else came as `extra`."""
+"""The attributes of every record. Any other was passed as `extra`."""

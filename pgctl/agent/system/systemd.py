@@ -10,7 +10,7 @@ STOPPING = "STOPPING=1"
 
 
 def reloading(now: Instant) -> str:
-    """What a service of Type=notify-reload says when it begins to reload; READY ends it."""
+    """The message that starts a reload for Type=notify-reload. READY ends the reload."""
     return f"RELOADING=1\nMONOTONIC_USEC={int(now * 1_000_000)}"
 
 

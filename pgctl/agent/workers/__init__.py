@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""The threads that work beside the loop."""

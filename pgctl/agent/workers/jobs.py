@@ -1,8 +1,8 @@
 """Runs the one long job, such as a clone or a promotion, in a thread. It reads no view and decides nothing.
 
-Law. A job after which the server accepts writes asks for the lease once more right before its point of no return
-(`may_write`): what the driver saw when it started the job may be long ago. A job that was refused there has changed nothing
-but a stopped server. When a job ends, for whatever reason, the loop is woken.
+Invariant: a job that makes the server writable checks the lease again right before its point of no return (`may_write`),
+because the driver's check at the start may be long ago. A job that is refused there has changed nothing, except that it may
+have stopped the server. The end of a job always wakes the loop.
 """
 
 import logging
@@ -22,9 +22,9 @@ from pgctl.units import Instant, Seconds, show_seconds
 log = logging.getLogger(__name__)
 
 PROMOTED_WITHIN = 5.0
-"""Seconds that an ordered promotion has to end, even if it is cancelled."""
+"""Seconds that a promotion past its point of no return gets to finish, even if it is cancelled."""
 _STOP_WITHIN = 2.0
-"""Seconds until the server is killed, for one in restore_command may hear no signal."""
+"""Seconds until the server is killed. A server that waits for restore_command may ignore signals."""
 
 
 class Jobs:
@@ -59,7 +59,7 @@ class Jobs:
         self._steps = replace(self._steps, bootstrap=bootstrap)
 
     def latest(self) -> JobState | None:
-        """The job that runs, or the one that ended and no cycle has seen yet (`forget`)."""
+        """The running job, or an ended one that no cycle has seen yet (`forget`)."""
         return self._state
 
     def forget(self, seen: JobState | None) -> None:
@@ -68,7 +68,7 @@ class Jobs:
             self._state = None
 
     def cancel(self, why: str) -> None:
-        """Asks the job to end, which it does where that is safe.
+        """Asks the job to end at its next safe point.
 
         A promotion may still happen as long as the server runs. If it takes too long, the server is stopped.
         """
@@ -88,7 +88,7 @@ class Jobs:
             log.error("the server that was to be promoted could not be stopped: %s", error)
 
     def wait(self, longest: Seconds) -> bool:
-        """Waits for the job's end; False when it goes on."""
+        """Waits for the job to end. Returns False if it still runs after `longest`."""
         if self._thread is not None:
             self._thread.join(longest)
         return self.running is None

@@ -1,11 +1,11 @@
-"""The thread that renews the lease, apart from the cycle, and moves fence and watchdog.
+"""The thread that renews the lease independently of the cycle, and moves fence and watchdog.
 
 `pgctl.ha.lease_renewal` decides when.
 
-Law. Each renewal that the store confirmed moves the fence (while the lead rests on the store: `SharedLease`); no other one
-moves it further, and one that asks for a lowered TTL pulls it in before it is sent: the store may apply it and the answer be
-lost. The fence's sign that the agent is alive is given whether or not renewals work, but only while the loop turns: an agent
-whose loop is stuck is as good as frozen.
+Invariant: only a renewal that the store confirmed moves the fence forward, and each does so while the lead rests on the
+store (`SharedLease`). A renewal with a lowered TTL moves the fence back before it is sent, because the store may apply it
+and the reply may be lost. The agent tells the fence that it is alive whether or not renewals work, but only while the loop
+runs: an agent with a stuck loop counts as frozen.
 """
 
 import logging
@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class LoopProgress:
-    """`last_turn`: when the loop last began a cycle; `last_cycle`: when one last came to its end."""
+    """`last_turn` is when the loop last began a cycle, `last_cycle` when it last completed one."""
 
     settings: Settings
     last_turn: Instant
@@ -39,7 +39,7 @@ class LoopProgress:
 
 
 class LeaseRenewer(threading.Thread):
-    """The loop notes its progress at every turn; the renewal has a thread of its own."""
+    """Renews the lease in its own thread. The loop reports its progress at every turn."""
 
     def __init__(self, services: SharedServices, fence: Fence, watchdog: Watchdog, settings: Settings) -> None:
         super().__init__(name="lease renewal", daemon=True)
@@ -59,9 +59,10 @@ class LeaseRenewer(threading.Thread):
         self.join(longest)
 
     def note_progress(self, progress: LoopProgress) -> None:
-        """A TTL that changed is asked of the store at once: a lowered one must not wait for the old one's rhythm.
+        """Notes the loop's progress. A changed TTL is requested at once, because a lower one cannot wait for the old
+        interval.
 
-        A loop that was stuck and turns again is shown to the fence at once: it may be about to end the agent.
+        When a stuck loop runs again the fence is told at once, because it may be about to kill the agent.
         """
         before, self._progress = self._progress, progress
         ended = progress.last_cycle != before.last_cycle
@@ -110,7 +111,7 @@ class LeaseRenewer(threading.Thread):
             self._fence.tick()
 
     def renew(self, ttl: float) -> Answer:
-        """Asks the store once. Applied: lease and fence have the new deadline."""
+        """Sends one renewal. If it is applied, lease and fence get the new deadline."""
         self._last_renewal = status = self._status()
         token, lasting = self._lease.token(), self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
         margin = settings.margin(lasting)
@@ -131,7 +132,7 @@ class LeaseRenewer(threading.Thread):
         return APPLIED
 
     def _ping_watchdog(self, deadline: Instant, ttl: float) -> Instant:
-        """Pings the watchdog of a lead that rests on the store. Until when the lead is to be believed."""
+        """Pings the watchdog if the lead rests on the store. Returns when the lead ends."""
         lease, before = self._lease.read(), self._watchdog.open
         if not lease.held or lease.failsafe or not before:
             return deadline
@@ -146,7 +147,7 @@ class LeaseRenewer(threading.Thread):
             self._fence.move(lease.deadline, Seconds(margin))
 
     def _lost(self, token: int, reason: str) -> None:
-        """The store does not know the lease. The loop is woken only if there had been one: at first there is none."""
+        """Handles a lease that the store does not know. Wakes the loop only if there was one: a new agent has none."""
         before, held = self._lease.session, self._lease.read().held
         if self._lease.lose(token):
             if held and not self._lease.read().held:
@@ -155,7 +156,7 @@ class LeaseRenewer(threading.Thread):
                 self._services.wakeup.set()
 
     def _no_answer(self, why: str) -> None:
-        """Logs once for each outage, and wakes a leader's loop: it may have to ask the members while there is time."""
+        """Logs once for each outage, and wakes a leader's loop, which may have to ask the members while there is time."""
         if not self._failing:
             lease = self._lease.read()
             log.warning("the lease could not be renewed: %s  left=%.1fs", why, lease.left(self._clock.now()))

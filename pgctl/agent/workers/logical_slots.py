@@ -1,6 +1,6 @@
-"""Works on logical slots beside the cycles, for that can take minutes.
+"""Maintains logical slots in a separate thread, because that can take minutes.
 
-It decides nothing. A later cycle reads the result. A failure is logged once, and left to the next plan.
+This module decides nothing. A later cycle reads the result. A failure is logged once, and the next plan tries again.
 """
 
 import logging
@@ -28,19 +28,19 @@ class LogicalSlotWorker:
         self._thread: threading.Thread | None = None
 
     def submit(self, plan: LogicalPlan) -> None:
-        """Begins with it, unless an earlier one is worked on: each cycle brings a plan."""
+        """Starts the plan, unless an earlier one still runs. Every cycle submits a new plan anyway."""
         self._leader = plan.leader
         if self._thread is None or not self._thread.is_alive():
             self._thread = threading.Thread(target=self._run, args=(plan,), name="slots", daemon=True)
             self._thread.start()
 
     def result(self) -> LogicalResult:
-        """What the last plan found; what another leader said of its slots no longer counts."""
+        """The result of the last plan; empty if the leader has changed since."""
         leader, found = self._found
         return found if leader == self._leader else LogicalResult()
 
     def stop(self, longest: Seconds) -> None:
-        """Ends after the statement under way; it may take `longest`."""
+        """Stops after the current statement, and waits `longest` for that."""
         self._stopped.set()
         if self._thread is not None:
             self._thread.join(longest)

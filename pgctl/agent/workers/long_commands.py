@@ -1,4 +1,4 @@
-"""What takes long, in threads of its own while the cycles go on: some commands, and what the agent does now and then."""
+"""Runs long commands and periodic work in their own threads, while the cycles go on."""
 
 import logging
 import threading
@@ -19,9 +19,9 @@ log = logging.getLogger(__name__)
 Document = Mapping[str, object]
 
 _MOST = 5
-"""Commands that may run or wait, so that an order repeated after Ctrl-C is not refused."""
+"""How many commands of one kind may run or wait. It is more than one so that an order repeated after Ctrl-C is accepted."""
 _BACKUPS_EVERY = 600.0
-"""Seconds between two looks for the last backup, while this member leads."""
+"""Seconds between two checks for the last backup, while this member leads."""
 _FIRST = 10.0
 
 
@@ -44,7 +44,7 @@ class LongCommands:
         self._stopped = threading.Event()
 
     def begin(self, command: Command) -> Reply | None:
-        """Answers the command when it is done; the reply if too many are under way."""
+        """Starts the command, which is answered when it is done. Returns a refusal if too many are running."""
         self._threads = [thread for thread in self._threads if thread.is_alive()]
         if sum(thread.name == command.path for thread in self._threads) >= _MOST:
             return Reply(503, "too many of these commands are under way")
@@ -52,7 +52,7 @@ class LongCommands:
         return None
 
     def repeat(self, seconds: float, work: Callable[[], object]) -> None:
-        """Calls `work` again and again, with a pause of so many seconds before each call."""
+        """Calls `work` periodically, and waits `seconds` before each call."""
 
         def run() -> None:
             while not self._stopped.wait(seconds):
@@ -64,20 +64,20 @@ class LongCommands:
         self._start("now and then", run)
 
     def watch_backups(self, leads: Callable[[], bool]) -> None:
-        """Reads now and then when the last backup was made, while this member leads."""
+        """Periodically reads the time of the last backup, while this member leads."""
         due = 0.0
 
         def look() -> None:
             nonlocal due
             if leads() and self._clock.now() >= due:
                 due = self._clock.now() + _BACKUPS_EVERY
-                with suppress(ServerError):  # which the server's state tells
+                with suppress(ServerError):  # the server's state reports the failure
                     self._server.backups(self._stopped.is_set)
 
         self.repeat(_FIRST, look)
 
     def stop(self, longest: Seconds) -> None:
-        """Ends what is under way, with its programs; waits `longest` for that."""
+        """Cancels all running work and its programs, and waits `longest` for that."""
         self._stopped.set()
         until = self._clock.now() + longest
         for thread in self._threads:
@@ -103,7 +103,7 @@ class LongCommands:
             command.reply(reply)
 
     def _check_upgrade(self, command: Command) -> Document | str:
-        """Looks at what this host has for an upgrade, or clears up after one."""
+        """Reports whether this host can upgrade or go back, or removes what an upgrade has kept."""
         if command.method == "DELETE":
             removed = self._server.data_upgrade.remove_former()
             return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"

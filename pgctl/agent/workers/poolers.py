@@ -1,11 +1,13 @@
 """Pauses the PgBouncers in `postgresql.poolers` while the primary moves, and resumes them afterwards.
 
-Law. An agent that stops a primary in order pauses them right before. The agent of the next primary, which may be the same,
-resumes them, and so does an agent that is started and finds its server a primary. So nothing has to be remembered, and no
-pooler stays paused where an agent, a host or a command dies: it waits for the next primary, as its clients would have to.
-Resuming is tried until the pooler has answered. The agent that has paused them does it too once it follows another primary,
-for it may reach a pooler that its successor does not. An agent that was held up could pause after its successor has resumed,
-so it looks at its lease afterwards.
+Invariant: no pooler stays paused because an agent, a host or a command dies. An agent pauses the poolers right before an
+orderly stop of its primary. The agent of the next primary, which may be the same, resumes them. So does an agent that starts
+and finds its server a primary. Nothing has to be remembered: a pooler waits for the next primary, as its clients would have
+to.
+
+A resume is repeated until the pooler answers. The agent that paused the poolers also resumes them once it follows another
+primary, because it may reach a pooler that its successor cannot. A delayed agent could pause after its successor has
+resumed, so it checks its lease after the pause.
 """
 
 import logging
@@ -19,7 +21,7 @@ from pgctl.units import Seconds
 log = logging.getLogger(__name__)
 
 TRANSACTIONS_WITHIN = Seconds(5.0)
-"""Time for running transactions to end. As all other clients wait meanwhile, longer ones are cut off."""
+"""Time for running transactions to end. Longer ones are cut off, because all other clients wait meanwhile."""
 _CALLBACK_WITHIN = Seconds(3.0)
 """Time for a callback that moves an address, to which clients then connect."""
 BALANCERS_WITHIN = Seconds(0.5)
@@ -27,10 +29,10 @@ _AGAIN = 1.0
 
 
 class PoolerWorker:
-    """Pausing is done in the caller's thread, a job's; resuming in a thread for each pooler, until it has answered."""
+    """Pauses in the calling job's thread. Resumes in one thread for each pooler, until that pooler answers."""
 
     def __init__(self, server: Server, balancers_know: Callable[[bool], object] = lambda leads: None) -> None:
-        """`balancers_know` waits a moment for those before the servers to know that this one leads, or that it does not."""
+        """`balancers_know` waits briefly until the load balancers know whether this member leads."""
         self._server = server
         self._balancers_know = balancers_know
         self._paused: tuple[Pooler, ...] = ()
@@ -38,12 +40,12 @@ class PoolerWorker:
         self._given_up = threading.Event()
 
     def pause(self, may_write: Callable[[], bool]) -> str:
-        """Returns the result for each pooler in words; empty without poolers."""
+        """Pauses all poolers. Returns the result for each in words; empty if there are none."""
         poolers = self._server.poolers
         if not poolers:
             return ""
         self._given_up.set()
-        for thread in self._threads:  # one that is at it would undo the pause
+        for thread in self._threads:  # a resume in flight would undo the pause
             thread.join()
         self._paused = poolers
         told = self._server.pause_poolers(poolers, TRANSACTIONS_WITHIN)
@@ -52,11 +54,13 @@ class PoolerWorker:
         return told
 
     def leave(self) -> None:
-        """Call it before a former primary accepts connections as a standby: writes that still arrive here would fail."""
+        """Waits for the balancers to drop a former primary. Call it before that starts as a standby, where writes would
+        fail.
+        """
         self._balancers_know(False)
 
     def tell(self, action: str, role: str) -> None:
-        """Takes the same news of the server as the callbacks."""
+        """Reacts to a change of the server. `action` and `role` are those that the callbacks get."""
         if action == "on_stop" or role == "demoted":
             self._given_up.set()
         else:

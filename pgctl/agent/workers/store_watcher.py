@@ -1,9 +1,9 @@
 """The thread that watches the store and wakes the loop for keys that matter to this member.
 
-It decides nothing: a wakeup costs one cycle, and any other key is seen by the next cycle anyway. Members write their own key
-all the time, so those count only while a cycle or a client waits for them, or for a member not yet known. A watch begins
-where the last cycle's reading ended, so nothing is missed in between. This member's own key never counts: a leader that
-waits for the others would wake itself with every cycle.
+This thread decides nothing: a needless wakeup costs one cycle, and the next cycle sees every key anyway. Members write their
+keys all the time, so those matter only while a cycle or a client waits for them, or if the member is new. A watch starts at
+the revision of the last cycle's read, so no change is missed. This member's own key never matters: a leader that waits for
+the others would otherwise wake itself in every cycle.
 """
 
 import logging
@@ -27,16 +27,16 @@ QUIET = frozenset({keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILSAFE, keys.E
 
 _WATCH = Seconds(300.0)
 _TRIAL = Seconds(0.2)
-"""A first watch after a failure is short: that it ends well says that the store is back."""
+"""The first watch after a failure is short. If it ends without an error, the store is back."""
 _PAUSES = (0.1, 0.2, 0.5, 1.0)
 
 
 @dataclass(frozen=True, slots=True)
 class AwaitedChanges:
-    """What the last cycle waits for: it has seen all changes up to `since`, and the members `known_members`.
+    """The changes that the last cycle waits for. It has seen all changes up to `since`, and the `known_members`.
 
-    `member_keys`: any change of a member's key matters, but for `own_name`. `busy`: a job runs that no key can change; its
-    end wakes the loop. `switchover_due`: `/status` may say where the former leader's WAL ends.
+    `member_keys`: a change of any member's key matters, except that of `own_name`. `busy`: a job runs that no key can
+    affect, and its end wakes the loop. `switchover_due`: `/status` may bring the end of the former leader's WAL.
     """
 
     since: Revision = Revision(0)
@@ -50,7 +50,7 @@ class AwaitedChanges:
 def awaited_changes(
     view: View, decision: Decision, since: Revision, job: Job | None, *, waiting_for_members: bool = False
 ) -> AwaitedChanges:
-    """What is waited for after a cycle, with the job that runs now; `waiting_for_members`: a command does."""
+    """The changes to wait for after a cycle. `job` runs now; `waiting_for_members`: a command waits for member keys."""
     members = view.cluster.members if view.cluster else view.memory.known_members
     known = frozenset(member.name for member in members)
     busy = job is not None and not job.makes_writable
@@ -74,7 +74,7 @@ def matters(changed: frozenset[str], awaited: AwaitedChanges) -> bool:
 
 
 class StoreWatcher(threading.Thread):
-    """The loop says what to wait for; the watch has a thread of its own."""
+    """Watches the store in its own thread. The loop sets `awaited`."""
 
     def __init__(self, store: ClusterStore, wakeup: Wakeup) -> None:
         super().__init__(name="watcher", daemon=True)

@@ -1,8 +1,8 @@
-"""Calls that may take longer than their caller can wait: each in a thread of its own, which ends when it is done.
+"""Runs calls that may take longer than their caller can wait, each in its own thread.
 
-Law. `call` returns in time whatever the work meets: a disk that hangs, a name that does not resolve, a program that does not
-end. Work that took too long goes on. Until it has ended, nothing else begins in its lane, so what belongs together keeps its
-order; a caller that asks for the same again then gets its result.
+Invariant: `call` returns in time, even if a disk hangs, a name does not resolve or a program does not end. Work that timed
+out keeps running. Nothing else starts in its lane until it ends, so related calls keep their order. A caller that then asks
+for the same work gets its result.
 """
 
 import threading
@@ -32,7 +32,7 @@ class _Work(Generic[R]):
     def run(self) -> None:
         try:
             self._result = self._work()
-        except BaseException as error:  # noqa: BLE001 - the caller's to handle
+        except BaseException as error:  # noqa: BLE001 - `result` raises it in the caller's thread
             self._error = error
         finally:
             self.ended.set()
@@ -44,8 +44,9 @@ class _Work(Generic[R]):
 
 
 class TimedCalls:
-    """Each lane has one caller at a time; its name is the subject of a sentence. `wait` waits for an event, for so many
-    seconds at most.
+    """Each lane has one caller at a time. A lane's name is the subject of the timeout's message.
+
+    `wait` waits for an event, with a timeout in seconds.
     """
 
     def __init__(self, wait: Callable[[threading.Event, float], bool] = threading.Event.wait) -> None:
@@ -54,10 +55,13 @@ class TimedCalls:
         """Lane → work that goes on after its caller stopped waiting."""
 
     def call(self, lane: str, work: Callable[[], R], within: Seconds, same: object = None) -> R:
-        """The result of `work`, or its error. Raises StillRunning after `within`. `same`: what need not be done twice."""
+        """Returns the result of `work`, or raises its error. Raises StillRunning after `within`.
+
+        If work that timed out earlier had an equal `same`, its result is returned and `work` does not run.
+        """
         late = self._late.get(lane)
         if late is not None:
-            within = Seconds(within / 2)  # for each of the two
+            within = Seconds(within / 2)  # half for the late work, half for the new
             if not self._wait(late.ended, within):
                 raise StillRunning(lane)
             del self._late[lane]
@@ -71,7 +75,7 @@ class TimedCalls:
         return begun.result()
 
     def busy(self, lane: str) -> bool:
-        """Whether something there was not waited for, and has not ended."""
+        """Whether work that timed out still runs in this lane."""
         late = self._late.get(lane)
         return late is not None and not late.ended.is_set()
 

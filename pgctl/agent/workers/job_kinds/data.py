@@ -22,7 +22,7 @@ def clone(steps: Steps, job: Clone) -> str:
 
 
 def rebuild(steps: Steps, job: Rebuild) -> str:
-    """Changes nothing until the source has answered and this member's own data has a place to be kept."""
+    """Replaces the data with a copy. Changes nothing until the source has answered and the old data can be kept."""
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
     keep = job.own_wal and server.check_set_aside(required=not job.ordered)

@@ -1,4 +1,4 @@
-"""What several kinds of jobs do: start the server, shut it down, and keep its clients waiting meanwhile."""
+"""The steps that jobs share: start the server, shut it down, and hold its clients meanwhile."""
 
 import logging
 from collections.abc import Callable, Iterator
@@ -18,7 +18,7 @@ from pgctl.units import Instant, Seconds
 log = logging.getLogger(__name__)
 
 STANDBY_WITHIN = 30.0
-"""A standby that is not up by then goes on starting, watched by the cycle, which may have to point it elsewhere."""
+"""Seconds that a job waits for a standby. After that the cycle watches its start, and may point it to another upstream."""
 _CLEAR_WITHIN = 10.0
 """Children of a killed postmaster hold its shared memory for a moment."""
 _COUNT_WITHIN = 10.0
@@ -27,7 +27,10 @@ _AGAIN = Seconds(0.05)
 
 @dataclass(frozen=True, slots=True)
 class Steps:
-    """`wake` has the loop look at how far a job is. One job's own are `cancelled`, and `change`, which notes that."""
+    """What a job works with. `wake` makes the loop look at its progress.
+
+    Each job gets its own `cancelled`, and its own `change`, which updates the job's state.
+    """
 
     server: Server
     poolers: PoolerWorker
@@ -41,7 +44,7 @@ class Steps:
     def after(self, seconds: float) -> Instant:
         return Instant(self.clock.now() + seconds)
 
-    # --- how far it is ------------------------------------------------------------------------------------------------
+    # --- progress -----------------------------------------------------------------------------------------------------
 
     def tell(self, line: str) -> None:
         self.change(lambda state: replace(state, message=line))
@@ -97,7 +100,7 @@ class Steps:
     # --- stopping -----------------------------------------------------------------------------------------------------
 
     def shut_down(self, within: float) -> None:
-        """Stops the server in order; it refuses writes from now on. An earlier checkpoint makes this short."""
+        """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
         self.server.stop(StopMode.FAST, deadline=self.after(within), on_signal=self.cut_off)
 
     def stop_at_once(self) -> None:
