@@ -1,1 +1,1 @@
-"""What a cluster is: values and laws. Nothing here waits, or fails for a reason outside its arguments."""
+"""The values that describe a cluster, and pure functions on them. Nothing here does I/O."""

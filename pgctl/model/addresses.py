@@ -7,14 +7,14 @@ from urllib.parse import urlsplit
 _ADDRESS = re.compile(r"(?:\[([^\[\]\s]+)\]|([^:,\s/?#@\[\]]+))(?::([0-9]{1,5}))?\Z")
 _PORT = r"[1-9][0-9]{3,4}\Z"
 _LOOPBACK = ("*", "localhost", "0.0.0.0", "127.0.0.1", "::", "::1")
-"""What reaches the loopback too."""
+"""Listen addresses that include the loopback interface."""
 _IPV6 = re.compile(r"[0-9A-Fa-f.]*:[0-9A-Fa-f.:]*:[0-9A-Fa-f.:]*(%\w+)?\Z")
 
 
 def split(address: str, port: int) -> tuple[str, int] | None:
     """`host:port`, `[::1]:port`, `host` or a bare IPv6 address as a pair, with `port` where none is given.
 
-    `::1:5432` is an address and a port: four digits or more after an address that is whole without them.
+    `::1:5432` is read as an address and a port: the last group has four digits or more, and the rest is a whole address.
     """
     address = address.strip()
     if _IPV6.match(address):
@@ -29,7 +29,7 @@ def split(address: str, port: int) -> tuple[str, int] | None:
 
 
 def split_connect_string(hosts: object) -> tuple[list[str], str]:
-    """ZooKeeper's `a:2181,b:2181/path`, or a list of the same, as the servers and the path they share; it may be empty."""
+    """Splits ZooKeeper's `a:2181,b:2181/path`, or a list of the same, into the servers and their optional path."""
     text = ",".join(map(str, hosts)) if isinstance(hosts, list) else hosts if isinstance(hosts, str) else ""
     listed, _, path = text.partition("/")
     servers = [server.strip() for server in listed.rstrip(", ").split(",")] if listed.strip() else []
@@ -43,7 +43,7 @@ def join(host: str, port: int | str) -> str:
 
 
 def host_port(conn_url: str) -> tuple[str, int] | None:
-    """Where `conn_url` points, IPv6 without brackets, port 5432 if unsaid; None when it names no single host."""
+    """Host and port of `conn_url`: IPv6 without brackets, port 5432 by default. None unless it names one host."""
     try:
         netloc = urlsplit(conn_url).netloc
     except ValueError:
@@ -52,7 +52,7 @@ def host_port(conn_url: str) -> tuple[str, int] | None:
 
 
 def from_here(listens: Sequence[str]) -> str:
-    """Where a program on the same host reaches a server that listens on these."""
+    """The host name by which a local program reaches a server that listens on these addresses."""
     return "localhost" if not listens or any(host in _LOOPBACK for host in listens) else listens[0]
 
 

@@ -26,7 +26,7 @@ class Status(NamedTuple):
 
 
 class Leader(NamedTuple):
-    """The holder of the leader key. `mine` says that the key hangs on this process's own lease."""
+    """The holder of the leader key. `mine` says that the key is attached to this process's own lease."""
 
     name: MemberName
     revision: Revision
@@ -55,7 +55,7 @@ class Cluster(NamedTuple):
     revisions: Mapping[str, Revision] = MappingProxyType({})
     """Key name under the cluster's path → revision; absent keys are absent."""
     kept: Mapping[str, object] = MappingProxyType({})
-    """Settings in force in place of stored ones that cannot be used: numbers and words."""
+    """The numbers and words that are in force instead of stored settings that cannot be used."""
 
     def member(self, name: str) -> Member | None:
         """The member called `name`, or None."""
@@ -72,8 +72,9 @@ class Cluster(NamedTuple):
 
     @property
     def known_identifier(self) -> str | None:
-        """The system identifier of the data that count: that in `initialize`, if it is a plausible one (digits, ten or
-        more). An upgrade changes it with its own key, and `initialize` follows.
+        """The cluster's system identifier: the value of `initialize`, if it has ten digits or more.
+
+        An upgrade records the new identifier in its own key first, and in `initialize` later.
         """
         value, upgrade = self.initialize or "", self.upgrade
         if upgrade.step == Step.UPGRADED and value == upgrade.old:

@@ -1,12 +1,11 @@
-"""The event journal: what happened to the cluster, and what of the present is already reported. The key `events`. Pure.
+"""The event journal in the key `events`: what happened to the cluster, and which state it has already reported. Pure.
 
-Law. An event is derived from a level: `Reported` says what the journal has covered (the leader and its timeline, pause, the
-settings, the members and the last event of each), and where the store differs from it is what is to be reported. So a
-write that is lost is made up for by the next one, and an agent that is started again neither loses an event nor reports it
-twice. Unknown values are left out: an absent field means unknown, never no.
+Invariant: events are derived from state. `Reported` holds the state that the journal covers: the leader and its timeline,
+pause, the settings, the members and the last event of each. Every difference between the store and `Reported` becomes an
+event. So the next write makes up for a lost one, and a restarted agent neither loses an event nor reports it twice. Unknown
+values are omitted: an absent field means unknown, never no.
 
-Patroni leaves the key alone. It is bounded in events and in bytes, for
-every reading of the store carries it.
+Patroni ignores the key. The journal is limited in events and in bytes, because every read of the store includes it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,9 +21,9 @@ MAX_RECENT_EVENTS = 3
 """Events that a member keeps in its own key until the leader has put them into the journal."""
 
 LEADER_CHANGES = frozenset({"recorded", "bootstrap", "switchover", "failover", "promotion", "lead", "upgrade"})
-"""Events by which the cluster has another leader or timeline than before."""
+"""Events that change the cluster's leader or timeline."""
 MINOR = frozenset({"joined", "gone", "start", "stop", "clone"})
-"""Events that go first when the journal is full."""
+"""Events that are dropped first when the journal is full."""
 
 
 class Refused(NamedTuple):
@@ -32,13 +31,13 @@ class Refused(NamedTuple):
 
     least: float
     most: float | None
-    """None: its beginning is unknown."""
+    """None if it is unknown when the refusal began."""
 
 
 class LostWal(NamedTuple):
     """WAL that only a former leader had, and that was given up for its successor's.
 
-    `commits` None: not counted yet, and there are at least so many bytes.
+    `commits` is None until they are counted; `size` is then a lower bound.
     """
 
     size: int
@@ -52,10 +51,10 @@ class LostWal(NamedTuple):
 
 
 class Event(NamedTuple):
-    """Something that happened at `at` (ISO 8601, UTC, by the clock of `member`, who tells of it).
+    """Something that happened at `at` (ISO 8601, UTC), by the clock of the `member` that reports it.
 
-    `source` and `target` are members, from whom and to whom. `by` names who ordered it, as far as the order said: an
-    address was seen, a user is what the asker claimed. `failed` says why it did not work.
+    `source` and `target` are the members that it went from and to. `by` names who ordered it, as far as known: the agent saw
+    the address, but the user name is only the client's claim. `failed` says why it did not work.
     """
 
     at: str
@@ -71,11 +70,11 @@ class Event(NamedTuple):
     refused: Refused | None = None
     lost: LostWal | None = None
     poolers: str = ""
-    """What became of the poolers whose clients were to wait meanwhile."""
+    """The result of pausing the poolers."""
 
 
 class Reported(NamedTuple):
-    """What of the present the journal covers. `members` maps a name to the time of its last event that was reported."""
+    """The state that the journal covers. `members` maps each name to the time of its last reported event."""
 
     leader: str = ""
     timeline: int = 0
@@ -94,7 +93,7 @@ class Journal(NamedTuple):
 
 
 def changes(before: Mapping[str, object], after: Mapping[str, object], path: str = "") -> tuple[str, ...]:
-    """Names of settings that differ, by path; with their values where those are numbers, so that no secret gets out."""
+    """The paths of the settings that differ. Values are shown only for numbers, so that no secret leaks."""
     names: list[str] = []
     for key in sorted({*before, *after} - ({"pause"} if not path else set())):
         old, new, name = before.get(key), after.get(key), f"{path}{key}"
@@ -115,7 +114,7 @@ def _value(value: object) -> str:
 
 
 def trimmed(events: Sequence[Event], most: int = MAX_EVENTS, size: int = MAX_BYTES) -> tuple[Event, ...]:
-    """The events that fit, in order. While minor ones are more than half, the oldest of those goes first."""
+    """The events that fit, in order. While more than half are minor, the oldest minor event is dropped first."""
     kept = list(events)
     sizes = [len(json_values.dump(to_mapping(event))) + 1 for event in kept]
     minor = sum(event.what in MINOR for event in kept)
@@ -131,7 +130,7 @@ def trimmed(events: Sequence[Event], most: int = MAX_EVENTS, size: int = MAX_BYT
 
 
 def from_mapping(document: Mapping[str, object]) -> Event | None:
-    """None when it does not say what happened, or when."""
+    """Reads an event; None if it lacks its time or its kind."""
     at, what = json_values.text(document.get("at")), json_values.text(document.get("what"))
     if not at or not what:
         return None
@@ -145,7 +144,7 @@ _WORDS = {"source": "from", "target": "to"} | dict(zip(_SAME, _SAME, strict=True
 
 
 def to_mapping(event: Event) -> dict[str, object]:
-    """The event as it is stored and shown: what is not known is left out."""
+    """The event as it is stored and shown. Unknown fields are omitted."""
     written: dict[str, object] = {"at": event.at, "what": event.what}
     written |= {key: getattr(event, name) for name, key in _WORDS.items() if getattr(event, name)}
     if event.timeline is not None:
@@ -172,7 +171,7 @@ def _lost(document: Mapping[str, object]) -> LostWal | None:
 
 
 def read_list(value: object) -> tuple[Event, ...]:
-    """The events of a list, in order; what is none is left out."""
+    """The events of a list, in order. Invalid items are dropped."""
     items = value if isinstance(value, list) else []
     parsed = (from_mapping(json_values.fields(item)) for item in items)
     return tuple(event for event in parsed if event is not None)

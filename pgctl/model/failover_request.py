@@ -1,6 +1,6 @@
 """A request for a switchover or a failover, as it stands in the store's key `failover`.
 
-With `leader` it is a switchover, with a candidate alone a manual failover. Which program asks makes no difference.
+With `leader` it is a switchover; with only a candidate it is a manual failover. It does not matter which program wrote it.
 """
 
 from datetime import datetime
@@ -19,7 +19,7 @@ class FailoverRequest(NamedTuple):
     schedule_fault: str = ""
     by: str = ""
     restored_to: str = ""
-    """The whole cluster goes back to this moment, whose data the candidate has: what came after it is given up."""
+    """The moment that the whole cluster returns to. The candidate has its data, and all later writes are given up."""
 
     @property
     def switchover(self) -> bool:

@@ -1,4 +1,4 @@
-"""What a leader that cannot reach the store asks of the members, and what a member that accepts has promised. Pure.
+"""The request of a leader that cannot reach the store, and the promise of a member that accepts it. Pure.
 
 The document is the body of `POST /failsafe`. pgctl adds the key `pgctl` with the leader's TTL in seconds, so that a member
 which has read another TTL promises for long enough; Patroni ignores the key.
@@ -14,7 +14,7 @@ from pgctl.units import Instant
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """`slots`: slot name → position in bytes on the leader, its own under its own name. `ttl` 0: it did not say."""
+    """`slots` maps slot names to positions on the leader, whose own position has its own name. `ttl` is 0 if not sent."""
 
     name: str
     conn_url: str
@@ -27,8 +27,8 @@ class Ping:
 class Promise:
     """This member does not take the lead before `until`.
 
-    `ping` None: what it promised before `until` is not known, for the machine was started again; any promise made then
-    has run out a TTL later.
+    If `ping` is None, the machine was rebooted and the promises made before `until` are unknown. Any such promise expires
+    one TTL later.
     """
 
     until: Instant
@@ -51,7 +51,7 @@ def write(ping: Ping) -> dict[str, object]:
 
 
 def read(body: Mapping[str, object]) -> Ping | None:
-    """The ping in a body; None when it does not say who asks. Unusable slots and numbers are left out."""
+    """The ping in a body; None if it does not name its sender. Unusable slots and numbers are dropped."""
     name, conn_url, api_url = (json_values.name(body.get(key)) for key in ("name", "conn_url", "api_url"))
     if not name or not conn_url or not api_url:
         return None
@@ -62,4 +62,4 @@ def read(body: Mapping[str, object]) -> Ping | None:
 
 
 LONGEST = 3600.0
-"""Seconds: a promise for longer than any sensible TTL is not made."""
+"""Seconds. A leader's TTL of this length or more is implausible, and is ignored."""

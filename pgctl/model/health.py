@@ -1,4 +1,4 @@
-"""What is wrong with a cluster, as far as its store tells."""
+"""The problems of a cluster, as far as its store shows them."""
 
 from collections.abc import Collection, Mapping, Sequence
 
@@ -32,16 +32,16 @@ def complete(cluster: Cluster, names: Collection[str]) -> bool:
 
 
 def problems(cluster: Cluster) -> tuple[str, ...]:
-    """A sentence for each: no leader, a leader that does not run, a standby that does not stream, or is far behind, and
-    what a member says of itself.
+    """A sentence for each problem: no leader, a leader that does not run, a standby that does not stream or is far behind,
+    and each problem that a member reports itself.
 
-    Maintenance mode and pending restarts are no problems.
+    Maintenance mode and pending restarts do not count as problems.
     """
     return tuple(problem for found in problems_by_member(cluster).values() for problem in found)
 
 
 def archive_problems(cluster: Cluster) -> tuple[str, ...]:
-    """Why the cluster could not be restored to a moment of today, although it works."""
+    """The problems of the archive. The cluster works, but could not be restored to a recent moment."""
     leader = cluster.leader_member
     return leader.archive_problems if leader is not None else ()
 
@@ -56,8 +56,10 @@ def problems_by_member(cluster: Cluster) -> Mapping[str, Sequence[str]]:
 
 
 def silent(cluster: Cluster) -> dict[str, str]:
-    """Name → API URL (or "") of members without a key that hold the leader key, are synchronous, are in the failsafe
-    topology, or have a retained slot. A former leader counts only as long as its slot is kept: others left on purpose.
+    """Name → API URL (or "") of the members that have no key but are still known.
+
+    Such a member holds the leader key, is synchronous, is in the failsafe topology, or has a retained slot. A former leader
+    counts only while its slot is kept; without one it left on purpose.
     """
     registered = {member.name.lower() for member in cluster.members}
     failsafe = cluster.failsafe or {} if cluster.settings.failsafe_mode else {}
@@ -74,7 +76,7 @@ def silent(cluster: Cluster) -> dict[str, str]:
 
 
 def lag(cluster: Cluster, member: Member) -> int:
-    """Bytes that a standby is behind the cluster's last known position; 0 also where its own is not known."""
+    """Bytes that a standby is behind the cluster's last known position; 0 if its own position is unknown."""
     position = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
     return lsns.lag(cluster.status.optime, position) if position else 0
 

@@ -8,7 +8,7 @@ from pgctl.model.timeline import Switch, TimelineHistory
 
 
 class HistoryLine(NamedTuple):
-    """The end of `timeline` at `lsn`; `leader` is who was promoted then. `fields` is how many the document had."""
+    """The end of `timeline` at `lsn`. `leader` was promoted then. `fields` is the number of fields in the stored line."""
 
     timeline: int
     lsn: Lsn
@@ -33,8 +33,9 @@ class History(NamedTuple):
 
     @property
     def line(self) -> TimelineHistory:
-        """The timelines that led to the cluster's, as a server's own history has them: without numbers that were skipped,
-        which end where they begin.
+        """The ancestors of the cluster's timeline, as a server's history file lists them.
+
+        Skipped numbers, which end where they begin, are left out.
         """
         pairs = zip((None, *self.lines), self.lines, strict=False)
         real = (line for before, line in pairs if before is None or line.lsn != before.lsn)
@@ -42,7 +43,7 @@ class History(NamedTuple):
 
 
 class TimelineClaim(NamedTuple):
-    """The highest timeline that a member was about to open; whether it did, `/history` tells.
+    """The highest timeline that a member was about to open. `/history` shows whether it did.
 
     Stored in the key `promotion`, which Patroni ignores.
     """
@@ -59,8 +60,8 @@ def updated_history(
 ) -> History:
     """`/history` as the leader writes it from its server's own history; `limit` 0 keeps all lines.
 
-    Times and names of lines that are stored already are kept where timeline and LSN agree; the newest line, if it is
-    new, gets `leader` and `timestamp`, the time of its promotion.
+    A stored line keeps its time and leader if its timeline and LSN match. A new last line gets `leader` and `timestamp`, the
+    time of the promotion.
     """
     known = {(line.timeline, line.lsn): line for line in stored.lines}
     found = [known.get((timeline, lsn)) or HistoryLine(timeline, lsn, why) for timeline, lsn, why in server_history.switches]
@@ -73,7 +74,7 @@ def updated_history(
 def _without_gaps(
     lines: list[HistoryLine], timeline: int, known: Mapping[tuple[int, Lsn], HistoryLine]
 ) -> list[HistoryLine]:
-    """The lines, with one for each skipped number: Patroni counts the last line's timeline plus one as the cluster's."""
+    """Adds a line for each skipped number, because Patroni takes the last line's timeline plus one as the cluster's."""
     whole: list[HistoryLine] = []
     ends = [*(line.timeline for line in lines[1:]), timeline]
     for line, end in zip(lines, ends, strict=False):

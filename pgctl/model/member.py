@@ -1,6 +1,6 @@
 """A member as it describes itself in the store: name, role, state, positions, tags.
 
-What it says may be out of date.
+This information may be out of date.
 """
 
 import re
@@ -23,7 +23,7 @@ def nothing() -> Mapping[str, object]:
 
 
 class Role(StrEnum):
-    """What a member says it is. `master` of members before 4.0 is read as `primary`."""
+    """The role that a member reports. Members before Patroni 4.0 write `master`, which is read as `primary`."""
 
     PRIMARY = "primary"
     STANDBY_LEADER = "standby_leader"
@@ -34,7 +34,7 @@ class Role(StrEnum):
 
 
 class State(StrEnum):
-    """Texts that Patroni, command lines and monitoring compare; in the order of the metric's numbers, from 0."""
+    """Patroni, command lines and monitoring compare these texts. The metric numbers them in this order, from 0."""
 
     INITIALIZING = "initializing new cluster"
     INITDB_FAILED = "initdb failed"
@@ -55,7 +55,7 @@ class State(StrEnum):
 
 
 class Tags(NamedTuple):
-    """Tags with their meaning settled: of each boolean and number pair the boolean has won."""
+    """The interpreted tags. Where a flag and its priority disagree, the flag has won."""
 
     nofailover: bool = False
     failover_priority: int = 1
@@ -70,7 +70,7 @@ class Tags(NamedTuple):
     """The tags as stored in the member key, custom ones included."""
 
     def apart(self) -> "Tags":
-        """The tags of a member that is no part of the cluster for now, whatever is configured."""
+        """The tags of a member that takes no part in the cluster for now, whatever is configured."""
         off = {"nofailover": True, "nosync": True, "nostream": True, "noloadbalance": True}
         kept = {key: value for key, value in self.published.items() if key not in _OF_A_PART}
         return Tags(nofailover=True, failover_priority=0, nosync=True, sync_priority=0, nostream=True, noloadbalance=True,
@@ -92,7 +92,7 @@ _MAY_HOLD_SECRETS = r"(?i)command|conninfo|pass|secret"
 
 
 class RejectedParameter(NamedTuple):
-    """A parameter that a member's server cannot take as it is configured; `used` instead of it, empty: it is left out."""
+    """A parameter whose configured value a server rejects. It runs with `used`, or without it if that is empty."""
 
     name: str
     value: str
@@ -121,7 +121,7 @@ class ScheduledRestart(NamedTuple):
 
 
 class SettingsCopy(NamedTuple):
-    """A member's copy of the cluster's settings: the revision of `/config` that it is equal to, and when it was written."""
+    """A member's copy of the cluster's settings: the revision of `/config` that it matches, and when it was written."""
 
     revision: int
     written: float
@@ -150,23 +150,23 @@ class Member(NamedTuple):
     """`checkpoint_after_promote: false` is in the key: rewind must wait."""
     proxy_url: str | None = None
     recent_events: tuple[Event, ...] = ()
-    """What this member did last, oldest first, until the leader has put it into the journal."""
+    """This member's last events, oldest first, until the leader has put them into the journal."""
     overrides: tuple[str, ...] = ()
     """Keys of the cluster's `postgresql` section for which its own file has another value."""
     problems: tuple[str, ...] = ()
     """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
     warnings: tuple[str, ...] = ()
-    """What could be better, and keeps nothing from working: `pgctl list --check` shows them."""
+    """Weaknesses that break nothing: `pgctl list --check` shows them."""
     archive_problems: tuple[str, ...] = ()
     """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
     settings_copy: SettingsCopy | None = None
-    """A leader's own, beside its data."""
+    """On a leader: the copy of the settings in its data directory."""
     kept: Mapping[str, object] = nothing()
-    """A leader's settings in place of stored ones that cannot be used: other members take the same."""
+    """On a leader: the values that it uses instead of unusable stored settings. The other members use the same."""
 
 
 def slot_name(member: str) -> str:
-    """The name of a member's replication slot: the same as Patroni gives it, whose members create it too."""
+    """The name of a member's replication slot. It matches Patroni's, because Patroni members create the slot too."""
     out = []
     for char in member.lower():
         if char in "-.":

@@ -18,14 +18,14 @@ class PeerStatus:
     role: str = ""
     state: str = ""
     primary: bool = False
-    """It says that a primary is alive there."""
+    """The member reports a running primary."""
     lsn: Lsn = Lsn(0)
-    """What a race for the lead compares; 0 is not known."""
+    """The position that the leader race compares; 0 if unknown."""
     received: Lsn | None = None
     replayed: Lsn | None = None
     timeline: int | None = None
     wal_end: WalEnd | None = None
-    """Its server recovers, or is about to, and has WAL up to there."""
+    """The end of the WAL on disk, for a server that is in recovery or about to start it."""
     tags: Tags = Tags()
     watchdog_failed: bool = False
     up_to_date: bool = True
@@ -33,21 +33,21 @@ class PeerStatus:
     failsafe: bool = False
     """It leads without the store, or has promised such a leader not to take the lead."""
     live: bool = True
-    """Its positions were asked of its server for this answer, as by Patroni; pgctl's are of its last look."""
+    """The positions were queried for this answer, as Patroni does. Otherwise they are from pgctl's last probe."""
     identifier: str = ""
     """The system identifier of its data; empty where it does not say."""
     restored_to: str = ""
     """Its data is that of an earlier moment, and can be read."""
     version: int = 0
-    """The server's, as a number."""
+    """The server's version, as server_version_num."""
     software: str = ""
     """The agent's program and its version, as the member says; empty where it does not."""
     date: str = ""
-    """When it answered, by its own clock, as HTTP writes a date."""
+    """The time of the answer by the member's clock, as an HTTP date."""
     problem: str = ""
     """Why it is not reachable."""
     refused: bool = False
-    """It is there, and does not accept our certificate or password."""
+    """The member is running, but rejects our certificate or password."""
     unserved: bool = False
     """Its host is up, and no agent listens there."""
     body: Mapping[str, object] = field(default_factory=nothing)

@@ -32,7 +32,7 @@ RUNNING = frozenset({Phase.STARTING, Phase.STOPPING, Phase.HUNG, Phase.STANDBY, 
 
 @dataclass(frozen=True, slots=True)
 class Postmaster:
-    """The server process; `started` as the kernel counts it, so that a recycled pid is not taken for it."""
+    """The server process. `started` is the kernel's start time, which tells it from a process that reuses its pid."""
 
     pid: int
     started: float
@@ -42,7 +42,7 @@ class Postmaster:
 
 @dataclass(frozen=True, slots=True)
 class ControlData:
-    """What pg_controldata tells of a stopped server. `state` is its English text, such as `shut down`."""
+    """The output of pg_controldata for a stopped server. `state` is its English text, such as `shut down`."""
 
     state: str
     system_identifier: str
@@ -56,7 +56,7 @@ class ControlData:
     checksums: bool = False
     wal_log_hints: bool = False
     settings: tuple[tuple[str, str], ...] = ()
-    """The parameters of which a standby must not have less than its primary, such as max_connections."""
+    """The parameters that must not be lower on a standby than on its primary, such as max_connections."""
 
     @property
     def cleanly_stopped(self) -> bool:
@@ -64,7 +64,7 @@ class ControlData:
 
     @property
     def last_timeline(self) -> int:
-        """What the data is on. After a promotion the last checkpoint is on the one before for a while."""
+        """The timeline of the data. After a promotion the last checkpoint stays on the previous timeline for a while."""
         return max(self.checkpoint_timeline, self.minimum_recovery_timeline or 0)
 
     @property
@@ -80,7 +80,7 @@ class WalEnd(NamedTuple):
 
 
 UNKNOWN_END = WalEnd(0, Lsn(0))
-"""The end of a server's WAL before the first look."""
+"""Stands for the end of a server's WAL until that has been read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +119,7 @@ class Slot:
 
 
 class LastBackup(NamedTuple):
-    """The newest base backup of this cluster in the archive; None: there is none. `fault`: why that is not known."""
+    """When this cluster's newest archived base backup ended; None if there is none. `fault`: why that is unknown."""
 
     ended: float | None = None
     fault: str = ""
@@ -135,7 +135,7 @@ class DiskRoom(NamedTuple):
 
 
 class Positions(NamedTuple):
-    """How far a server has got, read by itself between two cycles; the fields are those of ServerState."""
+    """A server's WAL positions, read between two cycles. The fields are those of ServerState."""
 
     phase: Phase
     start_time: str
@@ -160,7 +160,7 @@ class ServerState:
     lsn: Lsn | None = None
     """Primary: flushed. Standby: the larger of received (written) and replayed."""
     wal_end: WalEnd | None = None
-    """While it is down or starting: how far it will get by what it has. None: not known, or it is an incomplete copy."""
+    """For a server that is down or starting: the end of its WAL on disk. None if unknown, or for an incomplete copy."""
     receive_lsn: Lsn | None = None
     replay_lsn: Lsn | None = None
     replay_timestamp: str | None = None
@@ -174,10 +174,10 @@ class ServerState:
     sync_names: str = ""
     synchronous_commit: str = "on"
     checkpointer_idle: bool = True
-    """The checkpointer, which switches waiting for standbys on, is not in the middle of a checkpoint."""
+    """No checkpoint is running. That matters because the checkpointer is what turns on waiting for standbys."""
     pending_restart: tuple[PendingParameter, ...] = ()
     rejected_parameters: tuple[RejectedParameter, ...] = ()
-    """What the server could not take of its configuration, and runs without."""
+    """The configured parameters that the server rejected, and runs without."""
     start_fault: str = ""
     """Why a running server could not start again with the files that it has now."""
     overrides: tuple[str, ...] = ()
@@ -198,18 +198,18 @@ class ServerState:
     kept_settings_at: float | None = None
     """When that copy was written, in seconds since 1970 by this host's clock."""
     unfinished: bool = False
-    """It is a new cluster whose bootstrap was cut short."""
+    """The data belongs to a new cluster whose bootstrap was interrupted."""
     disk: DiskRoom | None = field(default=None, compare=False)
     upgraded_from: str = ""
-    """The system identifier of the data of which a live upgrade made these, as those data say."""
+    """For data that a live upgrade made: the system identifier of its source, as recorded in the data directory."""
     prepared_upgrade: str = ""
-    """The system identifier of data of another major version that wait beside these for an upgrade."""
+    """The system identifier of a new version's data directory that is prepared beside this one."""
     upgraded_copy: str = ""
-    """The same for a copy of a new version's server, which may replace these data."""
+    """The system identifier of a copy of the new version's server, which may replace this data."""
     archive_failure: str = ""
     """The segment on which the archiver failed last, if it has archived none since; known from PostgreSQL 15 on."""
     archived_at: float | None = None
-    """When the last segment was archived, or since when the server counts them; known from PostgreSQL 15 on."""
+    """When the last segment was archived, else when the statistics began; known from PostgreSQL 15 on."""
     archive_failing_since: float | None = None
     """Since when `archive_failure` has been seen here."""
     last_backup: LastBackup | None = None
@@ -217,11 +217,11 @@ class ServerState:
     restored_to: str = ""
     """The data is recovered to this earlier moment (ISO 8601), and no further."""
     to_recover: str = ""
-    """An operator restored a backup here, and this is how far its recovery is to go, for people."""
+    """The recovery target, in words, of a backup that an operator restored here."""
     history: TimelineHistory | None = None
     """The history of the data's timeline; None if no file has it."""
     restorable: bool = False
-    """There is no data, and a method of create_replica_methods brings it without a leader."""
+    """There is no data, and a method in create_replica_methods can restore it without a leader."""
     problem: str = ""
 
     @property

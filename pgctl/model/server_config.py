@@ -15,8 +15,10 @@ from pgctl.model.timeline import TimelineHistory
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """A server to stream or clone from. `remote`: outside of this cluster, which a standby cluster follows; its slots are
-    made there, and `host` may be a comma list, of which the one that takes writes is meant.
+    """A server to stream or clone from.
+
+    A `remote` server is outside this cluster, and a standby cluster follows it. Slots are then created on it, and `host` may
+    be a comma-separated list, from which the writable host is chosen.
     """
 
     name: str
@@ -28,7 +30,7 @@ class Upstream:
 
 
 class KnownTimelines(NamedTuple):
-    """The cluster's line of timelines, by the store; and the highest number that a leader may have opened by now."""
+    """The cluster's timeline history according to the store, and the highest timeline that a leader may have opened."""
 
     line: TimelineHistory
     newest: int
@@ -57,19 +59,19 @@ class ServerConfig:
     closed: bool = False
     """Only the agents' roles may log in, and sessions begin read-only."""
     archive: bool = True
-    """False: the log is kept, to be archived once this is true again."""
+    """If false, WAL is kept and archived once this is true again."""
     discard_log: bool = False
-    """It is never archived: no server is to be restored from it."""
+    """WAL is never archived, because no server must be restored from it."""
     postgresql: Mapping[str, object] = field(default_factory=nothing)
     restore_command: str | None = None
     archive_cleanup_command: str | None = None
     recovery_min_apply_delay: str | None = None
     archive_tells_timelines: bool = False
-    """They are a remote primary's, and the store does not know them."""
+    """The timelines are a remote primary's, so the archive knows them and the store does not."""
     timelines: KnownTimelines | None = field(default=None, compare=False)
-    """The cluster's, where they are known, for a standby that starts."""
+    """The cluster's timelines, if known, for a standby that starts."""
     archive_line: int = 0
-    """The cluster's timeline, for a standby that follows by the archive alone, which has no history files."""
+    """The cluster's timeline, for a standby that follows only an archive without history files."""
     create_replica_methods: tuple[str, ...] | None = None
     """How data is cloned; None leaves it to the host's own list."""
     settings: Mapping[str, object] | None = None
@@ -102,8 +104,8 @@ class SlotPlan:
 class LogicalPlan:
     """Work on logical slots, which can take long: `create`, `advance` to a position, `make_failover`.
 
-    `read_xmins`: slots whose catalog_xmin on `leader` is to be read; `check_copyable`: slots that may be there to be copied;
-    `check_failover`: slots that may be failover slots there.
+    `read_xmins` are the slots whose catalog_xmin is read on `leader`. `check_copyable` are checked for whether they can be
+    copied from there, and `check_failover` for whether they are failover slots there.
     """
 
     create: tuple[WantedSlot, ...] = ()
@@ -117,8 +119,11 @@ class LogicalPlan:
 
 @dataclass(frozen=True, slots=True)
 class LogicalResult:
-    """What came of a LogicalPlan: the leader's catalog_xmin by slot; slots beyond use on this server, by the position they
-    had confirmed; those that a restart would bring; the leader's that are failover slots, and those that are not.
+    """The result of a LogicalPlan.
+
+    `xmins` has the leader's catalog_xmin for each slot. `broken` has the slots that are unusable on this server, each with
+    its confirmed position. A restart would bring the `copyable` slots. `failover` and `not_failover` sort the leader's
+    slots.
     """
 
     xmins: tuple[tuple[str, int], ...] = ()
@@ -135,10 +140,10 @@ class StopMode(StrEnum):
 
 
 class LogicalSlotMethod(StrEnum):
-    """How a logical slot of the leader comes to a standby."""
+    """How a standby gets a logical slot of the leader."""
 
-    COPIED = "copied"  # its file, while the standby is down
-    CREATED = "created"  # by the standby, for itself
+    COPIED = "copied"  # its file is copied while the standby is down
+    CREATED = "created"  # the standby creates its own
     SYNCHRONIZED = "synchronized"  # by PostgreSQL
 
 

@@ -56,7 +56,7 @@ def margin(ttl: float) -> float:
 
 
 class Setting(NamedTuple):
-    """One setting. `older` are names that are still read: before the new name where `older_wins`, else after it."""
+    """One setting. `older` are former names that are still read. They take precedence if `older_wins` is set."""
 
     name: str
     kind: Kind
@@ -72,8 +72,9 @@ class Setting(NamedTuple):
 
 _DEFAULTS = Settings()
 NEW_CLUSTER: Mapping[str, object] = {"ttl": 10, "loop_wait": 4, "retry_timeout": 3, "failsafe_mode": True}
-"""What a new cluster begins with where its configuration says nothing: a lost host is replaced within ten seconds, and a
-store that is away costs no primary. The defaults are Patroni's, for clusters that rely on them, and for members that run it.
+"""The settings of a new cluster whose configuration gives none. With them a lost host is replaced within ten seconds, and an
+outage of the store does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and
+for members that run Patroni.
 """
 
 TABLE: tuple[Setting, ...] = (
@@ -128,17 +129,19 @@ def read(
 ) -> tuple[Settings, tuple[str, ...]]:
     """The settings in force, and a note on each value that is not taken as written.
 
-    Without a document `previous` stays in force. A value that cannot be used takes no other along: in its place stands
-    that in `kept`, which the leader uses, else that in `previous`, else the largest allowed number, or the default. One
-    below its bound counts as the bound. Bounds of ttl, loop_wait and retry_timeout are lower than Patroni's 20, 1 and 3:
-    here a lease is renewed by a timer of its own and not by the cycle, so that a lease of 5 s is safe.
+    Without a document `previous` stays in force. An unusable value does not affect the others. It is replaced by the
+    leader's value in `kept`, else by the one in `previous`, else by the largest allowed number or the default. A value below
+    its minimum counts as the minimum.
+
+    The minimums of ttl, loop_wait and retry_timeout are lower than Patroni's 20, 1 and 3. pgctl renews the lease on its own
+    timer and not in the cycle, so a lease of 5 s is safe.
     """
     before = previous or _DEFAULTS
     if document is None:
         return before, ()
     values, rejected, remarks = _take(document)
     agreed = _take(kept)[0]
-    for name, _ in rejected:  # one that is gone is no broken one
+    for name, _ in rejected:  # an absent setting gets its default, not the previous value
         if name not in values:
             nearest = _nearest(BY_NAME[name], document) if previous is None else None
             values[name] = agreed.get(name, getattr(before, name) if nearest is None else nearest)
@@ -151,14 +154,14 @@ def read(
 
 
 def kept(document: Mapping[str, object], in_force: Settings) -> dict[str, object]:
-    """Numbers and words that are in force in place of those in the document, which cannot be used."""
+    """The numbers and words that are in force instead of the document's unusable values."""
     values, rejected, _ = _take(document)
     found = {name: getattr(in_force, name) for name, _ in rejected if name not in values}
     return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
 
 
 def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
-    """The document, in which each value that cannot be used is as in `before`; left out where that has none."""
+    """The document with each unusable value taken from `before`, or left out if `before` has none."""
     document = plain_numbers(document)
     values, rejected, _ = _take(document)
     broken = {_written(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
@@ -167,7 +170,7 @@ def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict
 
 
 def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, float, float]:
-    """The three with loop_wait + 2 * retry_timeout <= ttl: loop_wait gives way before retry_timeout, ttl never.
+    """Enforces loop_wait + 2 * retry_timeout <= ttl. Lowers loop_wait first, then retry_timeout, and never changes ttl.
 
     So a lease outlasts a cycle in which two operations on the store take as long as they may.
     """
@@ -207,14 +210,14 @@ def faults(document: Mapping[str, object]) -> tuple[str, ...]:
 def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
     """The document with bare numbers for sizes and durations with a unit, so that every member reads the same.
 
-    `10MB` becomes 10485760, `5min` 300; what cannot be read stays, and is for `faults` to name.
+    `10MB` becomes 10485760, and `5min` 300. An unreadable value stays, and `faults` reports it.
     """
     rows = {name: row for row in TABLE for name in (row.name, *row.older)}
     return {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}
 
 
 def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
-    """A sentence for each value that no member could use as it is written; what is only unknown is not among them."""
+    """A sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
     rejected = (f"{name} {why}" for name, why in _take(document)[1] if BY_NAME[name].kind in _SINGLE)
     return tuple(dict.fromkeys((*(f"{place} {why}" for place, why in plain_values.faults(document)), *rejected)))
@@ -230,7 +233,7 @@ def _nearest(row: Setting, document: Mapping[str, object]) -> object:
 
 
 def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
-    """Values by setting, (setting, what is wrong with it), and remarks on older names. Null counts as absent."""
+    """Returns the values by name, the pairs (name, fault), and remarks on older names. Null counts as absent."""
     values: dict[str, Any] = {}
     rejected: list[tuple[str, str]] = []
     remarks: list[str] = []
@@ -259,7 +262,7 @@ def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[st
 
 
 def _odd_parameters(values: Mapping[str, Any]) -> tuple[str, ...]:
-    """Unusable values in the section of the server: here each value counts for itself."""
+    """The unusable values in the section `postgresql`, where one bad value does not spoil the others."""
     return tuple(f"{place} {why}" for place, why in plain_values.faults(values.get("postgresql"), "postgresql"))
 
 
@@ -278,7 +281,7 @@ def _instead(value: object) -> str:
 
 
 def _repaired(settings: Settings) -> tuple[Settings, tuple[str, ...]]:
-    """`settings` with timing that holds the relation, and a note when it did not."""
+    """`settings` with repaired timing, and a note if a repair was needed."""
     ttl, loop_wait, retry_timeout = repair(settings.ttl, settings.loop_wait, settings.retry_timeout)
     if (loop_wait, retry_timeout) == (settings.loop_wait, settings.retry_timeout):
         return settings, ()

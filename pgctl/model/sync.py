@@ -1,9 +1,9 @@
 """Synchronous replication: the state published in `/sync`, and `synchronous_standby_names`. Pure.
 
-`ha.sync.planner` has the law that ties them.
+`ha.sync.planner` states the invariant between the two.
 
-`FIRST n` and `ANY n` promise the same: that some n of those listed have confirmed. What differs is whom PostgreSQL waits
-for when more than n are there. Source: PostgreSQL 15, 20.6.2 and 27.2.8.
+`FIRST n` and `ANY n` give the same guarantee: n of the listed standbys have confirmed. They differ in which standbys
+PostgreSQL waits for when more than n are connected. Source: PostgreSQL 15, 20.6.2 and 27.2.8.
 """
 
 import re
@@ -13,19 +13,19 @@ from typing import NamedTuple
 from pgctl.model.values.sql_names import quoted
 
 PLACEHOLDER = "__patroni_strict_sync_replica_placeholder__"
-"""The name that no member may have: a server that waits for it commits nothing."""
+"""A name that no member may have. A server that waits for it confirms no commit."""
 
 LONGEST_NAME = 63
-"""Bytes that PostgreSQL keeps of an application_name, by which it knows its standbys."""
+"""The bytes that PostgreSQL keeps of an application_name, which identifies a standby."""
 
 _VALUE = r"(?is)\s*(?:(ANY|FIRST)?\s*(\d+)\s*\((.*)\)|(.*?))\s*\Z"
 _NAME = r'"((?:[^"]|"")*)"|([^\s,"]+)'
 
 
 def name_fault(name: str) -> str:
-    """Why a member of this name can never be synchronous; nothing where it can.
+    """Why a member of this name can never be synchronous; empty if it can.
 
-    PostgreSQL replaces all but ASCII in an application_name. Source: PostgreSQL 15, 20.8.
+    PostgreSQL replaces all characters but printable ASCII in an application_name. Source: PostgreSQL 15, 20.8.
     """
     if "," in name:
         return "has a comma, which separates names in /sync: it could never be synchronous"
@@ -45,7 +45,10 @@ def namesake(name: str, others: Iterable[str]) -> str:
 
 
 def is_shown_as(name: str, application_name: str) -> bool:
-    """Whether a server may show the standby `name` so: cut, and with `?` or, from PostgreSQL 16 on, `\\xNN` for a byte."""
+    """Whether a server may show the standby `name` as `application_name`.
+
+    PostgreSQL truncates the name, and replaces other bytes than ASCII by `?` or, from version 16 on, by `\\xNN`.
+    """
     kept = name.encode(errors="replace")[:LONGEST_NAME]
     spelt = ("".join(chr(byte) if 32 <= byte < 127 else other.format(byte) for byte in kept) for other in ("?", "\\x{:02x}"))
     return application_name in (name, *(each[:LONGEST_NAME] for each in spelt))
@@ -85,7 +88,7 @@ class SyncNames(NamedTuple):
 
 
 def parse_sync_names(text: str) -> SyncNames:
-    """What a value in force says; `*` stands for any standby, so for none in particular: it is read as the placeholder."""
+    """Parses synchronous_standby_names. `*` names no particular standby, so it is read as the placeholder."""
     match = re.match(_VALUE, text)
     assert match is not None, "the last alternative matches any text"
     method, count, in_brackets, bare = match.groups()

@@ -1,11 +1,11 @@
 """Timelines: histories, fork points, ancestry, and the need of a rewind.
 
-A timeline number alone says nothing about ancestry: two servers promoted apart both reach timeline 2. So nothing here
-compares by number alone except where PostgreSQL's own rule does (a higher local number cannot be an ancestor).
+A timeline number alone says nothing about ancestry: two servers that are promoted separately both reach timeline 2. So
+numbers alone are compared only where PostgreSQL does so: a higher local timeline cannot be an ancestor.
 
-Theory. A history is a list of (timeline, switch point): WAL of that timeline is shared up to, and not beyond, the
-switch point. A server on timeline t with its last record ending at p can follow a primary whose history holds (t, s)
-iff p <= s. Source: PostgreSQL 15, 26.3.5 Timelines.
+A history is a list of (timeline, switch point). The WAL of that timeline is shared up to the switch point, and not beyond. A
+server on timeline t whose last record ends at p can follow a primary whose history holds (t, s) if and only if p <= s.
+Source: PostgreSQL 15, 26.3.5 Timelines.
 """
 
 from enum import StrEnum
@@ -33,15 +33,15 @@ class TimelineHistory(NamedTuple):
 
 
 class Parting(StrEnum):
-    """Two logs with one number."""
+    """How two servers differ although they have the same timeline number."""
 
-    SEEN_BY_REWIND = "seen by pg_rewind"  # by its comparison of switch points
-    UNSEEN = "not seen by pg_rewind"  # which takes timelines of one number, or with the same switch points, for the same
-    HALF_REWOUND = "half rewound with another server"  # the data are neither's, and only a copy takes their place
+    SEEN_BY_REWIND = "seen by pg_rewind"  # it compares the switch points
+    UNSEEN = "not seen by pg_rewind"  # it treats timelines with equal numbers or switch points as the same
+    HALF_REWOUND = "half rewound with another server"  # the data matches neither server, and must be cloned
 
 
 def parse(timeline: int, text: str) -> TimelineHistory:
-    """The content of `<timeline>.history`; lines that are no switch are skipped, as PostgreSQL skips comments."""
+    """Parses `<timeline>.history`. Skips comments, as PostgreSQL does, and any other line that is not a switch."""
     switches = []
     for line in text.splitlines():
         words = line.strip().split(None, 2)
@@ -55,7 +55,7 @@ def parse(timeline: int, text: str) -> TimelineHistory:
 
 
 def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:
-    """Where `timeline` was left by this history; None when it is no ancestor."""
+    """The LSN at which this history left `timeline`; None if that is not an ancestor."""
     for switch in history.switches:
         if switch.timeline == timeline:
             return switch.lsn
@@ -63,9 +63,9 @@ def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:
 
 
 def agree(one: TimelineHistory, other: TimelineHistory) -> bool:
-    """Whether neither left a timeline at another position than the other did, as far as both name it.
+    """Whether both histories have the same switch point for each timeline that both list.
 
-    Two servers that were promoted apart can have opened the same number.
+    Two servers that were promoted separately can have opened the same timeline number.
     """
     left = {switch.timeline: switch.lsn for switch in other.switches}
     return all(left.get(switch.timeline, switch.lsn) == switch.lsn for switch in one.switches)

@@ -1,4 +1,4 @@
-"""An upgrade to another major version: what a member's host says of it, and the plan in the store. Values only."""
+"""Values for a major upgrade: a host's report, and the plan in the store."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -10,9 +10,9 @@ from pgctl.model.member import RejectedParameter
 
 @dataclass(frozen=True, slots=True)
 class HostReport:
-    """The programs of one major version on a host, and what their server would make of what is there now.
+    """The programs of one major version on a host, and whether they accept the present data and configuration.
 
-    Without such programs all but `looked_in` and `free` is empty.
+    If the programs are missing, only `looked_in` and `free` are set.
     """
 
     bin_dir: str = ""
@@ -22,19 +22,19 @@ class HostReport:
     free: int = 0
     """Bytes on the file system of the data directory."""
     restart_changes: bool = False
-    """The server runs another program than the one that a restart would take."""
+    """A restart would run another program than the one that is running."""
     extensions: Mapping[str, str] = field(default_factory=dict)
     """Name → the version that CREATE EXTENSION makes."""
     rejected: tuple[RejectedParameter, ...] = ()
     """Parameters in force now that this version cannot take."""
     pg_upgrade: str | None = None
-    """What `pg_upgrade --check` objects to, empty: nothing; None where it was not run, as on every standby."""
+    """The objections of `pg_upgrade --check`; empty if there are none. None if it was not run, as on every standby."""
     not_run: str = ""
-    """Why that could not be tried, or pg_upgrade not be run, on a primary."""
+    """Why that check or pg_upgrade could not be run on a primary."""
     kept: tuple[str, ...] = ()
     """Data directories of former major versions."""
     fixed: str | None = None
-    """Why other data, made beside the present ones, could not take their place; empty: they could; None: unknown."""
+    """Why a directory beside the data directory could not replace it; empty if it could; None if unknown."""
     size: int = 0
     """Bytes of all databases."""
     marked: tuple[str, ...] = ()
@@ -43,7 +43,7 @@ class HostReport:
     """On a primary: the definitions that this version does not take, each with the reason and its database."""
 
     def can_copy(self, size: int) -> bool:
-        """Whether there is room for so many bytes beside the data, which could then change over to them."""
+        """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""
         return self.fixed == "" and self.free >= size
 
 
@@ -54,36 +54,36 @@ TRUSTED_PLUGINS = ("pgoutput", "test_decoding")
 
 IN_PLACE, LIVE = "in place", "live"
 BACK = "back"
-"""What is ordered in the place of a way: to go back to the version before."""
+"""Ordered instead of a method, to go back to the previous version."""
 
 SLOTS = "pgctl_upgrade_"
-"""What the names of the slots of a live upgrade begin with."""
+"""The prefix of the names of a live upgrade's slots."""
 
 
 class Step(StrEnum):
-    """How far an upgrade is. Before UPGRADED another member may take the lead, which gives the upgrade up.
+    """The progress of an upgrade. Before UPGRADED another member may take the lead, which cancels the upgrade.
 
     In place the steps are ORDERED, UPGRADING, UPGRADED, DONE; live they are ORDERED, PUBLISHED, FOLLOWING, UPGRADED, DONE.
     """
 
     ORDERED = "ordered"
-    """The leader looks whether all is fit, and prepares the new version's data while it serves."""
+    """The leader checks the cluster, and prepares the new version's data directory while it serves clients."""
     UPGRADING = "upgrading"
-    """Those are known by their identifier. The leader stops, and pg_upgrade fills them."""
+    """The new system identifier is recorded. The leader stops, and pg_upgrade fills the new data directory."""
     PUBLISHED = "published"
-    """The leader keeps all changes from now on for a server of the new version, which `first` makes of its data."""
+    """The leader keeps all changes from now on. `first` turns its own data into a server of the new version."""
     FOLLOWING = "following"
-    """It runs, and follows. The leader compares, stops, and lets it lead."""
+    """The new server runs and follows. The leader compares the data, stops, and hands over the lead."""
     UPGRADED = "upgraded"
-    """From now on they count, and no others. A server of the new version is started on them."""
+    """Only the new version's data counts from now on. A server of the new version is started on it."""
     DONE = "done"
     GIVEN_UP = "given up"
 
 
 class UpgradePlan(NamedTuple):
-    """The key `upgrade`: the last upgrade, also when it is over, for members that were away then know their data by it.
+    """The key `upgrade`. It stays after the upgrade, so that members that were away can recognize their old data.
 
-    `old`, `new`: system identifiers of the data before and after; `new` is empty until it is known. `leader` upgrades.
+    `old` and `new` are the system identifiers before and after; `new` is empty until it is known. `leader` runs the upgrade.
     """
 
     to: int = 0
@@ -95,19 +95,19 @@ class UpgradePlan(NamedTuple):
     new: str = ""
     by: str = ""
     fault: str = ""
-    """Why it was given up, or live: is about to be."""
+    """Why the upgrade was given up, or why a live one is about to be."""
     first: str = ""
     """Live: the standby that gets the new version, and leads afterwards."""
     copies: tuple[str, ...] = ()
     """Live: the standbys that copy the new version's data beside their own before the lead moves."""
     copied: tuple[str, ...] = ()
-    """Those of them that have."""
+    """The members in `copies` that have finished."""
     former: int = 0
-    """The major version before; 0 where that was not written down."""
+    """The previous major version; 0 if it was not recorded."""
     back: str = ""
     """Live: the member whose server of the former version is to follow the new one, so that the cluster can go back."""
     back_step: str = ""
-    """How far that is: nothing yet, FOLLOWING, or GIVEN_UP, for the reason in `fault`, or by an operator's order."""
+    """That member's state: empty at first, FOLLOWING, or GIVEN_UP, by an operator or for the reason in `fault`."""
 
     @property
     def open(self) -> bool:
@@ -115,22 +115,22 @@ class UpgradePlan(NamedTuple):
 
     @property
     def revocable(self) -> bool:
-        """Whether it is open, and the old version's data still count."""
+        """Whether the upgrade is open, and the old version's data still counts."""
         return self.open and self.step != Step.UPGRADED
 
     @property
     def copying(self) -> tuple[str, ...]:
-        """The standbys that the lead waits for."""
+        """The standbys that must finish their copy before the lead moves."""
         return tuple(name for name in self.copies if name not in self.copied)
 
     @property
     def returns(self) -> bool:
-        """Whether it leads back to the version before, which `first` has kept."""
+        """Whether this plan goes back to the previous version, which `first` has kept."""
         return self.back != "" and self.back == self.first
 
     @property
     def keeper(self) -> str:
-        """Who has kept the former version, so that the cluster can go back to it; empty when it cannot."""
+        """The member that keeps the former version, so that the cluster can go back; empty if it cannot."""
         possible = not self.returns and self.step in (Step.UPGRADED, Step.DONE) and self.back_step != Step.GIVEN_UP
         return self.back if possible else ""
 
@@ -144,12 +144,12 @@ class UpgradePlan(NamedTuple):
         return self.way == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)
 
     def turned(self, step: Step) -> "UpgradePlan":
-        """From the version that it led to back to the one before; and, turned once more, as it was."""
+        """The plan for the opposite direction. Turning it twice restores the direction."""
         return self._replace(
             to=self.former, former=self.to, leader=self.first, first=self.leader, old=self.new, new=self.old,
             step=step, fault="", copies=(), copied=(),
         )  # fmt: skip
 
     def failed(self, why: str) -> "UpgradePlan":
-        """The same with the reason; one that was to lead back leaves everything as it was before."""
+        """The plan with `why` as its fault. A failed way back restores the plan of the finished upgrade."""
         return (self.turned(Step.DONE) if self.returns else self)._replace(fault=why)

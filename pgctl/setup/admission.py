@@ -1,7 +1,8 @@
-"""Lets a host in that shows a token: what the agent of a member answers, and how the new host reads it.
+"""Admits a host that presents a token: builds a member's answer, and reads it on the new host.
 
-It gets a certificate for a key of its own. A server also gets the authority's key and this member's configuration, passwords
-included, so that the next host may ask any of them; a witness does not. A host without a valid token is told only why.
+The host gets a certificate for its own key. A server also gets the authority's key and this member's configuration with its
+passwords, so that the next host can ask any member. A witness gets neither. A host without a valid token learns only why it
+is refused.
 """
 
 import ipaddress
@@ -25,11 +26,11 @@ from pgctl.units import Seconds, Wall, show_seconds
 
 _STORE_WITHIN = Seconds(5.0)
 _CLOCKS_APART = 300.0
-"""Seconds: with more, certificates and tokens end at another time than they say."""
+"""The largest clock difference, in seconds. With more, certificates and tokens would expire at the wrong time."""
 
 
 class Request(NamedTuple):
-    """What a host sends. `certificate` is its request for one, `time` its clock."""
+    """What a joining host sends. `certificate` is its certificate request, and `time` the time of its clock."""
 
     secret: str
     name: str
@@ -40,7 +41,7 @@ class Request(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """What it gets: texts of files."""
+    """The contents of the files that a joining host gets."""
 
     certificate: str
     authority: str
@@ -50,7 +51,7 @@ class Answer(NamedTuple):
 
 
 def read_request(body: Mapping[str, object]) -> Request:
-    """Raises RequestRefused for one that cannot be answered."""
+    """Reads a host's request. Raises RequestRefused if its name or address is invalid."""
     texts = {name: json_values.text(body.get(name)) or "" for name in ("secret", "name", "address", "certificate")}
     with suppress(ValueError):
         texts["address"] = str(ipaddress.ip_address(texts["address"]))
@@ -62,7 +63,7 @@ def read_request(body: Mapping[str, object]) -> Request:
 
 
 def read_answer(text: str) -> Answer | None:
-    """None for what is none."""
+    """Reads a member's answer; None if the text is not one."""
     body = json_values.mapping(json_values.load(text)) or {}
     answer = Answer(*(json_values.text(body.get(name)) or "" for name in Answer._fields))
     return answer if answer.certificate and answer.authority else None
@@ -97,7 +98,7 @@ class Admission:
         return Answer(self._certificate(request, layout), host.text_of(layout.authority) or "", key, text)
 
     def _use_token(self, request: Request) -> None:
-        """Uses it up, also when two hosts show the same one at this moment."""
+        """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
         now, mark = self._clock.wall(), authority.digest(request.certificate)
         tokens, revision = self._store.read_tokens(budget=_STORE_WITHIN)
         secret = authority.digest(request.secret)
@@ -120,7 +121,7 @@ class Admission:
             raise RequestRefused("another host joins at this moment", hint="Try again.")
 
     def _certificate(self, request: Request, layout: Layout) -> str:
-        """Signed here. What it is for is said here, too: of the request the key alone counts."""
+        """Signs the host's certificate. This member chooses the extensions; those in the request are ignored."""
         asked, extensions = (Path(layout.directory, f"joining.{kind}") for kind in ("csr", "ext"))
         try:
             with explained(f"cannot write into {layout.directory}"):
@@ -133,8 +134,9 @@ class Admission:
                 path.unlink(missing_ok=True)
 
     def _name_in_own_file(self, path: str, text: str, address: str, layout: Layout) -> None:
-        """Names the host's etcd in this member's own file too: after a restart its agent finds the store by another than the
-        own one. A file that was written otherwise by hand stays as it is.
+        """Adds the new host's etcd to this member's file, so that a restarted agent does not depend on the local etcd alone.
+
+        A file that was reformatted by hand is left unchanged.
         """
         changed = configuration.with_store_host(text, address, layout)
         if changed != text and path == layout.configuration:
@@ -143,7 +145,7 @@ class Admission:
 
 
 def layout_of(own: Configuration) -> Layout:
-    """Where that member has its files."""
+    """The layout of the member with this configuration."""
     return Layout(str(Path(own.rest.cafile).parent))
 
 

@@ -1,4 +1,4 @@
-"""The cluster's own authority, and the certificates that it signs: what to run, with OpenSSL's program. Pure.
+"""The OpenSSL commands that create the cluster's certificate authority and sign its certificates. Pure.
 
 One certificate serves a host for etcd, for the REST API and for PostgreSQL, as server and client. Its agent renews it.
 """
@@ -13,19 +13,19 @@ from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step
 
 _FOR_GOOD, _DAYS = 36500, 800
-"""The authority itself outlives the cluster. Browsers refuse a server's certificate that is good for more than 825 days."""
+"""Days of validity. The authority outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
 NOT_YET_VALID = "not yet valid"
-"""In what OpenSSL says of a certificate from a clock that was ahead."""
+"""Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
 BEGIN_AGAIN = (
     "If the clock of the first host was ahead during `pgctl setup`, begin there again: "
     "systemctl stop pgctl-agent pgctl-etcd; rm /etc/pgctl/ca.* /etc/pgctl/host.*; pgctl setup"
 )
-"""For a cluster of one, whose server keeps its data."""
+"""The hint for a cluster of one member. Its server keeps its data."""
 _NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
 
 
 def name_fault(name: str) -> str:
-    """Why a host cannot have this name: it stands in certificates, files and commands."""
+    """Why a host cannot have this name, which appears in certificates, files and commands; empty if it can."""
     fits = re.fullmatch(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?", name)
     return "" if fits else f'"{name}" is not the name of a host: use letters, digits, "-" and "."'
 
@@ -46,7 +46,7 @@ def ask(layout: Layout, name: str) -> Step:
 
 
 def extensions(name: str, address: str) -> str:
-    """What the certificate is for. Programs on the host itself may call it `localhost`."""
+    """The extensions of a host's certificate. They also let local programs connect to `localhost`."""
     places = (f"DNS:{name}", f"IP:{ipaddress.ip_address(address)}", "DNS:localhost", "IP:127.0.0.1", "IP:::1")
     return (
         f"subjectAltName={','.join(places)}\nextendedKeyUsage=serverAuth,clientAuth\n"
@@ -55,8 +55,9 @@ def extensions(name: str, address: str) -> str:
 
 
 def sign(layout: Layout, request: str, extensions: str, *, renewed: bool = True) -> tuple[str, ...]:
-    """Prints the certificate that the file `request` asks for, and the authority's after it. That of a witness, which has
-    no agent, is not `renewed`.
+    """The command that prints the certificate for the file `request`, followed by the authority's.
+
+    A witness has no agent, so its certificate is not `renewed`, and lasts as long as the authority.
     """
     days = str(_DAYS if renewed else _FOR_GOOD)
     known = ("-CA", layout.authority, "-CAkey", layout.authority_key, "-days", days, "-extfile", extensions)
@@ -65,7 +66,7 @@ def sign(layout: Layout, request: str, extensions: str, *, renewed: bool = True)
 
 
 def certify(layout: Layout, name: str, address: str) -> tuple[Step, ...]:
-    """On the host that has the authority: its own key and certificate."""
+    """The steps that create the key and the certificate of the host that has the authority."""
     words = sign(layout, layout.request, layout.extensions)
     return (
         ask(layout, name),
@@ -85,6 +86,6 @@ def digest(text: str) -> str:
 
 
 def split(chain: str) -> tuple[str, ...]:
-    """The certificates in a text, whatever stands between them."""
+    """The certificates in a text. Anything between them is ignored."""
     found = re.findall(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", chain, re.DOTALL)
     return tuple(f"{each}\n" for each in found)

@@ -1,4 +1,4 @@
-"""The files of a host, as a person would write them, and one host's file made into another's. Pure."""
+"""Writes a host's configuration files as a person would, and adapts one host's file for another. Pure."""
 
 import json
 import re
@@ -26,7 +26,7 @@ _PG_HBA = (
 
 
 class Member(NamedTuple):
-    """What is asked about the first host; the next ones differ in `name` and `address`."""
+    """The answers about the first host. Later hosts differ in `name` and `address`."""
 
     scope: str
     name: str
@@ -35,13 +35,13 @@ class Member(NamedTuple):
     data_dir: str
     bin_dir: str
     networks: tuple[str, ...] = ()
-    """From which applications connect, besides those that the hosts are in."""
+    """The networks from which applications connect, besides the hosts' own."""
     store: StoreSection | None = None
-    """One that was there before; None: etcd on the cluster's own hosts."""
+    """An existing store; None for etcd on the cluster's own hosts."""
     superuser: str = "postgres"
     pg_hba: tuple[str, ...] = _PG_HBA
     parameters: tuple[tuple[str, str], ...] = ()
-    """Of the server, beside those that every new cluster has."""
+    """Server parameters in addition to those of every new cluster."""
 
 
 def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) -> str:
@@ -113,7 +113,7 @@ def has_vote(text: str, layout: Layout) -> bool:
 
 
 def witness_file(text: str, name: str) -> str:
-    """`pgctl.yaml` of a host that has a vote and no server, made of that of a member: by it the command line works there."""
+    """`pgctl.yaml` of a witness, which has a vote and no server, from a member's file. The command line uses it there."""
     section = _section(_read(text), "etcd3")
     hosts = ", ".join(map(_quoted, store_hosts(text)))
     options = "".join(f"  {key}: {value}\n" for key, value in section.items() if key in _OF_WITNESS)
@@ -133,7 +133,7 @@ etcd3:
 
 
 def etcd_file(name: str, address: str, members: Mapping[str, str], layout: Layout) -> str:
-    """etcd's own file. `members`: each one's name and peer address, this one's too; alone it is a new cluster."""
+    """etcd's configuration. `members` maps names to peer URLs, this host included. One member starts a new cluster."""
     peers = ",".join(f"{each}={url}" for each, url in members.items())
     client, peer = (f"https://{addresses.join(address, port)}" for port in (CLIENT_PORT, PEER_PORT))
     tls = f"""
@@ -166,18 +166,19 @@ peer-transport-security:{tls}"""
 
 
 def own_store_host(etcd: str) -> str:
-    """Where clients reach the etcd whose file this is, as `etcd3.hosts` has it."""
+    """The client address in an etcd configuration, in the form of `etcd3.hosts`."""
     return str(_read(etcd).get("advertise-client-urls")).partition("://")[2]
 
 
 def peer_url(address: str) -> str:
-    """Where other members of etcd reach one."""
+    """The URL at which other members of etcd reach this address."""
     return f"https://{addresses.join(address, PEER_PORT)}"
 
 
 def for_host(text: str, name: str, address: str) -> str:
-    """The file of another member as that of this one: comments and all else stay, but for `bootstrap`. A host that joins a
-    cluster is not to create one, should the store have lost everything. Raises ConfigError.
+    """Adapts another member's file for this host. Keeps the comments and all else except `bootstrap`. Raises ConfigError.
+
+    A joining host must not create a new cluster if the store loses everything.
     """
 
     def own(found: re.Match[str]) -> str:
@@ -199,14 +200,14 @@ def for_host(text: str, name: str, address: str) -> str:
 
 
 def with_store_host(text: str, address: str, layout: Layout) -> str:
-    """With another host of the cluster's own etcd; with a store elsewhere the text as it is."""
+    """Adds a host to `etcd3.hosts` if the cluster runs its own etcd; else returns the text unchanged."""
     hosts = store_hosts(text)
     place = addresses.join(address, CLIENT_PORT)
     return text if place in hosts or not has_vote(text, layout) else with_store_hosts(text, (*hosts, place))
 
 
 def with_store_hosts(text: str, hosts: tuple[str, ...]) -> str:
-    """With these in `etcd3.hosts`, where that is one line; else the text as it is."""
+    """Replaces `etcd3.hosts` if that list is on one line; else returns the text unchanged."""
     listed = ", ".join(map(_quoted, hosts))
     changed = re.sub(
         r"(?m)^(etcd3:.*\n(?:[ #].*\n)*?  hosts:\s*)\[.*?\]", lambda found: f"{found[1]}[{listed}]", text, count=1
@@ -227,7 +228,7 @@ def names(text: str) -> tuple[str, str]:
 
 
 def section(text: str, name: str) -> Section:
-    """A section of a file; empty where it is none. Raises ConfigError for a text that is no YAML."""
+    """A section of a file; empty if it is missing or not a mapping. Raises ConfigError for invalid YAML."""
     return _section(_read(text), name)
 
 
@@ -249,12 +250,12 @@ def _address(host: str, port: int) -> str:
 
 
 def _quoted(text: str) -> str:
-    """IPv6 has brackets, which YAML takes for a list."""
+    """Quotes an IPv6 address, because YAML would read its brackets as a list."""
     return json.dumps(text) if text.startswith("[") else text
 
 
 def _plain(text: str) -> str:
-    """Without quotes where YAML needs none."""
+    """The text, quoted only if YAML needs that."""
     return text if re.fullmatch(r"\w[\w./: -]*", text) else json.dumps(text)
 
 

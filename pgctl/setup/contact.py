@@ -1,4 +1,4 @@
-"""A host that wants to join asks a member: it makes sure whom it asks, shows its token, and gets its files."""
+"""The joining host's side: it verifies the member that it asks, presents its token, and receives its files."""
 
 import socket
 from contextlib import AbstractContextManager, closing, suppress
@@ -28,7 +28,7 @@ def place_of(member: str) -> tuple[str, int]:
 
 
 def own_address(member: str) -> str:
-    """This host's address on the way to that member, which it reaches. Raises PeerError with what is in between."""
+    """This host's address on the route to that member. Raises PeerError, with the cause, if it cannot connect."""
     name, port = place = place_of(member)
     with _way(member, port):
         try:
@@ -42,7 +42,7 @@ def own_address(member: str) -> str:
 
 
 def check_server(member: str, port: int, within: float = _CONNECT_WITHIN) -> None:
-    """Raises PeerError where packets do not reach that member's PostgreSQL; whether it runs does not matter."""
+    """Raises PeerError if packets do not reach that member's PostgreSQL port. The server need not be running."""
     with _way(member, port), suppress(ConnectionRefusedError):
         socket.create_connection((place_of(member)[0], port), within).close()
 
@@ -79,7 +79,7 @@ def find_authority(member: str, fingerprint: str) -> str:
 
 
 def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
-    """What the member gives to a host with a token. Raises PgctlError that says what to do."""
+    """Sends the request with its token, and returns the member's answer. Raises PgctlError with a hint."""
     name, port = place_of(member)
     url = f"https://{addresses.join(name, port)}{schema.JOIN}"
     try:
@@ -107,7 +107,7 @@ def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
 
 
 def is_loopback(member: str) -> bool:
-    """Whether this host means itself by that name, as Debian's /etc/hosts has the host's own name."""
+    """Whether the name resolves only to loopback here, as a host's own name does in Debian's /etc/hosts."""
     try:
         found = socket.getaddrinfo(place_of(member)[0], None, type=socket.SOCK_STREAM)
     except OSError:

@@ -1,6 +1,7 @@
 """The members of etcd on the cluster's hosts: who has a vote, and how a host gets one or loses it.
 
-A new member is a learner first: it copies what there is and has no vote, so that one that never starts costs no majority.
+A new member starts as a learner, which copies the data and has no vote. So a member that never starts cannot cost the
+majority.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,11 +28,11 @@ _PAUSE = Seconds(0.2)
 _STATUS = "/v3/maintenance/status"
 _REFUSED = "etcd refused the request"
 _NOT_YET = ("in sync with leader", "unhealthy cluster", "too many learner members", "not enough started members")
-"""What etcd says in refusing a change that it may take a little later."""
+"""Parts of etcd's errors for a change that it may accept a little later."""
 
 
 class EtcdMember(NamedTuple):
-    """One that has never started has no `name`."""
+    """A member of etcd. Its `name` is empty until it has started once."""
 
     id: str
     name: str
@@ -41,7 +42,7 @@ class EtcdMember(NamedTuple):
 
 
 class EtcdMembers:
-    """Asks etcd as `options`, the section `etcd3`, says. All methods raise StoreUnreachable and OutcomeUnknown."""
+    """Manages the etcd that `options`, the section `etcd3`, names. All methods raise StoreUnreachable and OutcomeUnknown."""
 
     def __init__(self, options: Mapping[str, object], clock: Clock) -> None:
         """Raises ConfigError."""
@@ -63,7 +64,9 @@ class EtcdMembers:
         )
 
     def add_learner(self, peer_url: str, within: Seconds) -> None:
-        """Waits for others that join, and for a member that has just come to be heard of for some seconds."""
+        """Adds a learner. Retries while other hosts join, or while the newest member has been connected for too short a
+        time.
+        """
         body = {"peerURLs": [peer_url], "isLearner": True}
         self._change("/cluster/member/add", body, within, lambda: of_host(self.list(), peer_url) is not None)
 
@@ -78,7 +81,7 @@ class EtcdMembers:
         )
 
     def remove(self, member: EtcdMember, within: Seconds) -> None:
-        """Takes its vote, and its place."""
+        """Removes the member from etcd."""
         self._change(
             "/cluster/member/remove",
             {"ID": member.id},
@@ -95,8 +98,9 @@ class EtcdMembers:
         self._client.close()
 
     def _change(self, path: str, body: messages.Document, within: Seconds, done: Callable[[], bool]) -> None:
-        """Again while etcd says that the time for it has not come, or does not answer and has not `done` it: it elects
-        another leader whenever a vote comes or goes on a busy host.
+        """Sends a change of members, and retries while etcd is not ready for it, or gives no answer and has not `done` it.
+
+        On a busy host etcd elects a new leader whenever a vote is added or removed.
         """
         deadline = Instant(self._clock.now() + within)
         while True:
@@ -118,7 +122,7 @@ class EtcdMembers:
 
 
 def is_spare(clock: Clock) -> bool:
-    """Whether there is an etcd for this host alone, as Debian starts it, without a key in it."""
+    """Whether an empty etcd runs on the loopback address, as Debian's package starts it."""
     place = ("127.0.0.1", configuration.CLIENT_PORT)
     if machine.ThisMachine().port_free(*place):
         return False
@@ -130,7 +134,7 @@ def is_spare(clock: Clock) -> bool:
 
 
 def of_host(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None:
-    """The one with this address."""
+    """The member with this peer URL."""
     return next((member for member in members if peer_url in member.peer_urls), None)
 
 
@@ -156,5 +160,5 @@ def _vote(answer: CallResult) -> Vote:
 
 
 def votes(members: tuple[EtcdMember, ...]) -> str:
-    """What may fail, in words."""
+    """Says how many members may fail."""
     return verdict([Vote(member.name, "") for member in members if not member.learner])

@@ -1,6 +1,6 @@
-"""The etcd of this host: which version is installed, and its restart onto that.
+"""Checks which version of etcd this host has installed, and restarts etcd to run it.
 
-An agent may not give orders to systemd. But etcd runs as the same user: the agent ends it, and systemd starts it again.
+An agent may not control systemd. But etcd runs as the same user, so the agent stops it and systemd starts it again.
 """
 
 import os
@@ -32,7 +32,7 @@ def _installed() -> str:
 
 
 def check(name: str, options: Mapping[str, object], clock: Clock) -> None:
-    """Raises ConfigError where the installed version cannot be beside those of the other hosts, as far as these answer."""
+    """Raises ConfigError if the installed version cannot run with those of the other hosts that answer."""
     with suppress(StoreUnreachable, OutcomeUnknown):
         if problem := version_fault(name, _installed(), etcd_members.read_votes(options, clock, _ANSWER_WITHIN)):
             raise ConfigError(
@@ -42,15 +42,16 @@ def check(name: str, options: Mapping[str, object], clock: Clock) -> None:
 
 
 def version_fault(name: str, installed: str, found: Sequence[Vote]) -> str:
-    """Why the etcd of `name` cannot be beside any of these; "" where it can."""
+    """Why the version installed on `name` is compatible with none of these members; else ""."""
     known = [vote for vote in found if vote.version and vote.name != name]
     faults = [votes.look((vote, Vote(name, "", version=vote.version)), name, installed).problem for vote in known]
     return faults[0] if faults and all(faults) else ""
 
 
 def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
-    """Has the installed version run if all members of etcd are well, and waits until they are again; `dry_run` only tells
-    what there is. etcd hands over its lead as it ends. Raises PgctlError.
+    """Restarts etcd on the installed version if all its members are healthy, and waits until they are again.
+
+    `dry_run` only reports. etcd hands over its leadership as it stops. Raises PgctlError.
     """
     found = _look(own, clock)
     if dry_run or found.problem or found.running == found.installed:

@@ -3,11 +3,11 @@
 from typing import NamedTuple
 
 DEBIAN = "/etc/postgresql"
-"""Where the distribution has the configuration of its servers."""
+"""The directory in which Debian keeps the configuration of its servers."""
 
 
 class DebianServer(NamedTuple):
-    """A server that the distribution has made, such as 15/main. `used`: it has more than initdb made."""
+    """A server that Debian's package has created, such as 15/main. It is `used` if it has more than initdb created."""
 
     name: str
     port: int
@@ -37,7 +37,7 @@ class Host(NamedTuple):
 
     name: str
     addresses: tuple[str, ...]
-    """All but those of the loopback, in the order of the interfaces."""
+    """The host's addresses except loopback, in the order of the interfaces."""
     bin_dirs: tuple[str, ...]
     """Where PostgreSQL's programs are, the newest first."""
     servers: tuple[DebianServer, ...]
@@ -47,6 +47,6 @@ class Host(NamedTuple):
     spare_etcd: bool = False
     """The distribution's own etcd runs, and is empty."""
     etcd: str = ""
-    """The program to run, where it was named."""
+    """The etcd program that the user named, if any."""
     etcd_room: int | None = None
-    """Bytes that its data may take; None where they are there already."""
+    """Free bytes for etcd's data; None if that data exists already."""

@@ -1,4 +1,4 @@
-"""This host: what is there already, and the steps carried out. All else in the package is pure, or asks other hosts."""
+"""Inspects this host, and carries out the steps. The rest of the package is pure, or talks to other hosts."""
 
 import os
 import pwd
@@ -19,13 +19,13 @@ from pgctl.setup.steps import Command, File, Step, psql
 
 _UNITS = ("/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
 _FIRST_OF_USERS = 16384
-"""The first number that PostgreSQL gives to what users make (FirstNormalObjectId)."""
+"""The first OID that PostgreSQL gives to users' objects (FirstNormalObjectId)."""
 _LONGEST = 120.0
 """Seconds that a command may take: systemd waits 90 for a unit."""
 
 
 def read(layout: Layout) -> Host:
-    """Looks only."""
+    """Inspects this host, and changes nothing."""
     programs = [name for name in ("openssl", "systemctl", "etcd") if shutil.which(name) is None]
     units = [
         unit for unit in ("pgctl-agent", "pgctl-etcd") if not any(os.path.exists(f"{d}/{unit}.service") for d in _UNITS)
@@ -46,7 +46,7 @@ def read(layout: Layout) -> Host:
 
 
 def _room(directory: str) -> int:
-    """Bytes that are free where it is, or will be."""
+    """The free bytes on the file system that holds the directory, or will hold it."""
     path = Path(directory)
     return shutil.disk_usage(next(place for place in (path, *path.parents) if place.exists())).free
 
@@ -80,7 +80,7 @@ def _used(data: Path) -> bool:
 
 
 def parameters_of(server: DebianServer, owner: str) -> dict[str, str]:
-    """Those of a running server that are the same on all members, where they are not as in a new cluster, or switched off.
+    """The managed parameters of a running server, except those that are off or have a new cluster's default.
 
     Raises PgctlError.
     """
@@ -102,7 +102,7 @@ def text_of(path: str) -> str | None:
 
 
 def empty(directory: str) -> bool:
-    """Whether nothing is in it; also where it does not exist."""
+    """Whether the directory is empty or does not exist."""
     try:
         return not any(Path(directory).iterdir())
     except OSError:
@@ -110,14 +110,14 @@ def empty(directory: str) -> bool:
 
 
 class Worker:
-    """Carries steps out, for the owner of `layout`."""
+    """Carries out steps. The files that it writes belong to the owner in `layout`."""
 
     def __init__(self, layout: Layout) -> None:
         self._owner = layout.owner if os.geteuid() == 0 else ""
         self._directory = layout.directory
 
     def run(self, steps: Sequence[Step]) -> None:
-        """Raises PgctlError for the first that fails; those before it stay done."""
+        """Runs the steps in order. Raises PgctlError for the first that fails; earlier steps are not undone."""
         try:
             Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
             self._give(self._directory)
@@ -130,7 +130,7 @@ class Worker:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
     def _write(self, file: File) -> None:
-        """In place of another file at once, whenever the power goes."""
+        """Replaces the file atomically, so that a power failure leaves the old or the new text."""
         if file.keep and os.path.exists(file.path):
             return
         new = f"{file.path}.new"
@@ -143,7 +143,7 @@ class Worker:
         os.replace(new, file.path)
 
     def _execute(self, command: Command) -> None:
-        """Its files get their names once it has succeeded, so that one that was interrupted is run again."""
+        """Runs the command. Its files get their final names only after it succeeds, so an interrupted command runs again."""
         if command.makes and all(map(os.path.exists, command.makes)):
             return
         new = {name: f"{name}.new" for name in command.makes}
@@ -162,7 +162,7 @@ class Worker:
 
 
 def run(words: Sequence[str], *, timeout: float = _LONGEST, check: bool = True) -> str:
-    """What a program prints. Raises PgctlError when it fails, is not there, or takes too long."""
+    """Runs a program and returns its output. Raises PgctlError if it fails, is missing, or takes too long."""
     try:
         done = subprocess.run(
             list(words),

@@ -9,7 +9,7 @@ class Layout(NamedTuple):
     directory: str = "/etc/pgctl"
     etcd_data: str = "/var/lib/pgctl/etcd"
     owner: str = "postgres"
-    """Who runs PostgreSQL, its agent and etcd."""
+    """The user who runs PostgreSQL, its agent and etcd."""
 
     @property
     def configuration(self) -> str:
@@ -17,7 +17,7 @@ class Layout(NamedTuple):
 
     @property
     def etcd(self) -> str:
-        """Not .yaml: an agent that is given the directory would take it for a part of its own configuration."""
+        """etcd's configuration. It is not .yaml, because an agent that is given the directory would read it as its own."""
         return f"{self.directory}/etcd.conf"
 
     @property
@@ -30,7 +30,7 @@ class Layout(NamedTuple):
 
     @property
     def certificate(self) -> str:
-        """This host's, followed by the authority's: so a host that joins sees whose it is."""
+        """This host's certificate, followed by the authority's, so that a joining host can verify it."""
         return f"{self.directory}/host.crt"
 
     @property
@@ -39,7 +39,7 @@ class Layout(NamedTuple):
 
     @property
     def request(self) -> str:
-        """By which the certificate is asked for."""
+        """This host's certificate request."""
         return f"{self.directory}/host.csr"
 
     @property

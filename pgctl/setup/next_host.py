@@ -1,4 +1,4 @@
-"""The steps of `pgctl join`, each of which finds what an interrupted run has left."""
+"""The steps of `pgctl join`. Each continues from what an interrupted run has left."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -31,7 +31,7 @@ class Newcomer(NamedTuple):
 
 
 def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> None:
-    """Certificates and configuration, from a member to whom the token is shown. Raises PgctlError."""
+    """Presents the token to a member, and writes the certificates and configuration that it returns. Raises PgctlError."""
     worker, (fingerprint, secret), (name, address, witness) = Worker(layout), token, new
     worker.run([authority.ask(layout, name)])
     known = contact.find_authority(member, fingerprint)
@@ -64,7 +64,7 @@ def port_of(server: Mapping[str, Any]) -> int:
 def join_etcd(
     name: str, address: str, layout: Layout, clock: Clock, start: Step = plan.START_ETCD, stop: Step = plan.STOP_ETCD
 ) -> tuple[EtcdMember, ...]:
-    """Makes this host's etcd a member with a vote; all members then. Raises PgctlError."""
+    """Makes this host's etcd a voting member, and returns all members. Raises PgctlError."""
     options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
     own = addresses.join(address, configuration.CLIENT_PORT)
     options["hosts"] = [each for each in options.get("hosts", ()) if each != own]
@@ -79,7 +79,7 @@ def join_etcd(
             mine = None
         if mine is None:
             if not host.empty(data):
-                Worker(layout).run([stop, Command(("rm", "-r", data))])  # etcd refuses what a vote has left that was taken
+                Worker(layout).run([stop, Command(("rm", "-r", data))])  # etcd refuses the data of a removed member
             others.add_learner(url, _OTHERS_JOIN)
         members = others.list()
         peers = {each.name or name: each.peer_urls[0] for each in members}
@@ -95,7 +95,7 @@ def join_etcd(
 
 @contextmanager
 def _answering(problem: str, look: str) -> Iterator[None]:
-    """Raises PgctlError with this `problem` where etcd does not answer, and says where to `look`."""
+    """Turns an unreachable etcd into a PgctlError with this `problem`, and a hint that says where to `look`."""
     try:
         yield
     except StoreUnreachable as error:
@@ -104,7 +104,7 @@ def _answering(problem: str, look: str) -> Iterator[None]:
 
 
 def read_token(text: str) -> tuple[str, str]:
-    """Raises ConfigError for what is no whole token."""
+    """Splits a token. Raises ConfigError if it is incomplete."""
     token = join_tokens.read_token(text)
     if token is None:
         raise ConfigError(

@@ -1,4 +1,4 @@
-"""What a host has to be like, and the steps that make it a member. Pure."""
+"""The requirements for a host, and the steps that make it a member. Pure."""
 
 from collections.abc import Mapping
 
@@ -17,21 +17,21 @@ _PACKAGES = {
     "systemctl": "A host without systemd is set up by hand: docs/install.md.",
     "pgctl-agent": "Copy the unit files of pgctl to /usr/local/lib/systemd/system: docs/install.md says how.",
 }
-"""What to do about what is missing."""
+"""The hint for each missing program."""
 START_ETCD = Command(("systemctl", "enable", "--now", "pgctl-etcd"))
 STOP_ETCD = Command(("systemctl", "stop", "pgctl-etcd"))
 START_AGENT = Command(("systemctl", "enable", "--now", "pgctl-agent"))
 _ETCD = "/usr/local/bin/etcd"
-"""Found before that of the distribution."""
+"""This path comes before Debian's etcd in the search path."""
 _ROOM_FOR_ETCD = 200 * 1024**2
-"""Bytes: its log takes 128 MB at once."""
+"""Bytes. etcd allocates 128 MB for its log at once."""
 _SUPERUSER_OF_ADOPTED = "pgctl"
 _ONCE = "force-new-cluster: true\n"
 READ_UNITS = Command(("systemctl", "daemon-reload"))
 
 
 def check(host: Host, *, etcd: bool = True) -> None:
-    """Raises ConfigError for a host that cannot be a member yet. `etcd`: whether it is to run that, too."""
+    """Raises ConfigError if the host cannot be a member yet. `etcd` says whether it must run etcd too."""
     if not host.is_root:
         raise ConfigError("only root can set a host up", hint="Run it by sudo.")
     missing = [name for name in host.missing if etcd or not name.endswith("etcd")]
@@ -47,16 +47,17 @@ def check(host: Host, *, etcd: bool = True) -> None:
 
 
 def hold_back(host: Host, port: int, data_dir: str) -> tuple[Step, ...]:
-    """Stops the empty server that the distribution has made at this port, and keeps it from starting. Its files stay, but
-    make room where the cluster's are to be.
+    """Stops and disables the empty server that Debian has created on this port.
 
-    Raises ConfigError for one that is in use.
+    Its files are kept, but are moved aside if the cluster needs their directory.
+
+    Raises ConfigError if that server is in use.
     """
     steps: list[Step] = []
     for server in host.servers:
         own = server.data_dir == data_dir
         if (server.port != port and not own) or (own and server.used and not server.starts):
-            continue  # the last one is the cluster's already
+            continue  # it is not in the way, or it already belongs to the cluster
         if server.used:
             raise ConfigError(
                 f"the server {server.name} has port {server.port}, and databases of its own",
@@ -75,8 +76,9 @@ def _not_by_itself(server: DebianServer) -> Step:
 
 
 def adopted(member: Member, server: DebianServer, pg_hba: str, parameters: Mapping[str, str]) -> Member:
-    """With a server that ran before in place of a new one. Who got in still does, and it has a superuser of its own for the
-    agents: others may log in as postgres.
+    """The member with an existing server instead of a new one.
+
+    All existing logins keep working. The agents get their own superuser, because others may log in as postgres.
     """
     lines = [" ".join(line.split("#")[0].split()) for line in pg_hba.splitlines()]
     return member._replace(
@@ -94,7 +96,7 @@ def adopted(member: Member, server: DebianServer, pg_hba: str, parameters: Mappi
 
 
 def adopt(server: DebianServer, text: str, layout: Layout) -> tuple[Step, ...]:
-    """Gives a server that runs the roles of `text`, this host's configuration, and leaves it to the agent."""
+    """Creates the roles of `text`, this host's configuration, on a running server, and hands that server to the agent."""
     roles = configuration.section(text, "postgresql")["authentication"]
     sql = f"{layout.directory}/adopt.sql"
     statements = "".join(
@@ -120,8 +122,10 @@ def prepare_etcd(host: Host) -> tuple[Step, ...]:
 
 
 def reset_votes(text: str, etcd: str, own: str, layout: Layout) -> tuple[Step, ...]:
-    """Leaves the vote of this host's etcd alone. `text`, `etcd`: the files of agent and etcd as they are, `own`: where this
-    etcd is. It forgets the others in one start: with that in its file for good it would forget them in each.
+    """The steps that make this host's etcd the only member.
+
+    `text` and `etcd` are the present files of agent and etcd, and `own` is this etcd's address. force-new-cluster is set for
+    one start only; if it stayed in the file, etcd would drop the other members at every start.
     """
     etcd = etcd.replace(_ONCE, "")  # an earlier run was interrupted
     return (
@@ -134,7 +138,10 @@ def reset_votes(text: str, etcd: str, own: str, layout: Layout) -> tuple[Step, .
 
 
 def first_host(member: Member, host: Host, layout: Layout, text: str) -> tuple[Step, ...]:
-    """Makes a cluster of one. The configuration, `text`, comes first: it keeps what was answered. Raises ConfigError."""
+    """The steps that create a cluster of one. Raises ConfigError.
+
+    The configuration, `text`, is written first, because it preserves the user's answers.
+    """
     adopts = member.superuser == _SUPERUSER_OF_ADOPTED
     server = next((each for each in host.servers if adopts and each.data_dir == member.data_dir and each.starts), None)
     peers = {member.name: configuration.peer_url(member.address)}

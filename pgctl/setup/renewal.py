@@ -1,5 +1,6 @@
-"""Renews a host's certificate before it ends, for etcd, the REST API and PostgreSQL at once: each server has the authority's
-key. All three take the new one without an interruption, PostgreSQL with a reload.
+"""Renews a host's certificate before it expires. Each server can do that, because it has the authority's key.
+
+etcd, the REST API and PostgreSQL all take the new certificate without an interruption; PostgreSQL needs a reload.
 """
 
 import os
@@ -14,17 +15,20 @@ from pgctl.setup.steps import File
 from pgctl.units import Wall
 
 _BEFORE = timedelta(days=60)
-"""A month before `doctor` warns."""
+"""Renewal begins this long before the expiry, a month before `doctor` warns."""
 
 
 def has_authority(own: Configuration) -> bool:
-    """Whether this host's certificate comes from an authority that is here: as `pgctl setup` and `pgctl join` make it."""
+    """Whether this host has the authority that signed its certificate, as after `pgctl setup` or `pgctl join`."""
     layout = admission.layout_of(own)
     return own.rest.certfile == layout.certificate and os.access(layout.authority_key, os.R_OK)
 
 
 def renew(own: Configuration, now: Wall) -> bool:
-    """Renews it if it ends soon, for the name and the address that `own` has; whether it did. Raises PgctlError."""
+    """Renews the certificate for the name and address in `own` if it expires soon. Returns whether it did.
+
+    Raises PgctlError.
+    """
     layout, place = admission.layout_of(own), addresses.host_port(own.rest.url)
     try:
         ends = certificates.ends(host.text_of(layout.certificate) or "")

@@ -1,6 +1,6 @@
-"""What a setup consists of, and how `--dry-run` shows it. Pure: `host` carries it out.
+"""The steps of a setup, and how `--dry-run` shows them. Pure: `host` carries them out.
 
-Each step may be repeated: a run that was interrupted goes on where it was.
+Each step can be repeated, so an interrupted run continues where it stopped.
 """
 
 import shlex
@@ -10,7 +10,7 @@ from pgctl.setup.facts import DebianServer
 
 
 class File(NamedTuple):
-    """A file for the owner of the cluster. One to `keep` is left as it is where there is one: it has what was chosen."""
+    """A file of the cluster's owner. With `keep` an existing file is not replaced, as it holds earlier choices."""
 
     path: str
     text: str
@@ -19,9 +19,9 @@ class File(NamedTuple):
 
 
 class Command(NamedTuple):
-    """Words to run. `makes`: files that it writes; where all of them are there it is not run again.
+    """A command to run. `makes` are the files that it writes; if all of them exist, it is skipped.
 
-    They stand in the words by their names. `output` is the one that gets what the command prints.
+    `words` names those files literally. `output` is the one among them that receives the command's standard output.
     """
 
     words: tuple[str, ...]
@@ -33,7 +33,7 @@ Step = File | Command
 
 
 def psql(server: DebianServer, owner: str, *words: str) -> tuple[str, ...]:
-    """Runs SQL on a server of the distribution, as the user who owns it."""
+    """The command that runs psql on a Debian server, as its owner."""
     return ("runuser", "-u", owner, "--", "psql", "-X", "-q", "-p", str(server.port), "-d", "postgres", *words)
 
 

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""Converts the documents in the store to values, and back."""

@@ -1,4 +1,4 @@
-"""`members/<name>`: text ↔ `Member`. Forgiving in reading, exact in writing.
+"""Reads and writes the document `members/<name>`. Reading is lenient; writing is exact.
 
 No function here raises on any text.
 """
@@ -12,18 +12,18 @@ from pgctl.model.member import Member, MemberName, PendingParameter, Role, Sched
 from pgctl.model.values import json_values
 
 OURS = "pgctl"
-"""The object with what only pgctl knows; Patroni keeps it and ignores it."""
+"""The key of the object that holds pgctl's own fields. Patroni keeps it and ignores it."""
 
 
 def read_member(name: str, text: str) -> Member:
-    """The member of key `members/<name>`; a text that cannot be used gives one of which nothing is known."""
+    """Reads `members/<name>`. An unusable text gives a member that has only its name."""
     if text.startswith("postgres"):
         return _legacy(name, text)
     return from_mapping(name, json_values.fields(json_values.load(text)))
 
 
 def from_mapping(name: str, document: Mapping[str, object]) -> Member:
-    """A member of the plain value of its document."""
+    """Builds a member from its parsed document."""
     own = json_values.fields(document.get(OURS))
     return json_values.record(
         Member,
@@ -108,7 +108,7 @@ def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
 
 
 def _legacy(name: str, text: str) -> Member:
-    """A bare connection URL whose `application_name` is the API's URL."""
+    """Reads the old form: a bare connection URL whose `application_name` is the API's URL."""
     try:
         parts = urlsplit(text)
         api_url = dict(parse_qsl(parts.query)).get("application_name")

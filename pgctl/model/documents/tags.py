@@ -1,4 +1,4 @@
-"""Tags as written → tags with their meaning settled. Reads no file."""
+"""Interprets a member's tags. Reads no file."""
 
 from collections.abc import Mapping
 
@@ -11,7 +11,7 @@ _TWINS = {"nofailover": "failover_priority", "nosync": "sync_priority"}
 
 
 def read(written: Mapping[str, object]) -> Tags:
-    """Tags in force; `published` leaves out flags that are off, unless their number twin is given."""
+    """The tags in force. `published` omits a flag that is off, unless the matching priority is given."""
     nofailover, failover_priority = _pair(written, "nofailover")
     nosync, sync_priority = _pair(written, "nosync")
     return Tags(
@@ -29,7 +29,7 @@ def read(written: Mapping[str, object]) -> Tags:
 
 
 def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
-    """A sentence for each flag that is given together with its number twin, or with one that leaves it without effect."""
+    """A sentence for each flag that is given together with its priority, or that another tag makes ineffective."""
     twins = tuple(
         f"{flag} and {twin} are both given: {flag} wins"
         for flag, twin in _TWINS.items()
@@ -41,13 +41,13 @@ def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
 
 
 def _flag(value: object) -> bool:
-    """Lenient: what is no boolean word counts as set when it is not empty."""
+    """Reads a flag leniently: a value that is no boolean word counts as true unless it is empty."""
     parsed = parse_bool(value)
     return bool(value) if parsed is None else parsed
 
 
 def _pair(written: Mapping[str, object], flag: str) -> tuple[bool, int]:
-    """The flag and its number: the flag wins when given; a number of 0 or less is the flag set."""
+    """A flag and its priority. The flag wins if it is given; otherwise a priority of 0 or less sets it."""
     try:
         number = parse_int(written.get(_TWINS[flag]))
     except (ValueError, OverflowError):

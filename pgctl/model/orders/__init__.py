@@ -1,1 +1,1 @@
-"""What an operator orders: what stands against it, what it would do, and who does which part. Pure."""
+"""Operators' orders: the objections to them, their forecasts, and the members' parts in them. Pure."""

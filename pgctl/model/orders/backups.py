@@ -11,7 +11,7 @@ from pgctl.model.timeline import TimelineHistory
 
 
 class Backup(NamedTuple):
-    """A base backup that is complete. From `ended` on, in seconds since 1970, every moment can be reached from it."""
+    """A complete base backup. Recovery from it can reach any moment from `ended` on, in seconds since 1970."""
 
     label: str
     ended: float
@@ -24,31 +24,31 @@ class Backup(NamedTuple):
 
 
 class BackupList(NamedTuple):
-    """What an archive has. `archive` names it for people."""
+    """The backups in an archive. `archive` is its name for display."""
 
     archive: str
     backups: tuple[Backup, ...] = ()
 
 
 def present_line(cluster: Cluster) -> TimelineHistory:
-    """The timelines that led to the data of today. Its number is 0 if it is unknown."""
+    """The history of the cluster's current timeline. The timeline is 0 if it is unknown."""
     leader = cluster.leader_member
     timeline = (leader.timeline if leader is not None else None) or cluster.history.timeline
     return cluster.history.line._replace(timeline=timeline)
 
 
 def choose(backups: Sequence[Backup], to: datetime, line: TimelineHistory) -> Backup | None:
-    """The last one that was complete at that moment, and lies on this line of timelines."""
+    """The newest backup that was complete at `to` and belongs to this timeline history."""
     fit = [backup for backup in backups if backup.ended <= to.timestamp() and _on_line(backup, line)]
     return max(fit, key=lambda backup: backup.ended, default=None)
 
 
 def oldest(backups: Sequence[Backup], line: TimelineHistory) -> Backup | None:
-    """The first moment that can be had is its end."""
+    """The oldest backup in this timeline history. Its end is the earliest moment that can be restored."""
     return min((backup for backup in backups if _on_line(backup, line)), key=lambda backup: backup.ended, default=None)
 
 
 def _on_line(backup: Backup, line: TimelineHistory) -> bool:
-    """The oldest timelines may be left out of `/history`: what comes before its first is taken for an ancestor."""
+    """`/history` may lack the oldest timelines, so any timeline before its first counts as an ancestor."""
     first = min((switch.timeline for switch in line.switches), default=line.timeline)
     return not line.timeline or backup.timeline < first or timelines.can_follow(line, backup.timeline, backup.end_lsn)

@@ -19,7 +19,7 @@ from pgctl.units import show_bytes
 
 @dataclass(frozen=True, slots=True)
 class Objection:
-    """Why a request cannot be honoured: the status and text that the REST API answers, and a hint for people."""
+    """Why a request is refused: the status and text that the REST API answers, and a hint for people."""
 
     status: int
     text: str
@@ -33,7 +33,7 @@ class _Case:
     now: datetime
     statuses: Mapping[str, PeerStatus] | None
     failover: bool
-    """Which of the two was ordered; with a leader given a failover is judged as a switchover all the same."""
+    """Whether a failover was ordered. A failover that names a leader is still judged as a switchover."""
 
     @property
     def action(self) -> str:
@@ -53,7 +53,7 @@ class _Case:
 
     @property
     def others(self) -> tuple[Member, ...]:
-        """Members but the leader that can be asked."""
+        """The members that have an API URL, except the leader."""
         leader = self.cluster.leader_name
         return tuple(member for member in self.cluster.members if member.name != leader and member.api_url)
 
@@ -74,11 +74,11 @@ def objections(
     statuses: Mapping[str, PeerStatus] | None = None,
     failover: bool | None = None,
 ) -> tuple[Objection, ...]:
-    """All that stands against `request`, most basic first; empty when nothing does.
+    """All objections to `request`, the most basic first.
 
-    `now` carries its zone. `statuses` are the members' answers by name; a candidate without one is unreachable. None: they
-    were not asked, and only what the store says counts. `failover`: which of the two was ordered; None: as the request
-    reads.
+    `now` has a time zone. `statuses` are the members' answers by name; a candidate without one is unreachable. If it is
+    None, the members were not asked and only the store counts. `failover` says whether a failover was ordered; if it is
+    None, the request decides.
     """
     case = _Case(cluster, request, now, statuses, not request.switchover if failover is None else failover)
     result = [*_at_any_time(case), *(() if case.scheduled else _at_once(case))]
@@ -89,7 +89,7 @@ def objections(
 
 
 def unfit_members(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus]) -> Mapping[str, str]:
-    """Every member but the leader, and why it could not take the lead now; empty: it could."""
+    """For each member except the leader, why it could not take the lead now; "" if it could."""
     case = _Case(cluster, FailoverRequest(cluster.leader_name or "the former leader"), now, statuses, failover=False)
     able = {member.name for member in case.candidates}
     return {
@@ -141,7 +141,7 @@ def _at_any_time(case: _Case) -> Iterator[Objection]:
 
 
 def _at_once(case: _Case) -> Iterator[Objection]:
-    """What stands against a request that is not scheduled: else it is judged when its time has come."""
+    """The objections to an immediate request. A scheduled one gets these checks when it is due."""
     request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
@@ -157,7 +157,7 @@ def _at_once(case: _Case) -> Iterator[Objection]:
 
 
 def _reasons(case: _Case) -> str:
-    """A sentence a candidate."""
+    """One sentence for each candidate."""
     if case.request.candidate and case.request.candidate == case.cluster.leader_name:
         return f"{case.request.candidate} is the leader already."
     reasons = [f"{member.name} {_unfit(case, member)}." for member in case.candidates]
@@ -165,10 +165,10 @@ def _reasons(case: _Case) -> str:
 
 
 def _unfit(case: _Case, member: Member) -> str:
-    """Why a candidate is not healthy; empty when it is. Lag and timeline count where the leader will look at them.
+    """Why a candidate is not healthy; empty if it is. Lag and timeline count only if the leader will check them too.
 
-    And where the answer is live: an older one is no ground to refuse, for the leader sees how far its standbys are. Without
-    a leader no member changes timeline.
+    They also count only in a live answer. An older one is no reason to refuse, because the leader sees its standbys'
+    positions itself. Without a leader no member changes timeline, so any answer counts.
     """
     answer = case.statuses.get(member.name) if case.statuses is not None else None
     if (answer.tags if answer else member.tags).nofailover:

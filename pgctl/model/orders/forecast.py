@@ -1,6 +1,6 @@
 """What an order would do: the steps, how long writes would wait, and what could be lost. Pure.
 
-How long writes wait is no guess: the journal has for how long they were refused before.
+The waiting time is not a guess: the journal records how long writes were refused in earlier events.
 """
 
 from collections.abc import Mapping, Sequence
@@ -27,7 +27,7 @@ class WritesWait(NamedTuple):
 
 
 class Forecast(NamedTuple):
-    """What `action` would do. `problems` are what the order would meet, a sentence each: it would end with 1."""
+    """What `action` would do. Each of the `problems` is a sentence, and would make the command exit with 1."""
 
     action: str
     steps: tuple[str, ...]
@@ -91,7 +91,10 @@ def of_switchover(
 
 
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
-    """As the last time, unless the next leader has much to replay first. Left to choose, the cluster takes the quickest."""
+    """The time of the last switchover, unless the next leader must replay much WAL first.
+
+    Without a named candidate the cluster picks the member that needs the least time.
+    """
     able = [
         (replay.left(status.lsn, status.replayed), name)
         for name, status in statuses.items()
@@ -115,9 +118,9 @@ def of_restart(
     *,
     moves: bool = False,
 ) -> Forecast:
-    """`members` in the order in which they are restarted; `when` and `condition` follow a verb, and are empty for none.
+    """The forecast of restarting `members` in this order. `when` and `condition` are phrases that follow a verb, or empty.
 
-    `moves`: the lead does, before its server is restarted.
+    With `moves` the leader hands over before its server is restarted.
     """
     steps = [f"Each by itself{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
@@ -137,7 +140,7 @@ def of_restart(
 
 
 def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
-    """What may be lost or replaced."""
+    """Warnings about commits that may be lost, and about an earlier request that this one replaces."""
     lines = []
     earlier = cluster.failover_request
     if earlier is not None and (earlier.scheduled_at or earlier.schedule_fault):

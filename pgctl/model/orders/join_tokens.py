@@ -1,7 +1,8 @@
-"""Tokens by which another host may join: what each is worth, and their document in the store. Values only.
+"""The tokens that let another host join: their validity, and their document in the store. Pure.
 
-A token is 64 digits: half of them the fingerprint of the cluster's authority, by which the new host knows whom it asks, and
-half a secret, by which it is let in. The store has a hash of the secret alone.
+A token has 64 hexadecimal digits. The first half comes from the fingerprint of the cluster's certificate authority, and lets
+the new host verify the member it asks. The second half is the secret that admits the host. The store holds only a hash of
+the secret.
 """
 
 import re
@@ -14,13 +15,14 @@ from pgctl.units import Wall
 LIFETIME = 3600.0
 """Seconds in which a token can be used."""
 _KEPT = 86400.0
-"""Seconds for which an expired token is kept, so that a host that shows it is told why it is refused."""
+"""Seconds for which an expired token is kept, so that a host that presents it learns why it is refused."""
 _HALF = 32
 
 
 class JoinToken(NamedTuple):
-    """A token as stored. `used_by` is the host that has used it, and `request` the hash of its certificate request: the same
-    host may ask again, should the answer not have reached it.
+    """A token as stored. `used_by` is the host that has used it, and `request` the hash of its certificate request.
+
+    The same host may ask again, in case the answer did not reach it.
     """
 
     secret: str
@@ -35,18 +37,18 @@ class JoinToken(NamedTuple):
 
 
 def write_token(fingerprint: str, secret: str) -> str:
-    """`fingerprint` is the SHA-256 of the authority's certificate; half of it is as hard to meet by chance as the secret."""
+    """`fingerprint` is the SHA-256 of the authority's certificate. Half of it is as hard to guess as the secret."""
     return fingerprint.lower()[:_HALF] + secret
 
 
 def read_token(token: str) -> tuple[str, str] | None:
-    """The half of the fingerprint, and the secret; None for a text that is no whole token."""
+    """Splits a token into the half fingerprint and the secret; None if the text is not a complete token."""
     text = token.strip().lower()
     return (text[:_HALF], text[_HALF:]) if re.fullmatch(f"[0-9a-f]{{{2 * _HALF}}}", text) else None
 
 
 def refusal(token: JoinToken | None, request: str, now: Wall) -> str:
-    """Why the host with this request may not join by it; empty when it may."""
+    """Why this token does not admit the host with this request; empty if it does."""
     another = "Make another one there: pgctl token new"
     if token is None:
         return f"this token is not known: it was copied wrongly, was taken back, or expired days ago. {another}"

@@ -16,10 +16,10 @@ class Parts(NamedTuple):
 
 
 def assign(cluster: Cluster, leader: str, roomy: Collection[str] = (), among: Collection[str] | None = None) -> Parts:
-    """`roomy`: the members that have room for a copy beside their data. `among`: the members that may be first; None: all.
+    """Assigns the parts. `roomy` have room for a copy beside their data. Only `among` may be first; None allows all.
 
-    First is one for which no commit waits, if there is one that may lead afterwards; rather one without room, for it needs
-    none. None: no standby is fit.
+    The first member must be able to lead afterwards. One without room is preferred, because it needs none, and then one that
+    no commit waits for. `first` is None if no standby is fit.
     """
     standbys = [member for member in cluster.members if member.name != leader and health.is_streaming(member)]
     able = [member for member in standbys if among is None or member.name in among]
@@ -31,7 +31,7 @@ def assign(cluster: Cluster, leader: str, roomy: Collection[str] = (), among: Co
 
 
 def able_to_copy(cluster: Cluster, others: Collection[str], roomy: Collection[str]) -> tuple[str, ...]:
-    """The standbys with room; `others`: who leads, and who will."""
+    """The streaming standbys with room for a copy, except `others`: the present and the next leader."""
     able = (member for member in cluster.members if member.name in roomy and member.name not in others)
     return tuple(member.name for member in able if health.is_streaming(member))
 

@@ -1,4 +1,4 @@
-"""How long a standby replays before it can take writes, by the WAL that it has and has not replayed. Pure.
+"""Estimates how long a standby must replay its WAL before it can accept writes. Pure.
 
 Promotion waits for the end of replay. That is fast where pages are in memory, and slow where they are read from the disk.
 """
@@ -7,11 +7,11 @@ from pgctl.model.lsn import Lsn, lag
 from pgctl.units import show_seconds
 
 STEP = 64 * 1024**2
-"""Bytes: where two members have the same WAL, the one with fewer such steps to replay can take writes sooner."""
+"""Bytes. Of two members with the same WAL, the one with fewer such steps to replay can accept writes sooner."""
 FAR_BEHIND = 2 * STEP
-"""Bytes of WAL to replay from which a standby is reported."""
+"""A standby with this many bytes of WAL to replay is reported."""
 FAST, SLOW = 100e6, 10e6
-"""Bytes a second: between these is what PostgreSQL replays on ordinary hosts."""
+"""The range of PostgreSQL's replay speed on ordinary hosts, in bytes a second."""
 
 
 def left(reached: Lsn | None, replayed: Lsn | None) -> int:
@@ -24,5 +24,5 @@ def steps(reached: Lsn | None, replayed: Lsn | None) -> int:
 
 
 def forecast(size: int) -> str:
-    """How long it takes to replay so much, for people."""
+    """The time to replay `size` bytes, in words."""
     return f"{show_seconds(size / FAST)} to {show_seconds(size / SLOW)}"

@@ -1,7 +1,7 @@
-"""The kinds of objects that stand in the way of another major version, each with its query and its remedy. Pure.
+"""The kinds of objects that prevent a major upgrade, each with its query and its remedy. Pure.
 
-`pgctl upgrade --check` names them all. A live upgrade looks again for those that clients may make meanwhile. Source:
-PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
+`pgctl upgrade --check` reports them all. A live upgrade checks again for those that clients may create meanwhile. Source:
+PostgreSQL 17, the error messages of pg_upgrade, and 29.8 Logical Replication, Restrictions.
 """
 
 import re
@@ -12,16 +12,16 @@ from typing import NamedTuple
 from pgctl.model.upgrade import SLOTS
 
 _NEW_ACLITEM = 16
-"""The first version that stores the type aclitem otherwise."""
+"""The first version with the new storage format of the type aclitem."""
 KEEPS_REPLICATION = 17
 """The first version from which pg_upgrade carries over subscriptions, and logical slots with consumers."""
 _SHOWN = 10
-"""Names that a finding lists."""
+"""The most names that a finding lists."""
 _OF = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
 
 
 class Way(StrEnum):
-    """Which upgrade an object stands in the way of."""
+    """The upgrade method that an object prevents."""
 
     LIVE = "live"
     IN_PLACE = "in place"
@@ -29,7 +29,7 @@ class Way(StrEnum):
 
 
 def _unstable(running: int, to: int, detail: str) -> bool:
-    """Whether the new version reads such a column's values otherwise."""
+    """Whether the new version would misread the values of such a column."""
     return not detail.startswith("aclitem") or running < _NEW_ACLITEM <= to
 
 
@@ -44,22 +44,24 @@ class Kind(NamedTuple):
     way: Way
     risk: str
     sql: str
-    """Reads catalogs alone, and gives a name and a detail for each object of a database. {seconds}: how long a short one may
-    last."""
+    """Returns a name and a detail for each such object in a database, and reads only catalogs.
+
+    {seconds} is the age below which a prepared transaction is ignored.
+    """
     remedy: str
-    """`{}` stands for the command that runs `statement` on the first one."""
+    """`{}` stands for the command that runs `statement` on the first object."""
     statement: str
-    """Of {name}, or of the {part} of a {whole}, as in "column of table"; {text}: the name as SQL takes a text."""
+    """May use {name}; {part} and {whole} of a name like "column of table"; and {text}, the name as an SQL literal."""
     stops: bool = True
     """Whether it is an error, not a warning."""
     for_each: bool = False
-    """Whether the statement mends each one without a loss, so that a script may have it."""
+    """Whether the statement fixes each object without a loss, so that a script may include it."""
     kept_from: int = 99
     """The first major version from which pg_upgrade carries them over."""
     counts: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
-    """Whether one with this detail is in the way between these major versions."""
+    """Whether an object with this detail prevents the upgrade between these major versions."""
     new: bool = False
-    """Whether clients may make one during a live upgrade, which ends then. New tables and the like are found otherwise."""
+    """Whether clients may create one during a live upgrade, which then ends. Another check finds new tables and the like."""
 
     def query(self, seconds: int = 0) -> str:
         return self.sql.replace("{seconds}", str(seconds))
@@ -72,7 +74,7 @@ class Kind(NamedTuple):
 
 
 def _literal(text: str) -> str:
-    """A text as SQL takes it, without the quotes that a shell would take."""
+    """The text as an SQL literal. Uses dollar quotes if possible, because a shell would consume single quotes."""
     return f"$${text}$$" if "$" not in text else "'" + text.replace("'", "''") + "'"
 
 
@@ -83,12 +85,12 @@ def listed(names: Sequence[str]) -> str:
 
 
 SUBSCRIPTION = "pgctl_upgrade"
-"""The name of a live upgrade's own one."""
+"""The name of the subscription that a live upgrade creates."""
 OWN = "c.oid >= 16384 AND c.relnamespace <> 'information_schema'::regnamespace"
 OWN_TABLES = f"FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = '{{}}' AND {OWN}"
 HAS_DATA = f"""SELECT 'yes', ''
 WHERE EXISTS (SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence = 'p' AND {OWN})"""
-"""A row if a live upgrade has to follow a database."""
+"""Returns a row if the database has data that a live upgrade must replicate."""
 
 _SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE 'not in use' END,
   CASE WHEN to_jsonb(s) ->> 'failover' = 'true' THEN 'failover' END)
@@ -136,7 +138,7 @@ ORDER BY 1""",
     Kind(
         "unqualified-name", "functions of tables that do not name schemas", Way.LIVE,
         "Replication stops: it has an empty search_path.",
-        # It is empty for what a table's checks, indexes and generated columns call. Names in quotes are mostly texts.
+        # This affects functions that checks, indexes and generated columns call. A quoted name is mostly a string.
         r"""
 WITH called AS (
   SELECT refobjid AS oid FROM pg_depend

@@ -1,1 +1,1 @@
-"""What documents and settings are made of: names, values and how each is read. Pure."""
+"""The values that documents and settings consist of, and their readers. Pure."""

@@ -1,4 +1,4 @@
-"""What is plainly wrong with a line of pg_hba.conf. Pure; the server itself tells the rest once it has read the file.
+"""Finds obvious faults in a line of pg_hba.conf. Pure. The server reports the rest when it reads the file.
 
 Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
 """
@@ -8,7 +8,7 @@ import re
 _TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc")
 _INCLUDES = ("include", "include_if_exists", "include_dir")
 _ADDRESS = r"(?a:[\d.]+|[\da-fA-F.]*:[\da-fA-F:.]*)\Z"
-"""One without its length: the mask follows in a field of its own."""
+"""An address without a prefix length. Its mask follows in the next field."""
 _METHODS = frozenset({
     "trust", "reject", "scram-sha-256", "md5", "password", "gss", "sspi", "ident", "peer", "ldap", "radius", "cert", "pam",
     "bsd", "oauth",
@@ -16,7 +16,7 @@ _METHODS = frozenset({
 
 
 def fault(line: str) -> str:
-    """What is wrong; empty when nothing is, or when it is not plain."""
+    """The line's fault; empty if it has none, or is too complex to judge."""
     words = line.partition("#")[0].split()
     if not words or words[0] in _INCLUDES or '"' in line or any(word.endswith(",") for word in words):
         return ""

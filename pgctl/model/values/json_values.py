@@ -1,7 +1,7 @@
-"""JSON texts ↔ plain values, and forgiving conversions of leaves. No function here raises on any input.
+"""Reads and writes JSON, and converts single values leniently. No function here raises on any input.
 
-Knows no document: those are read in `documents`. Compact on writing. Whatever was read can be written: NaN and infinities,
-which JSON does not have, are read as texts, and half a surrogate pair as U+FFFD, as bytes are that are no UTF-8.
+The documents themselves are in `documents`. Output is compact. Everything that is read can be written again: NaN and
+infinities, which JSON lacks, are read as texts. Half a surrogate pair is read as U+FFFD, like bytes that are not UTF-8.
 """
 
 import json
@@ -19,7 +19,7 @@ R = TypeVar("R")
 
 NO_ZONE: Final = "has no time zone"
 DEEPEST: Final = 100
-"""Levels of a value that can be read."""
+"""The deepest nesting that can be read."""
 _SURROGATE: Final = "\\\\u[dD][89a-fA-F]|[\ud800-\udfff]"
 
 
@@ -32,7 +32,7 @@ _DECODER: Final = json.JSONDecoder(parse_constant=str, parse_float=_float)
 
 
 def load(text: str) -> object:
-    """The value of a JSON text; None when it is none (also: nested too deep, numbers too long)."""
+    """The value of a JSON text; None if it is invalid, is nested too deep, or has a number that is too long."""
     try:
         value: object = _DECODER.decode(text)
         if ("\\u" in text or not text.isascii()) and re.search(_SURROGATE, text):
@@ -61,7 +61,7 @@ def dump(value: object) -> str:
 
 
 def plain(value: object) -> object:
-    """A mapping that is no dict as one; anything else by its text."""
+    """Converts a value that `json` cannot write: a mapping to a dict, anything else to its text."""
     return dict(value) if isinstance(value, Mapping) else str(value)
 
 
@@ -71,7 +71,7 @@ def mapping(value: object) -> Mapping[str, object] | None:
 
 
 def fields(value: object) -> Mapping[str, object]:
-    """The fields of an object; none of anything else."""
+    """The fields of an object; empty for any other value."""
     return mapping(value) or {}
 
 
@@ -97,7 +97,7 @@ def listed(value: object) -> tuple[str, ...]:
 
 
 def name(value: object) -> str | None:
-    """A name; a value of another type by its JSON text, so that a wrong name matches no member instead of vanishing."""
+    """A name. A value of another type becomes its JSON text, so that it matches no member instead of counting as absent."""
     if isinstance(value, str) or not value:
         return text(value)
     return dump(value)
@@ -127,7 +127,7 @@ def number(value: object) -> int:
 
 
 def position(value: object) -> Lsn | None:
-    """A WAL position in bytes; None when it is none that PostgreSQL could have."""
+    """A WAL position in bytes; None if it is not an integer in PostgreSQL's range."""
     number = integer(value)
     return Lsn(number) if number is not None and 0 <= number < 2**64 else None
 
@@ -146,7 +146,7 @@ def seconds(value: object) -> float | None:
 
 
 def rows(value: object) -> tuple[Mapping[str, object], ...]:
-    """The objects of a list; none of anything else."""
+    """The objects in a list; empty for any other value."""
     return tuple(row for each in value if (row := mapping(each)) is not None) if isinstance(value, list) else ()
 
 
@@ -164,9 +164,9 @@ _READERS: Final[Mapping[object, Callable[[object], object]]] = {
 
 
 def record(kind: Callable[..., R], value: object, **more: object) -> R:
-    """An object as the named tuple or dataclass `kind`, whose fields have the object's names; `more` are read already.
+    """Builds the named tuple or dataclass `kind` from the object's fields of the same names. `more` gives ready values.
 
-    What is missing or of another type has its default, or is empty.
+    A field that is missing or has a wrong type gets its default, or else an empty value.
     """
     document, known = fields(value), more
     types: Mapping[str, Any] = kind.__annotations__

@@ -1,4 +1,4 @@
-"""Server parameters that the agent manages: they are the same on all members. One table, from which all others take them.
+"""The one table of the server parameters that the agent manages. They are the same on all members.
 
 They are set in the cluster's settings, or follow from a member's `listen` and the cluster's name; a member's own file does
 not set them. Pure.
@@ -10,7 +10,7 @@ from typing import NamedTuple
 from pgctl.units import parse_bool, parse_bytes, parse_int
 
 _MOST = 262143
-"""MAX_BACKENDS, of which PostgreSQL's own limits of these parameters follow, but for that of locks."""
+"""MAX_BACKENDS. It is PostgreSQL's limit for these parameters, except max_locks_per_transaction."""
 
 
 def _at_least(lowest: int, highest: int = _MOST) -> Callable[[object], str | None]:
@@ -47,7 +47,7 @@ def _keep_size(value: object) -> str | None:
 
 
 class ManagedParameter(NamedTuple):
-    """A parameter, its default, and its reading: the text to write, or None when the value is not acceptable."""
+    """A parameter and its default. `accept` returns the text to write for a value, or None if it is not acceptable."""
 
     name: str
     default: str
@@ -60,7 +60,7 @@ class ManagedParameter(NamedTuple):
     """A major version of PostgreSQL, and the default from there on."""
 
     def text(self, value: object, major: int = 0) -> str:
-        """What to write for a value as configured: the default where it is absent or not acceptable."""
+        """The text to write for a configured value; the default if the value is absent or not acceptable."""
         accepted = None if value is None else self.accept(value)
         default = self.newer[1] if self.newer is not None and major >= self.newer[0] else self.default
         return default if accepted is None else accepted
@@ -88,7 +88,7 @@ NAMES = frozenset(
     {"listen_addresses", "port", "cluster_name", "wal_keep_segments", WAL_KEEP_SIZE.name}
     | {parameter.name for parameter in COMMAND_LINE}
 )
-"""All of them; `wal_keep_segments` is the older way to say wal_keep_size."""
+"""The names of all managed parameters. `wal_keep_segments` is the older form of wal_keep_size."""
 
 NOT_BELOW_PRIMARY = frozenset(parameter.name for parameter in COMMAND_LINE if parameter.not_below_primary)
 """Parameters that must not be lower on a standby than on its primary: it would not start, or stop its replay.
@@ -98,7 +98,7 @@ Source: PostgreSQL 15, 27.4.3 Administrator's Overview.
 
 
 def wal_keep_size(size: object, segments: object) -> str:
-    """The text of wal_keep_size, of the two ways to say it; a segment has 16 MB."""
+    """The value of wal_keep_size, from itself or else from wal_keep_segments. A segment counts as 16 MB."""
     if size is None and segments is not None:
         number = _at_least(1, 2**31 // 16 - 1)(segments)
         return f"{int(number) * 16}MB" if number else WAL_KEEP_SIZE.default

@@ -1,4 +1,4 @@
-"""Merging documents, and when two are the same. Pure.
+"""Merges and compares documents. Pure.
 
 Source: RFC 7396 (JSON Merge Patch).
 """
@@ -31,7 +31,7 @@ def merge_patch(stored: Mapping[str, object], patch: Mapping[str, object]) -> tu
 
 
 def patch_settings(stored: Mapping[str, object], patch: Mapping[str, object]) -> tuple[dict[str, object], bool]:
-    """As `merge_patch`, for the cluster's settings: a slot without a value is a physical one where the section is new."""
+    """Like `merge_patch`, for the cluster's settings. In a new `slots` section a null slot means a physical one."""
     for key in SLOTS:
         slots = patch.get(key)
         if isinstance(slots, Mapping) and not stored.get(key):

@@ -1,6 +1,6 @@
 """Parameters of PostgreSQL 13 to 19 that the cluster's settings may hold, as `postgres --describe-config` lists them.
 
-For the shell to offer, and to say where a misplaced one belongs. Another one may be as good.
+The list serves shell completion, and hints for a misplaced parameter. A name that it lacks may still be valid.
 """
 
 _TEXT = """

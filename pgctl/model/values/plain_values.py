@@ -1,7 +1,7 @@
 """Values that every program can use: valid Unicode and finite numbers. Pure.
 
-A value that is neither, such as half an emoji or 1e400, has stopped a member before: its server's files, the store or
-another program choke on it. So it is refused when it is written, and passed over where it is read.
+Any other value, such as half an emoji or 1e400, can stop a member: the server's files, the store or another program fail on
+it. So it is refused when it is written, and ignored when it is read.
 """
 
 import math
@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 _ODD = "[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffd\ufffe\uffff]"
-"""Control characters but tab and newline, halves of surrogate pairs, and what stands where a text could not be decoded."""
+"""Control characters except tab and newline, halves of surrogate pairs, and the marks of undecodable text."""
 _NUMBER = r"(?a)\s*[-+]?(\d+\.?\d*([eE][-+]?\d+)?|[Ii]nfinity|NaN)\s*[A-Za-z]*\s*\Z"
 _LARGEST = 2**64
 

@@ -1,4 +1,4 @@
-"""PgBouncers before the cluster, as `postgresql.poolers` names them: `host:port/database`. Pure."""
+"""The PgBouncers in front of the cluster, as `postgresql.poolers` names them: `host:port/database`. Pure."""
 
 from typing import NamedTuple
 
@@ -9,7 +9,7 @@ PORT = 6432
 
 
 class Pooler(NamedTuple):
-    """One database of a PgBouncer; without a name all of them."""
+    """One database of a PgBouncer, or all of them if `database` is empty."""
 
     host: str
     port: int = PORT

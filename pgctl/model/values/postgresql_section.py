@@ -90,7 +90,7 @@ KEYS: Mapping[str, PostgresqlKey] = {key.name: key for key in TABLE}
 IGNORED_IN_STORE = frozenset(key.name for key in TABLE if key.scope == "L")
 
 PARAMETERS = ("parameters", "recovery_conf", *(f"parameters_{role}" for role in ROLES))
-"""Keys below which the server's parameters stand."""
+"""The keys that hold server parameters."""
 
 
 def replica_methods(value: object) -> tuple[str, ...]:
@@ -100,7 +100,7 @@ def replica_methods(value: object) -> tuple[str, ...]:
 
 
 def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
-    """A section with the server's parameters alone that `after` has and `before` has not, or with another value."""
+    """A section with only the server parameters that `after` adds or changes."""
     changed = {}
     for key in PARAMETERS:
         old, new = before.get(key), after.get(key)
@@ -116,7 +116,7 @@ def unknown(written: Mapping[str, object], known: Collection[str]) -> tuple[str,
 
 
 def place_of(key: str, settings: Collection[str]) -> str:
-    """Where a key belongs that was written at another level of the cluster's settings; empty when it is not known."""
+    """The right place for a key that was written at the wrong level of the cluster's settings; empty if unknown."""
     if key.lower() in managed_parameters.NAMES or key in parameter_names.NAMES:
         return "postgresql.parameters"
     if key in settings:
@@ -135,7 +135,7 @@ def shape_fault(value: object, shape: str) -> str:
 def faults(written: Mapping[str, object], *, local: bool, settings: Collection[str] = ()) -> tuple[tuple[str, str], ...]:
     """(key, what is wrong) for a section of the local file, or (`local` False) of the store, in the order written.
 
-    `settings`: names of the cluster's settings, which are often written here.
+    `settings` are the names of the cluster's settings, which people often write here by mistake.
     """
     named = replica_methods(written.get("create_replica_methods") or written.get("create_replica_method"))
     result = []

@@ -13,11 +13,11 @@ _PARAMETER = re.compile(
 )
 """Names of parameters that hold a program, a library, a file, or code that a procedural language runs when it starts."""
 _HARMLESS = frozenset({"boolean", "number"})
-"""Shapes of keys that name nothing. Whatever else stands in the section is a program, its options, a file or a login."""
+"""Shapes of keys that cannot name anything. Every other key may name a program, its options, a file or a login."""
 
 
 def named(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
-    """The places of those that `after` has and `before` has not, or with another value."""
+    """The paths of such settings that `after` adds or changes."""
     old, new = (json_values.fields(document.get("postgresql")) for document in (before, after))
     remote = [json_values.fields(document.get("standby_cluster")) for document in (before, after)]
     slots = [
@@ -27,14 +27,14 @@ def named(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[st
     return (
         *_parameters(postgresql_section.changed_parameters(old, new)),
         *(f"postgresql.{key}" for key, value in new.items() if value != old.get(key) and not _is_harmless(key)),
-        # Whom a cluster follows gives it its roles and functions, and is sent the password for replication.
+        # The remote primary supplies the cluster's roles and functions, and receives the replication password.
         *(f"standby_cluster.{key}" for key, value in remote[1].items() if value != remote[0].get(key)),
         *(f"slots.{name}.plugin" for name, slot in slots[1].items() if slot != slots[0].get(name) and _has_path(slot)),
     )
 
 
 def includes(document: Mapping[str, object]) -> tuple[str, ...]:
-    """The places of what has PostgreSQL read another file as soon as it is asked about: its errors quote that file."""
+    """The paths of parameters that make PostgreSQL read another file even in a check. Its errors would quote that file."""
     section = json_values.fields(document.get("postgresql"))
     found = _parameters(postgresql_section.changed_parameters({}, section))
     return tuple(place for place in found if place.rpartition(".")[2].lower().startswith("include"))

@@ -1,6 +1,6 @@
-"""Values of settings: their kinds, and one reader a kind, forgiving and pure. `settings` joins them with names.
+"""The kinds of settings, and a lenient reader for each kind. `settings` gives them their names. Pure.
 
-A reader answers (value, what is wrong with it or ""), or raises ValueError when the value cannot be used at all.
+A reader returns (value, its fault or ""), or raises ValueError if the value cannot be used at all.
 """
 
 import math
@@ -53,7 +53,7 @@ _PARSERS: Mapping[Kind, Callable[[str], float]] = {
 }
 
 LONGEST_LEASE = 3600
-"""Seconds: who leads is not found out again for so long after a crash."""
+"""The largest ttl, in seconds. After a crash the cluster can be without a leader for that long."""
 
 MOST: Mapping[Kind, int] = {
     Kind.TIMING: LONGEST_LEASE,
@@ -65,7 +65,7 @@ MOST: Mapping[Kind, int] = {
 
 
 def plain_number(kind: Kind, value: object) -> object:
-    """A text, which may have a unit, as the bare number that it stands for; anything else as it is."""
+    """Converts a text, which may have a unit, to a bare number. Returns any other value unchanged."""
     parse = _PARSERS.get(kind)
     if not isinstance(value, str) or kind not in MOST:
         return value
@@ -119,7 +119,7 @@ def _mapping(value: object) -> tuple[Mapping[str, object], str]:
 
 
 def _standby(value: object) -> tuple[StandbyCluster | None, str]:
-    """Counts only with host, port or restore_command. A list of hosts is taken like a comma list."""
+    """Reads `standby_cluster`, which needs host, port or restore_command. A list of hosts is joined with commas."""
     section, _ = _mapping(value)
     port = json_values.integer(section.get("port"))
     why = "" if port is not None or not section.get("port") else f"has a port that is no number, {shown(section['port'])}"
@@ -166,7 +166,7 @@ def _postgresql(value: object) -> tuple[Mapping[str, object], str]:
 
 
 def shown(value: object) -> str:
-    """A value in a sentence."""
+    """A value as a message shows it."""
     if isinstance(value, (Mapping, tuple, list)):
         return "nothing" if not value else "a mapping" if isinstance(value, Mapping) else "a list"
     if isinstance(value, float):

@@ -1,4 +1,4 @@
-"""Names of roles, databases, tables and members as PostgreSQL reads them back. Pure."""
+"""Quotes the names of roles, databases, tables and members for PostgreSQL. Pure."""
 
 
 def quoted(name: str) -> str:

@@ -1,4 +1,4 @@
-"""The votes of etcd on the cluster's own hosts, what may fail, and which etcd may follow another. Pure."""
+"""The voting members of etcd on the cluster's own hosts: how many may fail, and which version each may run next. Pure."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -7,7 +7,7 @@ from pgctl.units import show_bytes
 
 
 class Vote(NamedTuple):
-    """One host's. `problem`: why it does not answer. `size`: bytes of its database."""
+    """One voting member. `problem` says why it does not answer. `size` is its database in bytes."""
 
     name: str
     url: str
@@ -18,8 +18,9 @@ class Vote(NamedTuple):
 
 
 class EtcdHost(NamedTuple):
-    """What a host says of its etcd: the versions that are `installed` and `running`, and the `problem` that keeps the first
-    from taking the other's place now. Empty where it has none.
+    """A host's report on its etcd: the `installed` and the `running` version. All is empty if the host has no etcd.
+
+    `problem` says why the installed version cannot replace the running one now.
     """
 
     installed: str = ""
@@ -27,11 +28,11 @@ class EtcdHost(NamedTuple):
     leads: bool = False
     problem: str = ""
     older: tuple[str, ...] = ()
-    """The hosts with a vote that run an older one than is installed here."""
+    """The voting hosts that run an older version than the one installed here."""
 
 
 def verdict(votes: Sequence[Vote]) -> str:
-    """What may fail, in words, and who does not answer."""
+    """Says how many members may fail, and which do not answer."""
     silent = [vote.name for vote in votes if vote.problem]
     spare = (len(votes) - 1) // 2 - len(silent)
     more = "no other" if silent else "none"
@@ -41,20 +42,21 @@ def verdict(votes: Sequence[Vote]) -> str:
 
 
 def describe(votes: Sequence[Vote]) -> str:
-    """The same, with what runs there and how large it has grown."""
+    """The verdict, with the running versions and the size of the data."""
     versions = " and ".join(sorted({vote.version for vote in votes if vote.version}))
     grown = f"; {show_bytes(largest(votes))} of data" if largest(votes) else ""
     return f"etcd {versions}".rstrip() + f": {verdict(votes)}{grown}"
 
 
 def largest(votes: Sequence[Vote]) -> int:
-    """All have the same data, but not the same free space between them."""
+    """The size of the largest database. All members hold the same data, but their free pages differ."""
     return max((vote.size for vote in votes), default=0)
 
 
 def look(votes: Sequence[Vote], name: str, installed: str) -> EtcdHost:
-    """What `name` says, which has this version `installed`. The members of etcd may be one minor version apart, and it never
-    goes back to an earlier one.
+    """The report of host `name`, which has version `installed`.
+
+    Members of etcd may differ by one minor version, and etcd cannot be downgraded.
     """
     own = next((vote for vote in votes if vote.name == name), Vote(name, ""))
     silent, to = [vote.name for vote in votes if vote.problem], _minor(installed)
@@ -72,6 +74,6 @@ def look(votes: Sequence[Vote], name: str, installed: str) -> EtcdHost:
 
 
 def _minor(version: str) -> tuple[int, int]:
-    """(3, 4) of 3.4.23; (0, 0) of what is no version."""
+    """(3, 4) for 3.4.23; (0, 0) for a text that is not a version."""
     numbers = [int(part) if part.isdigit() else 0 for part in version.split(".")]
     return (*numbers, 0, 0)[0], (*numbers, 0, 0)[1]
