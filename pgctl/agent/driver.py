@@ -147,7 +147,7 @@ class Driver:
             case FindMissingWal():
                 return ""
             case ReadActivity():
-                return f"the server does not tell what runs there: {error}"
+                return f"could not read the server's activity: {error}"
             case WriteConf():
                 self.writes_conf = late
         if _LANES.get(type(request)) != CONFIGURATION:
@@ -265,7 +265,7 @@ class Driver:
         if job.makes_writable and not self.may_write():
             return Answer(EffectOutcome.REJECTED, "the lease has nearly expired, or the fence process is not running")
         if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):  # a late write could overwrite the job's files
-            return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} goes on")
+            return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} is still running")
         self.forget_configuration()
         refusal = self._services.jobs.start(job)
         return Answer(EffectOutcome.REJECTED, refusal) if refusal else APPLIED

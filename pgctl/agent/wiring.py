@@ -198,7 +198,7 @@ class Agent:
             log.warning("%s", warning)
         left = (*(f"{name}: {reload.RESTART_AGENT}" for name in fixed), *refusal, *faults)
         for sentence in left:
-            log.warning("not taken: %s", sentence)
+            log.warning("not applied: %s", sentence)
         return (*left, *fresh.warnings)
 
     def _reload_server(self) -> tuple[str, ...]:
@@ -232,7 +232,7 @@ class Agent:
                 self.loop.ask_reload()
         except PgctlError as error:
             if str(error) != self._host_fault:
-                log.error("the certificate of this host ends soon and cannot be renewed  why=%s", error)
+                log.error("the certificate of this host expires soon and cannot be renewed  why=%s", error)
             self._host_fault = str(error)
 
     def _log_in_again(self, fresh: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
@@ -247,7 +247,7 @@ class Agent:
             if self.services.store.log_in_with(section) or fresh.store == last:
                 return fresh.store, ()
         except (StoreUnreachable, ConfigError) as error:
-            return last, (f"{kind}: the store cannot be read with it ({error}); mend that, and reload again",)
+            return last, (f"{kind}: the store cannot be read with it ({error}); correct that, and reload again",)
         return last, (f"{kind}: {reload.RESTART_AGENT}",)
 
     def _refuse_duplicate_name(self) -> None:

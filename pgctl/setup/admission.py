@@ -83,7 +83,7 @@ class Admission:
         if key is None:
             raise RequestRefused(
                 f"{own.agent.name} lets no host join",
-                detail="it has no authority for certificates, as a cluster has that was made by `pgctl setup`",
+                detail="it has no certificate authority; only a cluster that `pgctl setup` made has one",
             )
         text = host.text_of(own.source) or ""
         if request.witness and not configuration.has_vote(text, layout):

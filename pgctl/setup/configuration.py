@@ -193,8 +193,8 @@ def for_host(text: str, name: str, address: str) -> str:
     if document.get("name") != name or any(place is None or place[0] != address for place in places):
         raise ConfigError(
             "the configuration of the other host cannot be taken over",
-            detail="`name` and `connect_address` do not stand on lines of their own",
-            hint="Write them so there, as `pgctl setup` does, and try again.",
+            detail="`name` and `connect_address` are not on lines of their own",
+            hint="Put each on its own line in that host's file, and try again.",
         )
     return changed
 

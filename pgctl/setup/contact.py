@@ -73,7 +73,7 @@ def find_authority(member: str, fingerprint: str) -> str:
         if authority.fingerprint(certificate).startswith(fingerprint):
             return certificate
     raise PeerError(
-        f"{member} is not of the cluster that this token is for",
+        f"{member} does not belong to the cluster that this token is for",
         hint="Copy the whole line that `pgctl setup` or `pgctl token new` printed there.",
     )
 

@@ -33,7 +33,7 @@ def renew(own: Configuration, now: Wall) -> bool:
     try:
         ends = certificates.ends(host.text_of(layout.certificate) or "")
     except ValueError as error:
-        raise PgctlError(f"{layout.certificate} is no certificate", detail=str(error)) from error
+        raise PgctlError(f"{layout.certificate} is not a certificate", detail=str(error)) from error
     if place is None or (ends and ends[0] - datetime.fromtimestamp(now, UTC) > _BEFORE):
         return False
     name, worker = own.agent.name, host.Worker(layout)

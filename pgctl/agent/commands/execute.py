@@ -335,7 +335,7 @@ class CommandExecutor:
         if own is None or own.scheduled_restart is None or self.scheduled is not None:
             return
         self.scheduled = own.scheduled_restart
-        log.info("a restart was scheduled before this agent started, and still is: %s", self.scheduled.schedule)
+        log.info("took over a scheduled restart from the previous agent: %s", self.scheduled.schedule)
 
     def answer_pending(self, view: View, decision: Decision, job: JobState | None) -> None:
         """After a cycle: answers the commands whose result is known. `job` is the job's state after that cycle."""

@@ -36,4 +36,4 @@ def forgotten(view: View, name: str) -> Reply | None:
         return None
     if cluster.settings.failsafe_mode and name in (cluster.failsafe or {}):
         return None
-    return Reply(200, f"forgotten; the replication slot {slot} is needed otherwise, and stays" if needed else "forgotten")
+    return Reply(200, f"forgotten; the replication slot {slot} is still needed, and stays" if needed else "forgotten")

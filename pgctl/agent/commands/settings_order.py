@@ -53,7 +53,7 @@ def change(
     if named := () if command.may_name_programs else program_settings.named(before, wanted):
         return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}"), None
     if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)):
-        return Reply(400, f"nothing was stored, for {why}. Correct it, or add ?force=true to store it all the same."), None
+        return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it."), None
     outcome = store.write_config(wanted, expect=expected, budget=budget())
     if isinstance(outcome, Rejected):
         return Reply(409, f"the configuration was changed meanwhile: {outcome.reason}"), None
@@ -63,7 +63,7 @@ def change(
 def check(command: Command, ask: AskServer) -> Reply:
     """The settings that the server here would reject. Stores nothing. Raises ServerError."""
     if not command.may_name_programs and (named := program_settings.includes(command.body)):
-        return Reply(403, f"not looked at: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
+        return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
     return Reply(200, json_values.dump(schema.write_rejected(_rejected(ask, {}, command.body))), JSON)
 
 

@@ -59,7 +59,7 @@ class LongCommands:
                 try:
                     work()
                 except Exception:
-                    log.exception("an unexpected error beside the cycles")
+                    log.exception("an unexpected error in periodic work")
 
         self._start("now and then", run)
 

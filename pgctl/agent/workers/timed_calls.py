@@ -18,7 +18,7 @@ class StillRunning(Exception):
     """The work did not end in time."""
 
     def __init__(self, lane: str) -> None:
-        super().__init__(f"{lane} takes too long, and goes on")
+        super().__init__(f"{lane} takes too long, and is still running")
 
 
 class _Work(Generic[R]):

@@ -85,7 +85,7 @@ def of_switchover(
     if cluster.leader is not None:
         loss = f"what {candidate} has not received when {cluster.leader.name} has stopped, now {show_bytes(behind)}"
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
-    unheard = "what was written after the former leader last told its position"
+    unheard = "what was written after the former leader last reported its position"
     loss = f"{show_bytes(behind)} of the log that {candidate} lacks, and {unheard}" if behind else unheard
     return Forecast(action, steps, WritesWait(f"they are refused already, until {candidate} is promoted"), loss)
 
@@ -126,7 +126,7 @@ def of_restart(
     writes = WritesWait(NO_WAIT)
     for member in members:
         if member.name in unready:
-            steps.append(f"{member.name} is passed over.")
+            steps.append(f"{member.name} is skipped.")
         elif member.name == cluster.leader_name and moves:
             steps.append(f"{member.name} hands over the lead{condition}, and comes back as a standby.")
             writes = measured(cluster.journal, "switchover")

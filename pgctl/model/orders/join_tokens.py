@@ -51,10 +51,10 @@ def refusal(token: JoinToken | None, request: str, now: Wall) -> str:
     """Why this token does not admit the host with this request; empty if it does."""
     another = "Make another one there: pgctl token new"
     if token is None:
-        return f"this token is not known: it was copied wrongly, was taken back, or expired days ago. {another}"
+        return f"this token is not known: it was copied wrongly, was revoked, or expired days ago. {another}"
     if token.used_by and token.request != request:
-        return f"this token was used by {token.used_by}, and counts once. {another}"
-    return f"this token has expired, for it counts for an hour. {another}" if now >= token.expires else ""
+        return f"this token was used by {token.used_by}, and is valid only once. {another}"
+    return f"this token has expired: it is valid for an hour. {another}" if now >= token.expires else ""
 
 
 def replaced(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:

@@ -21,7 +21,7 @@ def fault(line: str) -> str:
     if not words or words[0] in _INCLUDES or '"' in line or any(word.endswith(",") for word in words):
         return ""
     if words[0] not in _TYPES:
-        return f'"{words[0]}" is no type of connection: use one of {", ".join(_TYPES)}'
+        return f'"{words[0]}" is not a connection type: use one of {", ".join(_TYPES)}'
     method = 3 if words[0] == "local" else 5 if len(words) > 3 and re.match(_ADDRESS, words[3]) else 4
     if len(words) <= method:
         return "has too few fields"

@@ -18,7 +18,7 @@ def fault(value: object) -> str:
     """What is wrong with a text or a number; empty when nothing is."""
     if isinstance(value, str):
         if odd := re.search(_ODD, value):
-            return f"has the character {odd[0]!a}, which is no text"
+            return f"has the character {odd[0]!a}, which is not valid text"
         number = re.match(_NUMBER, value) if len(value) < 5000 else None
         return "" if number is None or math.isfinite(float(number[1])) else f"is {value.strip():.20}, which is no number"
     if isinstance(value, float) and not math.isfinite(value):

@@ -28,4 +28,4 @@ def read(text: object) -> Pooler | None:
 
 def fault(text: object) -> str:
     """What is wrong with an entry; empty when nothing is."""
-    return "" if read(text) else f'"{text}" is no pooler: write host:port/database, such as 192.0.2.20:6432/app'
+    return "" if read(text) else f'"{text}" is not a pooler: write host:port/database, such as 192.0.2.20:6432/app'

@@ -122,7 +122,7 @@ def _standby(value: object) -> tuple[StandbyCluster | None, str]:
     """Reads `standby_cluster`, which needs host, port or restore_command. A list of hosts is joined with commas."""
     section, _ = _mapping(value)
     port = json_values.integer(section.get("port"))
-    why = "" if port is not None or not section.get("port") else f"has a port that is no number, {shown(section['port'])}"
+    why = "" if port is not None or not section.get("port") else f"has a port that is not a number, {shown(section['port'])}"
     methods = section.get("create_replica_methods")
     texts = {
         key: None if section.get(key) in (None, "") else str(section[key])
@@ -154,7 +154,7 @@ def _matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
     if not isinstance(value, list):
         raise ValueError(f"must be a list, not {shown(value)}")
     mappings = [json_values.mapping(item) for item in value]
-    why = "leaves out what is no mapping" if None in mappings else ""
+    why = "leaves out items that are not mappings" if None in mappings else ""
     return tuple(item for item in mappings if item is not None), why
 
 

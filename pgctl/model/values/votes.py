@@ -65,7 +65,7 @@ def look(votes: Sequence[Vote], name: str, installed: str) -> EtcdHost:
     if silent:
         problem = f"etcd on {', '.join(silent)} does not answer"
     elif to < _minor(own.version):
-        problem = f"etcd {installed} is installed on {name}, and cannot go on from {own.version}"
+        problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {own.version}"
     elif apart := [vote for vote in older if _minor(vote.version) < (to[0], to[1] - 1)]:
         one, version = apart[0].name, apart[0].version
         major, minor = _minor(version)

@@ -275,7 +275,7 @@ def test_a_setting_below_its_bound_or_a_word_is_refused_and_one_that_stands_ther
 ) -> None:
     client.write("config", '{"loop_wait": 0}')
     reply = client.order("PATCH", "/config", {"ttl": value})
-    assert reply is not None and reply.status == 400 and reply.body.startswith("nothing was stored, for ttl must be ")
+    assert reply is not None and reply.status == 400 and reply.body.startswith("nothing was stored, because ttl must be ")
     reply = client.order("PATCH", "/config", {"ttl": "30s"})
     assert reply is not None and reply.status == 200
 
@@ -517,7 +517,7 @@ def test_a_slot_that_the_settings_name_stays(client: CommandClient) -> None:
     client.order("POST", "/forget", {"member": "old-1"}, leading())
     named = leading(slot("old_1"), settings=Settings(slots={"old_1": {"type": "physical"}}))
     answer = client.finish_cycle(named)
-    assert answer is not None and answer.status == 200 and "old_1 is needed otherwise, and stays" in answer.body
+    assert answer is not None and answer.status == 200 and "old_1 is still needed, and stays" in answer.body
 
 
 def test_who_is_not_forgotten(client: CommandClient) -> None:

@@ -28,7 +28,7 @@ def test_a_line_that_may_be_right(line: str) -> None:
 @pytest.mark.parametrize(
     ("line", "fault"),
     [
-        ("hots all all all trust", '"hots" is no type of connection: use one of local'),
+        ("hots all all all trust", '"hots" is not a connection type: use one of local'),
         ("host all all trust", "has too few fields"),
         ("local all all", "has too few fields"),
         ("host all all 10.0.0.0/8 scram-sha256", '"scram-sha256" is no authentication method'),

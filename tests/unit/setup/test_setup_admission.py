@@ -88,7 +88,7 @@ def test_a_witness_gets_no_key_of_the_authority_and_no_password(first):
 def test_it_counts_once_but_its_host_may_ask_again(first):
     first.ask()
     first.ask()
-    with pytest.raises(RequestRefused, match="was used by db2, and counts once"):
+    with pytest.raises(RequestRefused, match="was used by db2, and is valid only once"):
         first.ask("db3")
 
 
@@ -100,7 +100,7 @@ def test_it_counts_for_an_hour_and_can_be_taken_back(first):
         first.ask()
     first.clock.ahead = 0.0
     first.store.write_tokens((), expect=None, budget=Seconds(1))
-    with pytest.raises(RequestRefused, match="was taken back"):
+    with pytest.raises(RequestRefused, match="was revoked"):
         first.ask()
 
 

@@ -76,7 +76,7 @@ def test_etcd_is_ended_and_comes_back_as_what_is_installed(etcd, tmp_path):
 @pytest.mark.parametrize(
     ("installed", "running", "fault"),
     [
-        ("3.4.23", ["3.5.16", "3.5.16"], "etcd 3.4.23 is installed on db3, and cannot go on from 3.5.16"),
+        ("3.4.23", ["3.5.16", "3.5.16"], "etcd 3.4.23 is installed on db3, and cannot replace the newer 3.5.16"),
         ("3.4.23", ["3.5.16", "3.4.23"], ""),
         ("3.5.16", ["3.4.23", "3.4.23"], ""),
         ("3.6.1", ["3.4.23", "3.4.23"], "3.4.23 runs on db1, and etcd 3.6.1 cannot follow it: install 3.5 first"),

@@ -63,7 +63,7 @@ class Steps:
         try:
             lost = self.server.own_wal(source, Seconds(_COUNT_WITHIN))
         except ServerError as error:
-            log.warning("what only this server has is given up uncounted: %s", error)
+            log.warning("could not count the WAL that only this server has and gives up: %s", error)
             return
         if lost is not None:
             self.change(lambda state: replace(state, lost=lost))
