@@ -1,6 +1,7 @@
 """What people do to a cluster, whatever its state: a row for each, as in `faults`."""
 
 import shutil
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
@@ -78,6 +79,19 @@ def _to_earlier_copy(*, recovery: bool) -> Callable[[HostsCluster, str], Abstrac
     return play
 
 
+@contextmanager
+def _last_writes_lost(cluster: HostsCluster, _: str) -> Iterator[Taken]:
+    """The leader's host is put back by a moment, as by storage that is copied asynchronously: the store does not show it."""
+    name = cluster.leader()
+    if name is None or not cluster.writable(name):
+        yield ()
+        return
+    with _to_earlier_copy(recovery=False)(cluster, name) as taken:
+        time.sleep(0.3)
+        cluster.hosts[name].cut_power()
+        yield taken
+
+
 ODD = (
     "ttl=0",
     "loop_wait=soon",
@@ -114,5 +128,6 @@ DEEDS: Sequence[Fault] = (
     Fault("host replaced", 2, _new_host),
     Fault("backup restored by hand", 2, _to_earlier_copy(recovery=True)),
     Fault("host put back to a snapshot", 2, _to_earlier_copy(recovery=False)),
+    Fault("leader's disk loses its last writes", 2, _last_writes_lost),
     *(Fault(f"edit-config {setting}", 0.3, _edit(setting)) for setting in ODD),
 )
