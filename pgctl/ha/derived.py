@@ -1,4 +1,4 @@
-"""Values that follow from others, worked out once: from one cycle to the next most of what an agent sees is the same."""
+"""A small cache for derived values: most of what an agent sees stays the same from one cycle to the next."""
 
 from collections.abc import Callable
 from functools import wraps
@@ -11,10 +11,10 @@ _REMEMBERED = 4
 
 
 def derived(work_out: Callable[[T], R]) -> Callable[[T], R]:
-    """`work_out`, which is not asked again about one of the last few values that it was given.
+    """Caches the results of `work_out` for its last few arguments.
 
-    A value is known by its identity, not by what is in it: comparing that would cost what is to be saved. So it fits only
-    as long as no caller changes one, nor what comes of it.
+    Arguments are compared by identity, as comparing their contents would cost as much as the work. So callers must change
+    neither an argument nor a result.
     """
     last: tuple[tuple[T, R], ...] = ()
 

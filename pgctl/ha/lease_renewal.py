@@ -1,13 +1,12 @@
 """When to renew the lease: a generator that knows neither store nor clock, driven by the agent's thread or a simulator.
 
-Law. A lease is renewed only on behalf of an agent that works: while it leads, a loop that has not ended a cycle for a
-TTL is not covered, so a stuck leader loses the lead within two. (A follower's lease carries its member key alone, and
-that is harmless.) What a renewal brings is the driver's to note; here only the rhythm is decided.
+Law. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for a TTL, so a stuck
+leader loses the lead within two. A follower's lease carries only its member key, and is always renewed. This module decides
+when to renew; the driver records the result.
 
-Rhythm: every quarter of the TTL, so that three may be missed. One without an answer is followed by another: at once if
-the answer was waited for, else in a moment. Where a renewal wants a proof that a reading gives (`after_readings`), it
-follows the end of a cycle instead, or comes a little later if none ends. With the usual settings that is once in a
-`loop_wait`.
+A renewal is due every quarter of the TTL, so three may be missed. An unanswered one is repeated: at once after a timeout,
+else in a moment. Some stores need a reading to confirm a renewal (`after_readings`). There it follows the end of a cycle, or
+comes a little later if no cycle ends. With the usual settings that is once in a `loop_wait`.
 """
 
 from collections.abc import Generator
@@ -90,7 +89,7 @@ def soon(ttl: float) -> float:
 def budget(pulse: LeaseStatus, margin: float) -> Seconds:
     """Seconds that one renewal may take: less as the end nears, so that the fence sees that the agent is alive.
 
-    After one without an answer there is time for another, before a shutdown has to begin two margins before the end.
+    An unanswered renewal leaves time for another one before the shutdown, which begins two margins before the end.
     """
     longest = max(SHORTEST, pulse.duration / 5)
     if not pulse.leading:

@@ -2,11 +2,11 @@
 
 Law. One version serves, and the plan comes to an end.
 
-Proof. The leader stops its server before its data are upgraded, and starts none before they count. That they do is one write
-to the plan (UPGRADED), compared with what was read. A member promoted before, on the old version's data, closes the plan
-first, compared as well: one of the two writes is refused. Until then the old version's data are whole and count, here and on
-every standby, which has received all of them from the stop in order; after it only the new ones do, and every other member
-copies them. A member that finds the plan halfway goes on by the state of its own data.
+Proof. The leader stops its server before its data are upgraded. One compared write to the plan (UPGRADED) makes the new data
+the cluster's, and no server starts on them before. A member that is promoted on the old data first closes the plan, also by
+a compared write. So one of the two writes is refused. Until UPGRADED the old data are complete, here and on every standby,
+because the shutdown was clean. After it every other member copies the new data. A member that finds the plan halfway goes on
+by the state of its own data.
 """
 
 from pgctl.ha.replication import remote_primary
@@ -20,7 +20,7 @@ from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
 _ANY = 2**63
 """Bytes that a standby may lag while the upgrade waits for it."""
 LONGEST = 600
-"""Letters of a reason that are kept: it is read with every snapshot, and the log has it whole."""
+"""Characters of a reason that are stored. Every cycle reads them, and the log has the whole text."""
 
 
 def open_plan(view: View) -> UpgradePlan:

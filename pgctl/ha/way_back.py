@@ -5,10 +5,9 @@ upgrade whose `first` has its version already: `live_upgrades` has its steps.
 
 Law. The former version never keeps the new one from serving, and never takes writes before its data count again.
 
-Proof. Its member has other data than the cluster's, so no rule has it lead, and what it publishes keeps others from
-reckoning with it. The new leader keeps its log for it, and gives the way back up before that takes more of the disk than it
-leaves. Another leader has not kept the log, and gives the way back up as well. An order to go back that fails
-restores the plan as it was.
+Proof. Its member has other data than the cluster's, so no rule lets it lead, and its tags keep the others from waiting for
+it. The new leader retains WAL for it, and ends the way back when that WAL is larger than the free space. Any other leader
+has not retained the WAL, and ends the way back too. An order to go back that fails restores the plan as it was.
 """
 
 from pgctl.ha.types.view import View
@@ -20,7 +19,7 @@ from pgctl.units import Instant, show_bytes
 STILL_AFTER = 60.0
 """Seconds."""
 MOST_KEPT = 16 * 1024**3
-"""Bytes of the log that are kept if the free room is unknown."""
+"""Bytes of WAL that are retained if the free space is unknown."""
 
 
 def finished_here(view: View) -> bool:
@@ -47,7 +46,7 @@ def hindrance(view: View) -> str:
 
 
 def position(view: View) -> tuple[Lsn, Instant] | None:
-    """How much of this leader's log the former version has, and since when; for the memory."""
+    """How much of this leader's WAL the former version has, and since when; for the memory."""
     found = view.stored.upgrade
     if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
         return None

@@ -1,4 +1,4 @@
-"""The effects of rows about a backup that an operator restored. One function an action: (view) → plan."""
+"""The effects of rows about a backup that an operator restored. One function for each action: (view) → plan."""
 
 from dataclasses import replace
 

@@ -58,9 +58,8 @@ def wait_for_origin(view: View) -> Plan:
 
 
 def await_record(view: View) -> Plan:
-    """Waits for a primary. After two leases without one a standby writes the identifier of its data, and nothing else:
-
-    who leads is left to the race, which is possible then.
+    """Waits for a primary. After two ttl without one, a standby records its system identifier; a race then decides who
+    leads.
     """
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):

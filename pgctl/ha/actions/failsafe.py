@@ -27,9 +27,7 @@ def lead_on(view: View) -> Plan:
 
 
 def follow_on(view: View) -> Plan:
-    """A standby whose leader cannot reach the store either: moves the slots of those that cascade from it by that leader's
-    report.
-    """
+    """For a standby whose leader is without the store, too: advances slots to the positions that the leader reports."""
     positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
     return replace(lead_actions.wait_soon(view), effects=_slots(view, positions, leading=False))
 

@@ -1,7 +1,7 @@
-"""What a leader does, and a member that takes the lead: take the key, give it up, start, stop, restart, let another lead.
+"""Actions of a leader or a candidate: take the key, give it up, start, stop, restart, and let another member lead.
 
-One function an action: (view) → plan. Order matters: stopping after any effect must be safe, so the fence is armed before
-a server can become writable and lets go only once it cannot be, and the lease is given up only after a proven stop.
+Each action is a function from a view to a plan. Stopping after any effect must be safe. So the fence is armed before a
+server can take writes, and disarmed only when it cannot. The lease is given up only after a proven stop.
 """
 
 from dataclasses import replace
@@ -207,7 +207,7 @@ def wait_for_server(view: View) -> Plan:
 
 
 def give_up_lead(view: View) -> Plan:
-    """To another member, so this one does not take it again at once. `/sync` names one, if none in it could take over."""
+    """Gives up the lead, and does not take it again at once. If no member in `/sync` could take over, names others there."""
     plan = release(view)
     memory = (plan.memory or view.memory)._replace(gave_up_at=view.now)
     names = () if failover_requests.successors(view) else heirs.heirs(view)
@@ -273,7 +273,7 @@ def wait_barred(view: View) -> Plan:
 
 def wait_for_fitter(view: View) -> Plan:
     names, sync = ", ".join(candidates.fitter_members(view)), view.stored.sync
-    reason = f"{names} should stand" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
+    reason = f"{names} should lead instead" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
     return replace(upkeep.following(view), reason=reason, wake_in=SOON)
 
 

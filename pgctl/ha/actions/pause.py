@@ -1,4 +1,4 @@
-"""Actions in a paused cluster: disarm the fence, keep a true leader key, leave the server alone."""
+"""Actions in a paused cluster: disarm the fence, keep the leader key correct, leave the server alone."""
 
 from dataclasses import replace
 

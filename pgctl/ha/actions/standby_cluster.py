@@ -31,7 +31,7 @@ STAND_DOWN_WITHIN = 300.0
 """Seconds for the shutdown of a primary whose cluster becomes a standby cluster. No client waits for writes."""
 
 EAGER = 10.0
-"""Seconds for which a remote that sends nothing is looked for every second, and after them once in a loop_wait."""
+"""Seconds for which a silent remote primary is tried every second; after that, once in a loop_wait."""
 
 
 def take_standby_lead(view: View) -> Plan:
@@ -142,7 +142,7 @@ def _left_behind(view: View) -> upkeep.Effects:
 
 
 def _taken_back(view: View) -> upkeep.Effects:
-    """This member gave up the lead for a request, and has it again: the request was tried."""
+    """Closes a request for which this member gave up the lead, if no other member took it."""
     if view.memory.handover is None:
         return ()
     who = view.memory.handover.target or "no member"

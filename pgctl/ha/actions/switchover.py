@@ -34,7 +34,7 @@ def step_aside(view: View) -> Plan:
     timeout, back = view.settings.primary_stop_timeout or STOP_WITHIN, request.restored_to
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, timeout=timeout, keep=bool(back))
     effects = (*upkeep.arm_fence(view), *upkeep.history(view), StartJob(stop))
-    # Left to choose, the members agree on one only once the WAL has ended: the journal is not to name another.
+    # Without a candidate the successor is known only after the shutdown, so the journal names none here.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", back to {back}" if back else "")
     return Plan(effects, view.memory._replace(handover=Handover(failover_requests.successor(view))), reason=reason)
 

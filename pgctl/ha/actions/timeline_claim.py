@@ -8,7 +8,7 @@ two logs of the same name cannot be told apart, neither by a standby nor by pg_r
 So a member that is promoted first writes down, compared with what it has read, a number that is higher than every one it
 knows of: its own, those that members say, that of `/history`, and the last claim. The lease is held meanwhile, so claims are
 made one after another; one that was delayed on its way is refused by the comparison. A number that was claimed and never
-used is skipped by the next promotion (`postgresql.promote`). Peers that do not know the key neither need nor disturb it.
+used is skipped by the next promotion (`postgresql.operations.promote`). Members that run Patroni ignore the key.
 """
 
 from pgctl.ha import live_upgrades, upgrades

@@ -66,7 +66,7 @@ def fence(view: View, *, armed: bool) -> Effects:
 
 
 def arm_fence(view: View) -> Effects:
-    """Arms the fence of a leader that does something else than upkeep, after a pause has disarmed it."""
+    """Arms a busy leader's fence again after a pause has disarmed it."""
     writable = view.server.phase is Phase.PRIMARY or job_facts.starting_as_primary(view)
     open_still = view.settings.pause or view.lease.left(view.now) <= 0 or not writable
     return () if open_still else fence(view, armed=True)
@@ -108,7 +108,7 @@ def leading(view: View) -> Plan:
 
 
 def report(view: View, role: str) -> tuple[Effects, Memory]:
-    """What a leader tells last: positions in `/status`, its own key, the first callback, and the journal."""
+    """The last effects of a leader's cycle: positions in `/status`, its own key, the first callback, and the journal."""
     status = member_key.status(view)
     written = () if status == view.stored.status else (WriteStatus(status),)
     memory = view.memory._replace(slots_seen=wanted_slots.retained(view).seen)
@@ -216,13 +216,13 @@ def following(view: View) -> Plan:
     effects: list[Request[Answer]] = []
     led = view.stored.leader is not None
     if view.server.phase in (Phase.STANDBY, Phase.DOWN):
-        # One that is on its way, or does not answer, may yet turn out to be a primary.
+        # A server that starts, stops or does not answer may still be a primary.
         effects += fence(view, armed=False)
     if led or memory.conf is not None:
-        # There is no leader and nothing is known of what the server was told: it keeps the upstream that it has.
+        # Without a leader a new agent knows no upstream, so the server keeps the one that it has.
         effects += conf(view, upstreams.standby_conf(view))
     if led:
-        # In a race nothing may cost time; what is missing is made once it is decided.
+        # Nothing may delay a race; missing slots are created after it.
         effects += replication_slots(view, leading=False)
     effects += publish(view)
     if view.server.phase is Phase.STANDBY:

@@ -57,7 +57,9 @@ def _timeline(view: View) -> int:
 
 
 def doubt(view: View) -> Plan:
-    """For the leader: writes its doubt into the plan, so that the member with the former version checks itself."""
+    """For the leader: notes in the plan that the former version has stalled, so that the member with the former version
+    checks itself.
+    """
     found = view.stored.upgrade
     why = "it has made no progress for a minute"
     return upkeep.add(upkeep.leading(view), upgrades.write(view, found._replace(back_step="", fault=why)), reason=why)

@@ -11,9 +11,9 @@ from pgctl.model.sync import SyncState
 
 
 def to_be_recovered(view: View) -> bool:
-    """Its recovery is to be done, or under way, and no other member leads. In a standby cluster it is a standby's data.
+    """Whether a restored backup needs recovery, and no other member leads. In a standby cluster it is only a standby's data.
 
-    The key of a leader that was stopped may outlive it by a ttl: that is no leader to follow.
+    The key of a stopped leader may last for a ttl; that member does not count as a leader.
     """
     asked = bool(view.server.to_recover) and remote_primary.section(view) is None
     leader = view.stored.leader_member
@@ -49,7 +49,7 @@ def meant_to_lead(view: View) -> bool:
     "no member that `/sync` leaves out goes before the restored data",
 )
 def outlived(view: View) -> bool:
-    """It has two leases to take the lead, once `/sync` names it."""
+    """The other member has two ttl to take the lead, once `/sync` names it."""
     turn = 0 < _overdue(view) <= 2 * view.settings.ttl
     return turn and "=" not in view.server.to_recover and candidates.voting(view) and bool(heirs.heirs_of_backup(view))
 
@@ -67,7 +67,7 @@ def _overdue(view: View) -> float:
     lambda view: view.server.to_recover,
 )
 def others_first(view: View) -> bool:
-    """The lead is of a time when other data was here, which they may have followed to its end."""
+    """This member took the lead before the restore. The others may have all WAL of the data that was here then."""
     return "=" not in view.server.to_recover and not view.server.unfinished and bool(_members_first(view))
 
 
@@ -79,7 +79,7 @@ def _members_first(view: View) -> list[str]:
 
 
 def _synchronous_members(view: View) -> set[str]:
-    """Those that have every commit, as far as they have any data."""
+    """The other members in `/sync`, except those without data."""
     listed = view.stored.sync if candidates.voting(view) else SyncState()
     empty = {member.name for member in view.stored.members if member.role == Role.UNINITIALIZED}
     names = {name for name in (listed.leader, *listed.standbys) if name and name.lower() != view.me.lower()}
@@ -88,7 +88,7 @@ def _synchronous_members(view: View) -> set[str]:
 
 @fact("the recovery has not begun, or was interrupted", "the server is recovering", server_facts.show_phase)
 def recovery_due(view: View) -> bool:
-    """An operator may have started the server by hand: then it is left to that."""
+    """A server that an operator has started by hand is left to its own recovery."""
     return view.server.phase is Phase.DOWN or view.server.unfinished
 
 

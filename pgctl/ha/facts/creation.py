@@ -21,8 +21,8 @@ def _show_initialize(view: View) -> str:
         return "the store cannot be read"
     value = view.cluster.initialize
     if value is None:
-        return "no member has begun to"
-    return "a member is at it" if value == "" else f"its system identifier is {value}"
+        return "no member has begun to create it"
+    return "a member is creating it" if value == "" else f"its system identifier is {value}"
 
 
 def why_no_bootstrap(view: View) -> str:
@@ -109,7 +109,7 @@ def bootstrap_failed(view: View) -> bool:
     _show_bootstrapping_members,
 )
 def bootstrap_abandoned(view: View) -> bool:
-    """`initialize` has no lease: it is abandoned when no member has been at it for a while."""
+    """`initialize` has no lease. It counts as abandoned when no member has worked on it for two ttl."""
     since = view.memory.bootstrap_lock_seen
     waited = since is not None and view.now - since[1] > 2 * view.settings.ttl
     return bootstrap_under_way(view) and waited and not _bootstrapping_members(view)

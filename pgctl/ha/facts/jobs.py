@@ -60,7 +60,7 @@ def restart_ordered(view: View) -> bool:
 
 @fact("the server serves no clients", "the server serves clients, or may still answer", server_facts.show_phase)
 def serves_nobody(view: View) -> bool:
-    """Down, or on its way up, or silent for too long."""
+    """The server is down, is starting, or has been silent for too long."""
     return view.server.phase in (Phase.DOWN, Phase.STARTING) or server_facts.unresponsive(view)
 
 
@@ -70,7 +70,7 @@ def was_primary(view: View) -> bool:
 
 
 def why_impossible(view: View) -> str:
-    """Why a restart or a new copy that is ordered cannot be had now, and what can; empty where that may change by itself."""
+    """Why an ordered restart or copy is not possible, and what to do instead; empty if waiting may help."""
     if view.cluster is None:
         return _why_impossible_without_store(view)
     reinit = f"`pgctl reinit {view.cluster.scope} {view.me}`"
@@ -83,12 +83,12 @@ def why_impossible(view: View) -> str:
     if cluster_facts.foreign_data(view):
         return "the data is another cluster's"
     if cluster_facts.diverged_from_leader(view):
-        return f"its data has diverged from the leader's; `pgctl resume` has that mended, {reinit} replaces it by a copy"
+        return f"its data has diverged from the leader's; `pgctl resume` repairs it, {reinit} replaces it by a copy"
     return ""
 
 
 def _why_impossible_without_store(view: View) -> str:
-    """A primary. Everything else can be done, or once the store is back."""
+    """Only the start of a primary is refused. Other orders are carried out now, or once the store is back."""
     would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
     if not isinstance(view.order, RestartOrder) or not would_lead or view.lease.left(view.now) > 0:
         return ""

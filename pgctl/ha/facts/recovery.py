@@ -9,9 +9,9 @@ from pgctl.ha.types.view import RecoverOrder, View
 
 
 def apart(view: View) -> bool:
-    """Whether this member is no part of the cluster, for its data is that of an earlier moment, or is to be.
+    """Whether this member stands outside the cluster, because it has or is to get the data of an earlier moment.
 
-    One that holds the lease has been asked to lead with it, and is promoted as any other.
+    A member that holds the lease was asked to lead with that data, and is promoted like any other.
     """
     return not server_facts.has_leader_key(view) and (bool(view.server.restored_to) or recovery_ordered(view))
 
@@ -28,7 +28,7 @@ def restoring_beside(view: View) -> bool:
 
 @fact("the cluster is to go back to the data here", "the cluster is not asked to go back to the data here")
 def asked_to_go_back(view: View) -> bool:
-    """What else forbids a member to lead counts here too, but for its tags: they keep it from leading unasked."""
+    """Everything that forbids a member to lead counts here, except its tags: they only prevent an automatic failover."""
     request = view.stored.failover_request
     asked = request is not None and request.candidate == view.me and request.restored_to == view.server.restored_to != ""
     forbidden = server_facts.watchdog_failed(view) or succession_facts.led_without_store(view) or failsafe.excluded(view)

@@ -19,7 +19,7 @@ from pgctl.units import show_seconds
 
 MAX_REBUILDS = 3
 MAX_REWINDS = 3
-"""After so many in a row that succeeded, and helped nothing, another one would not either."""
+"""If so many rewinds in a row succeed and the data still diverges, another one will not help."""
 
 # --- the values at hand -----------------------------------------------------------------------------------------------
 
@@ -150,7 +150,7 @@ def cleanly_stopped(view: View) -> bool:
 def nearly_stopped(view: View) -> bool:
     """Nothing can be written any more. The archiver may take its time, and a walsender sends what is left.
 
-    Or all have ended, and the job that waited for it is about to tell.
+    Or all processes have ended, and the job that stops the server is about to report it.
     """
     control = view.server.control
     return view.server.phase in (Phase.STOPPING, Phase.DOWN) and control is not None and control.state == "shut down"
@@ -236,7 +236,7 @@ def another_leads(view: View) -> bool:
     ),
 )
 def lease_unconfirmed(view: View) -> bool:
-    """The key is from an earlier life, an answer was lost, or this member led on without the store meanwhile."""
+    """An earlier agent wrote the key, an answer was lost, or this member has led without the store meanwhile."""
     return has_leader_key(view) and (not view.lease.held or view.lease.failsafe)
 
 
@@ -249,7 +249,7 @@ def lease_lost(view: View) -> bool:
 
 @fact("the lease is about to end", "the lease is not about to end", show_lease)
 def lease_nearly_out(view: View) -> bool:
-    """So near to its end that an orderly stop must begin now."""
+    """The lease has just enough time left for a clean shutdown."""
     return view.lease.left(view.now) < 2 * view.margin
 
 
@@ -317,7 +317,7 @@ def rewindable(view: View) -> bool:
 
 @fact("pg_rewind can be used, or tried again by now", "pg_rewind cannot be used now", _why_no_rewind)
 def rewind_due(view: View) -> bool:
-    """A rewind that failed is tried once more later, each time later, where nothing else would help."""
+    """Where nothing else helps, a failed rewind is tried again after longer and longer waits."""
     wait = min(600.0, 10.0 * 2 ** max(0, view.memory.rewind_failures - 1))
     return view.server.can_rewind and view.now - view.memory.rewind_failed_at > (wait if view.memory.rewind_failed else 0.0)
 

@@ -23,7 +23,7 @@ from pgctl.units import show_seconds
 
 
 def _show_request(view: View) -> str:
-    """What is requested, as far as it matters why it does not concern this member."""
+    """Describes the request, to explain why it does not concern this member."""
     request = view.stored.failover_request
     if request is None:
         return "no switchover or failover is requested"
@@ -69,11 +69,11 @@ def _why_banned(view: View) -> str:
 
 
 def _why_ineligible(view: View) -> str:
-    """No tag against it, on the cluster's timeline, and with all of the WAL of a leader that stepped down.
+    """Why this member may not lead on request: a tag, an older timeline, or missing WAL of a leader that stepped down.
 
-    A manual failover (no leader named) accepts the loss of what is missing; that is what it is for. So it may leave out a
-    whole timeline, which can be lost with its only host: the new one gets a number of its own (`timeline_claim`). A
-    switchover asks for what a race asks for in synchronous mode: the leader may have died while it stopped.
+    A manual failover names no leader, and accepts the loss of missing WAL. That may be a whole timeline, if its only host is
+    lost; the new timeline gets a number of its own (`timeline_claim`). In synchronous mode a switchover needs the same votes
+    as a race, because the leader may have died while it stopped.
     """
     request, banned = view.stored.failover_request, _why_banned(view)
     if banned or request is None or not request.switchover:
@@ -283,5 +283,5 @@ def cluster_moved_on(view: View) -> bool:
     _show_positions,
 )
 def outvoted(view: View) -> bool:
-    """Too few votes: of those that `/sync` lists, too few have answered whose WAL is all here."""
+    """A vote is the answer of a member in `/sync` that has no more WAL than this one."""
     return bool(candidates.fitter_members(view)) or (candidates.voting(view) and not candidates.elected(view))

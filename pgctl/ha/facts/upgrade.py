@@ -19,13 +19,13 @@ def show_plan(view: View) -> str:
 
 
 def of_this_cluster(view: View) -> bool:
-    """Whether data with another identifier than the cluster's are its own, of the version before or after an upgrade."""
+    """Whether data with another system identifier belong to this cluster, before or after an upgrade."""
     found = view.stored.upgrade
     return view.server.system_identifier in (found.old, found.new) or upgrades.made_live(view)
 
 
 def halfway(view: View) -> bool:
-    """This leader's server is down for its upgrade, which a pause must not leave so."""
+    """Whether this leader's server is down for its upgrade. A pause must not leave it down."""
     found = upgrades.open_plan(view)
     return found.leader == view.me and found.step != Step.ORDERED and not view.server.running
 
@@ -138,7 +138,7 @@ def handed_over_to_new_version(view: View) -> bool:
     show_plan,
 )
 def about_to_lead_new_version(view: View) -> bool:
-    """For a moment: its server is stopped, and its own data count no longer."""
+    """This lasts only a moment: the former leader has stopped its server, and its data are no longer the cluster's."""
     found = live_upgrades.open_plan(view)
     return found.step == Step.UPGRADED and found.first == view.me and view.stored.leader_name == found.leader
 

@@ -1,18 +1,15 @@
 """Which members may take the lead in a race, and which are ahead of this one. Pure; positions in bytes.
 
-Law: of the members that answer, one that has more WAL, and may take the lead as far as can be seen here, is never passed
-over, unless `/sync` says otherwise; nor is one whose server still recovers (`recovering`). Of those with the same WAL one
-that has clearly less to replay goes first, for it takes writes sooner. Two equal ones may both try: creating the leader key
-decides. A member that does not answer is no vote against another: with asynchronous replication the bound on loss is
-maximum_lag_on_failover.
+Law. A member that answers, has more WAL and may lead is never passed over, unless `/sync` says otherwise. That also holds
+while its server recovers (`recovering`). With equal WAL, a member that has clearly less to replay goes first, as it takes
+writes sooner. Two equal members may both try, and one of them creates the leader key. A silent member holds no other back:
+with asynchronous replication maximum_lag_on_failover limits the loss.
 
-Where `/sync` says who is synchronous, the law is its own (see `sync.planner`): a winner and those that vote for it are one
-more of its members than `quorum` says, and it is behind none of them. That is enough: a member that is further ahead has
-nothing that was acknowledged and is missing here. So it is let go first for a moment, in which it may win, and no longer.
-The leader that `/sync` names has everything, and needs no votes; but it is known by its name alone, and a data directory
-made again under that name has not everything: it lets a voter that has more go first for two TTLs, as an agent that has just
-started may not lead in the first. A vote is a position from after the leader was gone: an older one may be out of date. In
-priority mode the quorum is 0.
+With synchronous replication the law of `sync.planner` holds instead. The winner and its voters are `quorum` + 1 members of
+`/sync`, and the winner is behind none of them; in priority mode the quorum is 0. Then the winner has every acknowledged
+commit, so a member with still more WAL gets only a moment to go first. The leader that `/sync` names needs no votes. But its
+data directory may have been replaced, so it lets a voter with more WAL go first for two TTLs: a new agent may not lead in
+the first one. A position counts as a vote only if it was read after the leader was gone.
 """
 
 from datetime import UTC, datetime
@@ -60,9 +57,7 @@ def voting(view: View) -> bool:
 
 
 def _matters(view: View, member: Member) -> bool:
-    """Whether the answer of this member counts: that of a voter always, in a race with voters no other, unless the data here
-    may be an older copy.
-    """
+    """Whether to ask this member. A race with voters asks only them, unless the data here may be an older copy."""
     request = view.stored.failover_request
     named = request is not None and request.candidate == member.name
     if named and request is not None and request.restored_to:

@@ -6,10 +6,11 @@ started at once, and others get the lead when that has not helped:
 * it failed to start MAX_STARTS times, or crashed CRASHES times within SPAN: another try would not help;
 * it is not up within `primary_start_timeout` (0: do not even try);
 * with synchronous replication nothing is lost by a failover, so there it has QUICK seconds at most;
-* so has a copy that is not consistent yet, as after the promotion of a standby cluster whose leader was just rewound;
+* the same limit holds for a copy that is not consistent yet, as after the promotion of a standby cluster whose leader was
+  just rewound;
 * its data was replaced by an older copy, such as a snapshot of its host, and another member has more of its WAL.
 
-In each case only if another member can take over; else waiting goes on, for there is nothing better.
+In each case the leader goes on waiting if no other member can take over.
 
 A promotion has the same time, but never less than QUICK seconds. It may have much to replay, and a server that is stopped
 begins that again; so it is given up only for a member that could take writes at once.

@@ -20,7 +20,7 @@ cannot be reached, the same promise is asked of every party that could take the 
   attempt is made while it stands. An attempt whose answer was lost may put the key in place later, but the member does not
   act on it: taking it over is an attempt too. The promise outlives the agent (a file in the run directory); after a boot,
   when the file proves nothing, the member does not take the lead for a ttl. It need not wait when the last holder of the key
-  that this life has seen answers that it leads no more (`gave_up`): what was promised to others had ended before that one
+  that this agent has seen answers that it leads no more (`gave_up`): what was promised to others had ended before that one
   could take the key, its own lead is over, and every later leader has asked this agent since it started.
 * What is believed. If all accept in one round, each did at some t >= sent, so none takes the key before sent + ttl, and
   that is the new deadline. One refusal, one silence, one reply that comes too late: the deadline stays. Replies that are
@@ -34,7 +34,7 @@ What it costs: one member that is silent ends the lead, for it may be the one th
 most a ttl after the last question, which is no longer than the key of a leader that is gone would have lasted; a member that
 is bound is no candidate for a switchover, so that no leader stops for one that has to wait.
 
-The members are asked only once renewals have failed for a third of the ttl: a store that stumbles for a second binds no
+The members are asked only once renewals have failed for a third of the ttl: a store that fails for a second binds no
 member.
 """
 
@@ -119,10 +119,10 @@ def left_out(view: View, name: str) -> bool:
 
 
 def excluded(view: View) -> bool:
-    """Left out, and some member may lead without the store, for all that is known here.
+    """Whether `/failsafe` leaves this member out, and another member may still lead without the store.
 
     None does if every member that `/failsafe` names answers that it does not lead, with the last holder of the key. After a
-    ttl without a leader that is enough: else a member that came back when the leader had gone could never stand.
+    ttl without a leader that is enough: else a member that came back when the leader had gone could never lead.
     """
     waited = view.since(view.memory.leaderless_since) > view.settings.ttl
     harmless = {peer.name for peer in view.peers or () if peer.state and not peer.primary and not peer.failsafe}

@@ -1,6 +1,4 @@
-"""What a request for a switchover or failover means in this view: whom it names, whether it is due, why it is impossible.
-Pure.
-"""
+"""A request for a switchover or failover in this view: its candidate, whether it is due, and why it is impossible. Pure."""
 
 from pgctl.ha.failover import crash_recovery
 from pgctl.ha.replication import remote_primary
@@ -47,7 +45,7 @@ def handover_near(view: View) -> bool:
 
 
 def fulfilled(view: View) -> bool:
-    """Whether a request that is due wanted another leader than the former one, or this one, and has it."""
+    """Whether a due request is fulfilled: the leader that it names no longer leads, or its candidate does."""
     request = view.stored.failover_request
     if request is None or not due(view):
         return False
@@ -161,7 +159,7 @@ def barred(view: View, peer: PeerStatus, request: FailoverRequest | None) -> str
     if peer.watchdog_failed:
         return "has no working watchdog"
     if peer.failsafe and not crash_recovery.older_copy(view):  # else the peer leads once its promise to this member ends
-        return "has promised a leader without the store not to stand for a while"
+        return "has promised a leader without the store not to lead for a while"
     planned = request is None or request.switchover
     listed = not view.stored.sync.active or view.stored.sync.lists(peer.name)
     if planned and view.settings.synchronous and not listed:

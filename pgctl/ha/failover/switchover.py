@@ -43,7 +43,7 @@ def complete_successors(view: View) -> tuple[str, ...]:
     complete = [peer for peer in able if back or peer.lsn >= control.checkpoint_lsn]
     chosen = next((peer for peer in able if view.memory.handover and peer.name == view.memory.handover.target), None)
     if chosen is not None and chosen not in complete and not time_over(view):
-        # It has its moment, if another would take writes later, for it has more to replay.
+        # Wait a moment for the chosen member, if the others have more to replay.
         complete = [peer for peer in complete if _to_replay(peer) <= _to_replay(chosen)]
     return tuple(peer.name for peer in complete)
 

@@ -4,8 +4,8 @@ Each member keeps a copy beside its data, and the first leader gives its own to 
 was away when the settings were changed last. So the leader says how old its copy is, and a member that comes back with a
 newer one writes that in its place.
 
-Times of two hosts are compared, hence the margin; and only as long as the settings were not changed since, for the leader
-names the revision that it speaks of.
+The clocks of two hosts are compared, so there is a margin. The leader names the revision of its copy, and the comparison
+ends once the settings change.
 """
 
 from collections.abc import Mapping

@@ -1,9 +1,8 @@
 """What the event journal lacks of this view. The leader writes it, and no other member. Pure.
 
-`model.events` says what it promises. It comes last in the upkeep of a leader, after everything that a client or member waits
-for. What a leader cannot see for itself, such as a member's rebuilding, that member says in its own key (`own_events`). When
-writes ended is known from the member that stopped the server; until it has said so, the event carries the bounds that its
-successor saw.
+`model.events` says what the journal promises. The leader writes it last, after everything that a client or member waits for.
+Members report in their own keys what the leader cannot see, such as a new copy (`own_events`). Only the member that stopped
+the primary knows when writes ended. Until it reports that, the event has the bounds that its successor saw.
 """
 
 import hashlib
@@ -24,12 +23,12 @@ from pgctl.model.values.json_values import timestamp
 _DRIFT = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
 _UNHEARD = 60.0
-"""Seconds before a leader vanished in which a stop of its counts as the reason, if no other is known."""
+"""A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
 STOPS = frozenset({"demotion", "stop"})
 
 
 def update(view: View, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
-    """The write that brings the journal up to this view, if one is needed; and the settings it has told of."""
+    """The write that brings the journal up to this view, if one is needed; and the memory of the settings in it."""
     cluster = view.stored
     if not view.server.timeline:
         return (), memory
@@ -47,7 +46,7 @@ def completed(view: View, cluster: Cluster, settings: str) -> Journal:
     before = cluster.journal
     news = [*_leadership(view, cluster), *_pause(view, cluster), *_config(view, cluster, settings), *_members(view, cluster)]
     news += _member_events(view, cluster)
-    # By time, for a member that was cut off tells only when it is back that it was promoted before.
+    # Sorted by time: a member that was cut off reports its earlier promotion only when it is back.
     known = _settle(tuple(sorted((*before.events, *news), key=lambda event: event.at)))
     last = before.reported.members
     members = {name: recent[-1].at if recent else last.get(name, "") for name, recent in _all_member_events(view, cluster)}
@@ -72,7 +71,7 @@ def _changed(view: View, cluster: Cluster) -> bool:
 def _own_promotions(view: View, journaled: Container[tuple[str, str, str]]) -> list[Event]:
     """Own events that brought the lead on the present timeline, newest first; a bootstrap before what followed it.
 
-    Not those that are told of: a standby cluster comes back to a timeline on which it was led before.
+    Events in the journal are left out: a standby cluster may return to a timeline on which this member led before.
     """
     there = (event for event in reversed(view.memory.recent_events) if event.timeline == view.server.timeline)
     mine = [event for event in there if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in journaled]
@@ -94,7 +93,7 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
         if promotions and promotions[0].what == "bootstrap":
             return [promotions[0]]
         return [Event(own_events.stamp(view), "recorded", view.me, "", view.me, timeline, why="the journal begins here")]
-    # A standby cluster goes back to its remote's timeline after one of its own, which was told of and not missed.
+    # A standby cluster goes back to its remote's timeline after one of its own, which is in the journal already.
     old = {event.timeline for event in cluster.journal.events if event.what in LEADER_CHANGES}
     missed = [
         Event(line.timestamp, "lead", line.leader, "", line.leader, line.timeline + 1, why="as the timeline history tells")
@@ -196,7 +195,7 @@ def _between(first: str, second: str) -> float | None:
 
 @derived
 def digest(config: Mapping[str, object] | None) -> str:
-    """Twelve letters that two documents share when they say the same, whether paused or not."""
+    """A hash of the settings, without `pause`."""
     if config is None:
         return ""
     text = json_values.dump(_ordered({key: value for key, value in config.items() if key != "pause"}))

@@ -37,10 +37,7 @@ def running_job(view: View) -> Job | None:
 
 
 def problem(view: View) -> str:
-    """What is wrong with the server; nothing while its data directory is being made: it is not whole then, as it must be.
-
-    Nor of the server that pg_upgrade has for itself.
-    """
+    """What is wrong with the server. Empty while a job makes the data directory, or pg_upgrade uses the server."""
     job = running_job(view)
     making = isinstance(job, Bootstrap | Clone | Rebuild | Recover | Rewind) and not view.server.running
     return "" if making or isinstance(job, UpgradeData) else view.server.problem
@@ -76,7 +73,7 @@ def _earlier(view: View) -> str:
 def state(view: View) -> State:
     """The state in the member key. A server that is to be stopped goes on until its checkpoint is done.
 
-    In pause one that was killed is not on its way back: it counts as stopped for maintenance.
+    In a pause a killed server is not started again, so it counts as stopped.
     """
     job = running_job(view)
     if job is not None and view.job is not None and view.job.state is not None:
@@ -120,7 +117,7 @@ def member(view: View) -> Member:
     """The whole document."""
     host, server = view.host, view.server
     apart = view.stored.upgrade.apart(view.me)
-    tags = host.tags.apart() if apart else host.tags  # nor is it to be found by the role of a replica
+    tags = host.tags.apart() if apart else host.tags  # clients must not find it as a replica either
     up = server.phase in (Phase.PRIMARY, Phase.STANDBY)
     standby = server.phase is Phase.STANDBY
     return Member(
@@ -131,7 +128,7 @@ def member(view: View) -> Member:
         role=Role.DEMOTED if apart else role(view),
         version=host.version,
         timeline=server.timeline,
-        xlog_location=server.lsn if up and not apart else None,  # it says nothing of the cluster's log
+        xlog_location=server.lsn if up and not apart else None,  # it says nothing of the cluster's WAL
         receive_lsn=server.receive_lsn if standby else None,
         replay_lsn=server.replay_lsn if standby else None,
         replication_state=server.replication_state if standby and not server.restored_to else None,
@@ -155,8 +152,7 @@ def member(view: View) -> Member:
 def _checkpoint_pending(view: View) -> bool:
     """Whether pg_control has yet to carry the timeline that the primary here is on.
 
-    A primary that hangs has got no further than was last published; where nothing was, since it hangs from its
-    promotion on, its checkpoint is still to come.
+    For a primary that hangs, the last published value stays. If it has hung since its promotion, the checkpoint is pending.
     """
     server = view.server
     if server.phase is Phase.HUNG:

@@ -1,7 +1,7 @@
 """What this member did, as events: kept in memory, and in the member key until the leader has put them in the journal. Pure.
 
 A job is recorded when it ends, with the rule that ordered it and the person who asked for it. One that keeps failing is
-recorded once. An agent that is started again takes up what its own key still says.
+recorded once. A new agent continues with the events in its own key.
 """
 
 from datetime import UTC, datetime
@@ -29,7 +29,7 @@ from pgctl.model.upgrade import LIVE, Step
 from pgctl.units import Instant
 
 LONGEST = 300
-"""Letters of a failure that are kept: it is read with every snapshot, and the log has it whole."""
+"""Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
 
 
 def stamp(view: View, at: Instant | None = None) -> str:

@@ -3,10 +3,9 @@
 Law. Nothing is dropped in pause, or if `ignore_slots` matches it or cannot be read, or while it is in use, or if it is
 wanted and sound. No slot is moved past what this server has replayed, or backwards.
 
-A physical slot holds back the removal of WAL, and that is all it is for. Where its member streams, PostgreSQL moves it.
-Everywhere else no member would, and it would hold WAL until the disk is full: so it is moved to where the member is known
-to be, by what the leader says in `/status` or, for one that cascades, by what the member says itself. Of the latter only
-what it has replayed counts, where it says so: what it has merely written it may lose in a crash, and need again.
+A physical slot retains WAL. PostgreSQL advances it only on the server from which its member streams. Elsewhere it would
+retain WAL until the disk is full, so the agent advances it to the member's known position. That comes from `/status`, or
+from the key of a cascading member. There the replayed position counts, because a crash may lose WAL that is only written.
 
 An unused slot that still holds an xmin, from the time when it was used, would hold back vacuum for
 ever: it is made again without one.

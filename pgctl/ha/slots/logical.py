@@ -3,11 +3,11 @@
 Law. A standby's logical slot is never moved past what the standby has replayed, nor past what its consumer has
 confirmed to the leader: behind that a consumer could ask for changes that the slot no longer gives.
 
-PostgreSQL 17 and later have failover slots: the server of a standby keeps them in step itself, and this agent only sees that
-it can (`with_slot_settings`). Where the server cannot, for it follows another standby, or was told not to, or the leader's
-slot is of another kind (a subscription may insist, a leader of another make may not know better), and on 16, a standby makes
-one of its own, which begins at the standby's present and is good once the consumer has come so far. Up to 15 only a slot's
-file can be copied, while the standby is down: with every start, and where one is missing, by a restart.
+PostgreSQL 17 and later have failover slots: a standby synchronizes them itself, and the agent only sets the parameters
+(`with_slot_settings`). That is not possible on a cascading standby, when it is switched off, or when the leader's slot is no
+failover slot, as a subscription or Patroni may make it. Then, and on 16, the standby creates a slot of its own. It begins at
+the standby's position, and is ready once the consumer has reached that. Up to 15 the agent copies the slot's file while the
+standby is down: at every start, and by a restart if a slot is missing.
 
 When is a copied slot good? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
 leader's own slot, P that of the leader's physical slot through which this standby streams with feedback, S that of the
@@ -231,7 +231,7 @@ def with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None) 
         return replace(conf, confirm_slots=_confirming(view) if own else ())
     kept = view.memory.conf
     if kept is not None and kept.standby and view.cluster is not None and view.cluster.leader is None:
-        # In a race nothing is known that would be better, and nothing may cost time.
+        # Without a leader the last settings stay: nothing may delay a race.
         return replace(
             conf,
             hot_standby_feedback=kept.hot_standby_feedback,

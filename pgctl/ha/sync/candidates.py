@@ -59,7 +59,9 @@ def never_empty(names: RequiredStandbys) -> RequiredStandbys:
 
 
 def chosen_names(view: View) -> tuple[str, ...]:
-    """The desired names. Priority mode: the best so many. Quorum mode: all, and those tagged nofailover only to fill up."""
+    """The desired names. Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those tagged nofailover
+    only to fill up.
+    """
     wanted = view.settings.synchronous_node_count
     found = _near_enough(view, eligible(view))
     if not quorum_mode(view):
@@ -134,10 +136,10 @@ def _position(view: View, sender: WalSender) -> Lsn | None:
 
 
 def _hangs(view: View, member: Member, position: Lsn) -> bool:
-    """Its own agent gets no answer from its server, and commits wait for it.
+    """Whether the standby does not answer its own agent, while commits wait for it.
 
-    PostgreSQL itself believes in such a standby for wal_sender_timeout, a minute by default. Its key says `running` and no
-    position; one that has everything delays no commit, and may only be slow to answer.
+    PostgreSQL itself waits for wal_sender_timeout, a minute by default. The key of such a standby says `running`, without a
+    position. A standby that has all WAL delays no commit, and may only be slow to answer.
     """
     return member.xlog_location is None and position < (view.server.lsn or 0)
 

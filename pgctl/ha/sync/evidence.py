@@ -2,7 +2,7 @@
 
 Law. A member is proven once it has flushed all that may have been acknowledged under other names. Three looks at least:
 one sees the names in force; one at which every process has taken them up marks the place in the log; a later one finds
-the member past it. Weak evidence counts as none: whatever changes meanwhile begins it again.
+the member past it. Any change in between starts the three looks again.
 
 Not every process of a server reads its configuration at once. A walsender goes by the names that it has read, which its
 sync_priority tells. That commits wait at all is switched on by the checkpointer, which may be busy with a checkpoint: so

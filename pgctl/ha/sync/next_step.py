@@ -4,8 +4,9 @@ Law: first PostgreSQL, then `/sync`. A step is decided only while PostgreSQL run
 its configuration, and each step ends the matter for this cycle; the next look, a moment later, decides on the next one.
 `/sync` is written with the revision that was read: if another wrote in between, the cycle ends. `planner` has the proof.
 
-Not every store answers with the newest: one that lags would show `/sync` as it was before the last write, and names that
-enforce what it says now would be taken away. So what was written over once is written once more before it is believed.
+A store that lags may show `/sync` as it was before the last write. The leader would then remove names that the present
+`/sync` needs. So a revision that this leader has overwritten is not trusted: the leader writes it back first, which fails if
+it is old.
 """
 
 from typing import NamedTuple
@@ -56,7 +57,7 @@ def choose(view: View) -> SyncStep:
     if written is None or written.standby or written.sync_names is None:
         return SyncStep(view.server.sync_names, pending=True)
     if parse_sync_names(written.sync_names) != parse_sync_names(view.server.sync_names):
-        if view.server.problem:  # it cannot be asked, and what it said last stands: no more comes of writing them again
+        if view.server.problem:  # the server cannot be asked, so writing the names again would not help
             return SyncStep(written.sync_names, reason="PostgreSQL does not tell which names it has taken up")
         reason = f"PostgreSQL has not taken up {written.sync_names or 'no names'!r} yet"
         return SyncStep(written.sync_names, None, True, reason, rewrite=True)
@@ -86,7 +87,7 @@ def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
     """The memory with the revision that `/sync` was written upon, whatever the answer. The revision that a write made is
     valid.
 
-    Kubernetes keeps the revision of what is written over with the same words; it would never be certain.
+    Kubernetes keeps the revision when the same text is written again, so that revision would never be trusted.
     """
     made = answer.revision if answer.outcome is EffectOutcome.APPLIED else None
     return memory._replace(
@@ -97,8 +98,8 @@ def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
 def rewrite_sync(view: View) -> tuple[WriteSync, ...]:
     """`/sync` as it was read, written before a server takes writes with names that enforce it.
 
-    Upon an old reading it is refused, and ends the cycle. So is, from then on, an own write that is still on its way,
-    also one from before a restart: it was made upon what was there.
+    If the reading is old, the write is refused and ends the cycle. If it succeeds, the store refuses every earlier write
+    that is still on its way, also one of an earlier agent.
     """
     if not view.settings.synchronous or view.cluster is None:
         return ()

@@ -3,11 +3,11 @@
 Law: before the promotion's point of no return `/sync` names this member as leader, and PostgreSQL waits for the standbys
 that it lists. If the write is refused, the lead is given up: what was read when it was taken no longer holds.
 
-Priority mode publishes no standby, so that writes go on at once. Strict and quorum mode keep the voters, with the old leader
-among them and without this member: the same members, the same votes, so whichever could win before still can, and has what
-this one has. Where that would hold the promotion up, because a checkpoint keeps PostgreSQL from switching the waiting on,
-quorum mode publishes no member either: then only this member may come back, and it has everything. So does one that was not
-listed: an operator asked for it, and no other member has what it has.
+Priority mode publishes no standby, so that writes go on at once. Strict and quorum mode keep the voters and the quorum, with
+the old leader in the place of this member. So a member that could win before still can, and has all that this one has.
+During a checkpoint PostgreSQL cannot begin to wait for standbys; then quorum mode publishes none, so as not to delay the
+promotion. Only this member may lead after that, and it has everything. A member that was not listed publishes none either:
+an operator chose it, and no other member has its data.
 """
 
 from pgctl.ha.sync import candidates as sync_candidates

@@ -1,8 +1,7 @@
 """How a standby is released from synchronous replication before it stops on purpose. Pure.
 
-A standby whose server is to be stopped while the primary's commits wait for it says so in its member key (tag nosync) and
-waits until `/sync` lists it no more; the leader is woken by that key and answers at once. A leader that does not answer
-holds it up for two loops at most.
+Before a synchronous standby stops, it publishes the tag nosync, and waits until `/sync` no longer lists it. The change of
+its key wakes the leader, which answers at once. Without an answer the standby waits for two loop_wait at most.
 """
 
 from pgctl.ha.types.view import View

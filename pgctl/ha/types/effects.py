@@ -1,4 +1,4 @@
-"""Requests as values: what a cycle may ask of the world, each typed by its answer. Nothing here performs.
+"""Requests as values: what a cycle may ask of the world, each typed by its answer. No I/O.
 
 Readings bring something into the view. Effects change something; each may be repeated, and stopping after any of them
 is safe. An effect on the store carries the revision that the view had, and is answered `Answer`: applied, rejected or
@@ -76,7 +76,7 @@ class ReadServer(Request[ServerState]):
 class AskPeers(Request[tuple[PeerStatus, ...]]):
     """Status of members, all at once, each by its api_url; answers in the order of `members`.
 
-    Those named in `optional` are not waited for once all others have answered: a dead leader's silence costs nothing."""
+    Members in `optional` are not waited for once all others have answered, so that a dead leader causes no delay."""
 
     members: tuple[tuple[str, str], ...]
     optional: frozenset[str] = frozenset()
@@ -255,13 +255,13 @@ class SetSlots(Request[Answer]):
 
 
 class KeepLogicalSlots(Request[Answer]):
-    """Work on logical slots, done beside the cycle; it takes the place of what was asked before and has not begun."""
+    """Work on logical slots, done beside the cycle. It replaces earlier work that has not begun."""
 
     plan: LogicalPlan
 
 
 class RunCallback(Request[Answer]):
-    """Starts a script of the operator's (`reporting.callbacks`); it runs beside the agent, and its result is only logged."""
+    """Starts an operator's script (`reporting.callbacks`); it runs beside the agent, and its result is only logged."""
 
     action: str
     role: str

@@ -1,4 +1,4 @@
-"""What takes long, as values: `StartJob` asks for one, and at most one is under way. Nothing here performs.
+"""Jobs: long work, described as values. `StartJob` asks for one, and at most one runs at a time. No I/O.
 
 `makes_writable` marks jobs after which the server accepts writes: they are refused when the lease is nearly out.
 """
@@ -175,7 +175,7 @@ class PublishUpgrade(Job, name="publish for upgrade"):
 
 
 class UnpublishUpgrade(Job, name="clear up after upgrade"):
-    """Removes what is kept for it."""
+    """Removes what `PublishUpgrade` has set up."""
 
 
 class BuildUpgrade(Job, name="build upgrade"):
@@ -192,7 +192,7 @@ class FollowUpgrade(Job, name="follow for upgrade"):
     source: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
     former: bool = False
-    """It is that of the former version, which led until now."""
+    """The server has the former version, and led until now."""
     timeline: int = 0
     """The number of the timeline that the former version begins first; 0: it stays on its own."""
 
@@ -231,7 +231,7 @@ class ChangeOver(Job, name="change over"):
 LIVE_UPGRADE = (
     PublishUpgrade, UnpublishUpgrade, BuildUpgrade, FollowUpgrade, HandOverUpgrade, CopyUpgrade, DropUpgradeCopy,
 )  # fmt: skip
-"""What may fail without any harm to the data here."""
+"""Jobs whose failure does not harm the data here."""
 
 
 class Promote(Job, name="promote", event="promotion"):

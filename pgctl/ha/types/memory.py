@@ -17,7 +17,7 @@ from pgctl.units import Instant
 
 
 class OpenEvent(NamedTuple):
-    """The event of the job under way, when that began, and when writes can have ended at the latest and at the earliest."""
+    """The event of the running job, its start, and the latest and earliest time at which writes can have ended."""
 
     event: Event
     begun_at: Instant
@@ -33,10 +33,9 @@ class Handover(NamedTuple):
 
 
 class SyncEvidence(NamedTuple):
-    """What is known of the `names` that a server runs with: see `sync_evidence`. `life` tells one server run from the next.
+    """What is known of the `names` that a server runs with: see `sync.evidence`. `server_run` identifies one run of it.
 
-    `mark`: where the log stood when all of the server had taken the names up; `proven`: standbys that have flushed past it
-    since.
+    `wal_mark` is the WAL position when all processes used the names. `proven` standbys have flushed past it since.
     """
 
     server_run: tuple[int, float, str] | None = None
@@ -59,7 +58,7 @@ class Told(NamedTuple):
 
 
 class Memory(NamedTuple):
-    """All-default means: a fresh agent. A tuple, for a cycle replaces it a dozen times, and of tuples that is cheap."""
+    """The defaults are those of a new agent. It is a tuple because a cycle copies it a dozen times."""
 
     leaderless_since: Instant | None = None
     former_leader: str | None = None
@@ -123,7 +122,7 @@ class Memory(NamedTuple):
     preferred_fit_since: tuple[str, Instant] | None = None
     """The member tagged preferred_leader that should lead instead of this one, and since when it has been fit to."""
     former_version_at: tuple[Lsn, Instant] | None = None
-    """How much of this leader's log the former major version has, to which the cluster can go back, and since when."""
+    """How much of this leader's WAL the former major version has, to which the cluster can go back, and since when."""
     failsafe: Mapping[str, str] | None = None
     """`/failsafe` as it is in the store, once this leader has written it; None before that."""
     failsafe_tried: Mapping[str, str] = MappingProxyType({})
@@ -131,7 +130,7 @@ class Memory(NamedTuple):
     failsafe_at: Revision | None = None
     """The revision that the last own write of it was made upon; None: not yet written by this leader."""
     ready_slots: tuple[str, ...] = ()
-    """Copied logical slots that are ready: see `logical_slots`."""
+    """Copied logical slots that are ready: see `slots.logical`."""
     copy_slots_at: Instant = Instant(0)
     """No restart for the sake of a logical slot before this."""
     sync_evidence: SyncEvidence = SyncEvidence()

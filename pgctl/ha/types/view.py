@@ -26,7 +26,7 @@ from pgctl.units import Instant, Wall
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """What this agent believes of its lease on the leader key: held until `deadline`, if it is held at all."""
+    """This agent's lease on the leader key, as far as it knows: if `held`, it lasts until `deadline`."""
 
     held: bool = False
     deadline: Instant = Instant(0)
@@ -141,7 +141,7 @@ _UNREAD = Cluster("")
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """One cycle's world. `cluster` None: the store could not be read, because `cut`."""
+    """All that one cycle knows. `cluster` is None if the store could not be read; `store_problem` says why."""
 
     now: Instant
     wall: Wall

@@ -25,7 +25,7 @@ def members_agreed(record: Record) -> Seen:
 
 
 def promises_kept(record: Record) -> Seen:
-    """Who has promised a leader without the store not to stand neither asks for the key nor is promoted, unless that leader
+    """Who has promised a leader without the store not to lead neither asks for the key nor is promoted, unless that leader
     loses its power: its next life knows of no lead.
     """
     promised: dict[str, float] = {}
