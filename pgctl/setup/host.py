@@ -6,6 +6,7 @@ import re
 import shutil
 import socket
 import subprocess
+import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -130,35 +131,36 @@ class Worker:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
     def _write(self, file: File) -> None:
-        """Replaces the file atomically, so that a power failure leaves the old or the new text."""
+        """Replaces the file atomically, so that a power failure leaves the old or the new text.
+
+        The directory's owner could put a link there to make root write elsewhere. So the new file is created exclusively.
+        """
         if file.keep and os.path.exists(file.path):
             return
-        new = f"{file.path}.new"
-        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as opened:
+        new = Path(f"{file.path}.new")
+        new.unlink(missing_ok=True)
+        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as opened:
             os.fchmod(opened.fileno(), file.mode)
+            self._give(opened.fileno())
             opened.write(file.text)
             opened.flush()
             os.fsync(opened.fileno())
-        self._give(new)
-        os.replace(new, file.path)
+        new.replace(file.path)
 
     def _execute(self, command: Command) -> None:
-        """Runs the command. Its files get their final names only after it succeeds, so an interrupted command runs again."""
+        """Runs the command. It writes into a private directory, so an interrupted command leaves nothing and runs again."""
         if command.makes and all(map(os.path.exists, command.makes)):
             return
-        new = {name: f"{name}.new" for name in command.makes}
-        printed = run([new.get(word, word) for word in command.words])
-        if command.output:
-            with open(os.open(new[command.output], os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-                file.write(printed)
-        for name, made in new.items():
-            os.chmod(made, 0o600 if name.endswith(".key") else 0o644)
-            self._give(made)
-            os.replace(made, name)
+        with tempfile.TemporaryDirectory(prefix="pgctl-") as private:
+            new = {name: f"{private}/{os.path.basename(name)}" for name in command.makes}
+            printed = run([new.get(word, word) for word in command.words])
+            for name, made in new.items():
+                text = printed if name == command.output else Path(made).read_text(encoding="utf-8")
+                self._write(File(name, text, 0o600 if name.endswith(".key") else 0o644))
 
-    def _give(self, path: str) -> None:
+    def _give(self, file: str | int) -> None:
         if self._owner:
-            shutil.chown(path, self._owner, self._owner)
+            os.chown(file, *pwd.getpwnam(self._owner)[2:4])
 
 
 def run(words: Sequence[str], *, timeout: float = _LONGEST, check: bool = True) -> str:
