@@ -2,11 +2,11 @@
 
 The driver never chooses, retries or skips a request.
 
-Invariant: a request that can make the server writable is refused unless a live fence is armed and more than the margin of
+Law: a request that can make the server writable is refused unless a live fence is armed and more than the margin of
 the lease is left (`may_write`). Taking the lead arms the fence first. A write that gets no reply is answered `unknown`; the
 next read of the store shows its outcome.
 
-Invariant: no request takes longer than its budget. All requests of a cycle share a third of the TTL, and a call that could
+Law: no request takes longer than its budget. All requests of a cycle share a third of the TTL, and a call that could
 hang runs in its own thread (`workers.timed_calls`). So a leader keeps the lead when its disk or name server hangs. A call
 that timed out keeps running, and no other call in its lane starts before it ends.
 """

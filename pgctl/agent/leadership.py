@@ -1,6 +1,6 @@
 """Takes, extends and gives up the lead: the lease, the promise, the fence and the watchdog change together only here.
 
-Invariant: taking the lead arms the fence first. If the server already accepts writes, the fence is armed even before the key
+Law: taking the lead arms the fence first. If the server already accepts writes, the fence is armed even before the key
 is requested. The lead is refused without a live fence, or while a promise binds this member. A release that gets no reply
 counts as done, because another member may lead by now.
 """

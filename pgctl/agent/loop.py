@@ -4,7 +4,7 @@ A cycle runs when the loop is woken (a key changed, a command arrived, a job end
 exits, when a probe of the server shows a change, and at the time that the last decision set. All wakeups during a cycle
 cause one more cycle. At most twenty cycles run in a second.
 
-Invariant: only a completed cycle counts as progress, and the lease is renewed only while there is progress. So if an
+Law: only a completed cycle counts as progress, and the lease is renewed only while there is progress. So if an
 unexpected error persists, a leader loses its lease and the fence stops the server.
 """
 

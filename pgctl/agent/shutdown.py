@@ -5,7 +5,7 @@ A synchronous standby first asks the leader to release it, so that no commit wai
 member key wakes the leader, which answers at once. The agent waits two loops at most and then stops the server anyway, as it
 must when the store is unreachable.
 
-Invariant: the leader key is released only after the server is proven stopped; the fence then has nothing left to guard.
+Law: the leader key is released only after the server is proven stopped; the fence then has nothing left to guard.
 Without that proof key and fence stay, and the fence stops the server. A member that still leads here found no successor
 (`exit_switchover`). Its key is left to expire, which gives a returning member time to save WAL that the others lack. In a
 paused cluster the server and the key are left alone.

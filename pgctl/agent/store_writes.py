@@ -1,6 +1,6 @@
 """Performs a cycle's writes to the store, except those of the leader key, and answers applied, rejected or unknown.
 
-Invariant: a write without a reply is `unknown`, whether or not it was sent. The next read of the store shows its outcome.
+Law: a write without a reply is `unknown`, whether or not it was sent. The next read of the store shows its outcome.
 Nothing here repeats a write.
 """
 

@@ -1,6 +1,6 @@
 """The event journal in the key `events`: what happened to the cluster, and which state it has already reported. Pure.
 
-Invariant: events are derived from state. `Reported` holds the state that the journal covers: the leader and its timeline,
+Law: events are derived from state. `Reported` holds the state that the journal covers: the leader and its timeline,
 pause, the settings, the members and the last event of each. Every difference between the store and `Reported` becomes an
 event. So the next write makes up for a lost one, and a restarted agent neither loses an event nor reports it twice. Unknown
 values are omitted: an absent field means unknown, never no.

@@ -1,6 +1,6 @@
 """The agent's side of the fence: keeps the fence process running and tells it when the lease ends.
 
-Invariant: nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
+Law: nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
 
 `guard` describes what the fence does. This module only writes the record that the fence reads. Two threads write it, so each
 write is one pwrite under one lock: the cycle calls `arm` and `disarm`, the lease renewal calls `move` and `tick`. `move`

@@ -1,6 +1,6 @@
 """The fence: a small process that outlives its agent and stops the server before the lease runs out.
 
-Invariant: at the lease's deadline no process of the server can commit any more, whatever has happened to the agent.
+Law: at the lease's deadline no process of the server can commit any more, whatever has happened to the agent.
 
 Other members may lead once a lease has ended, so its holder must stop writing before then, by its own clock. The agent
 cannot promise that: it may be stuck in a call, frozen, or dead. So a separate process keeps the promise. It has almost

@@ -1,6 +1,6 @@
 """The file that agent and fence share: first the agent's record, then the fence's mark.
 
-Invariant: each side writes its own part with one pwrite of fixed size into an allocated block, so a full disk cannot stop
+Law: each side writes its own part with one pwrite of fixed size into an allocated block, so a full disk cannot stop
 it. A part that is torn, blank or from another boot fails its checksum or its boot id, and is ignored.
 
 The fence process imports this module, so it imports little. `guard` describes what the fence guarantees.

@@ -1,6 +1,6 @@
 """The kernel's watchdog on a leader: it resets the machine if neither agent nor fence can stop the server.
 
-Invariant: while the device is open, the machine is reset before the lease ends, unless the lease was extended in time. The
+Law: while the device is open, the machine is reset before the lease ends, unless the lease was extended in time. The
 device is closed only when the local server cannot confirm a commit, or in maintenance mode.
 
 Three guards back each other up. The agent steps down in order. The fence stops the server if the agent does not. The

@@ -1,6 +1,6 @@
 """This member's promise to a leader that cannot reach the store. It is kept in memory and in a file that outlives the agent.
 
-Invariant: while a promise stands, the agent does not create or take over the leader key.
+Law: while a promise stands, the agent does not create or take over the leader key.
 
 `pgctl.ha.failover.failsafe` says what depends on this. The REST server makes promises and the loop takes the key; one lock
 keeps them apart. An attempt to take the key begins (`begin_attempt`) before the request is sent, and ends (`end_attempt`)

@@ -4,7 +4,7 @@ One lease serves two purposes. All keys of this process are attached to the stor
 renewed in every role; `session` is its deadline. If the leader key is attached too, the agent leads until that deadline.
 That is the `Lease` which views and guards see. Both deadlines count from before the request was sent.
 
-Invariant: a reply that was in flight while the cycle took or gave up the lead must not undo that. So the renewing thread
+Law: a reply that was in flight while the cycle took or gave up the lead must not undo that. So the renewing thread
 takes a token before it sends, and the reply counts only if the token is still valid. Only one thread renews, so replies
 arrive in order. The last one counts even if it is shorter, because the TTL may have been lowered. A renewal never revives a
 lead whose deadline has passed: it may have renewed a new lease, which carries only the member key. Only the store knows, so

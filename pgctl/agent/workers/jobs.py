@@ -1,6 +1,6 @@
 """Runs the one long job, such as a clone or a promotion, in a thread. It reads no view and decides nothing.
 
-Invariant: a job that makes the server writable checks the lease again right before its point of no return (`may_write`),
+Law: a job that makes the server writable checks the lease again right before its point of no return (`may_write`),
 because the driver's check at the start may be long ago. A job that is refused there has changed nothing, except that it may
 have stopped the server. The end of a job always wakes the loop.
 """

@@ -2,7 +2,7 @@
 
 `pgctl.ha.lease_renewal` decides when.
 
-Invariant: only a renewal that the store confirmed moves the fence forward, and each does so while the lead rests on the
+Law: only a renewal that the store confirmed moves the fence forward, and each does so while the lead rests on the
 store (`SharedLease`). A renewal with a lowered TTL moves the fence back before it is sent, because the store may apply it
 and the reply may be lost. The agent tells the fence that it is alive whether or not renewals work, but only while the loop
 runs: an agent with a stuck loop counts as frozen.

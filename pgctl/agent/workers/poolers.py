@@ -1,6 +1,6 @@
 """Pauses the PgBouncers in `postgresql.poolers` while the primary moves, and resumes them afterwards.
 
-Invariant: no pooler stays paused because an agent, a host or a command dies. An agent pauses the poolers right before an
+Law: no pooler stays paused because an agent, a host or a command dies. An agent pauses the poolers right before an
 orderly stop of its primary. The agent of the next primary, which may be the same, resumes them. So does an agent that starts
 and finds its server a primary. Nothing has to be remembered: a pooler waits for the next primary, as its clients would have
 to.
