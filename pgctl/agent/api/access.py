@@ -1,10 +1,10 @@
-"""Access control. For a change: allowlist, client certificate, password; in this order, and the first failure answers.
+"""Access control. An order must pass the allowlist, the client certificate and the password; the first failure is the reply.
 
-A password stands for a level, and each includes those below it. Reading needs no login until a reader is named; whether
-a server is healthy always is, for load balancers ask without a password.
+Each account has a level, which includes the lower ones. Reading needs a login only if a reader is configured. A health check
+never needs one, because load balancers send no password.
 
-The allowlist's host names are resolved when the settings are loaded, members' when a request needs them. Law: a check that
-cannot be carried out refuses.
+Host names of the allowlist are resolved when the settings are loaded, those of members when a request needs them. A check
+that cannot be carried out refuses the request.
 """
 
 import base64
@@ -42,7 +42,7 @@ _CHALLENGE = {"WWW-Authenticate": 'Basic realm="pgctl"'}
 class Level(IntEnum):
     """What an account may do."""
 
-    NOTHING = 0  # join, with a token that the order itself brings
+    NOTHING = 0  # join: the order has its own token
     READ = 1
     OPERATE = 2  # switchover, failover, restart, reinitialize, forget, reload, check an upgrade
     ADMINISTER = 3  # settings, too
@@ -53,9 +53,9 @@ class Requester:
     """What is known of the client: its address, the header `authorization`, whether it showed a verified certificate, and
     whether it is on this host.
 
-    `claimed_name`: the header `From` (RFC 9110, 10.1.2), by which `pgctl` says whose prompt it runs at. It is not checked.
-    `foreign_page`: as the function of that name says. `browser_asks`: the header Host, with the browser's name for this
-    member, where it is a web page that asks.
+    `claimed_name`: the header `From` (RFC 9110, 10.1.2), in which `pgctl` names the user who runs it. It is not checked.
+    `foreign_page`: see the function of that name. `browser_asks`: the header Host if a web page sent the request,
+    else empty.
     """
 
     address: str
@@ -74,7 +74,7 @@ class Requester:
 
 
 class Access:
-    """The checks, as one section of the configuration wants them."""
+    """The checks that the section `restapi` configures."""
 
     def __init__(self, section: RestSection) -> None:
         """Resolves the allowlist's host names; entries that cannot be used are logged and left out."""
@@ -113,7 +113,7 @@ class Access:
         failsafe: bool = False,
         level: Level = Level.ADMINISTER,
     ) -> Reply | None:
-        """Why `requester` may not do this; None if it may. `members` gives their addresses, where these count."""
+        """Why `requester` may not do this; None if it may. `members` returns the members' addresses."""
         if requester.foreign_page and not self._pages & {"*", requester.foreign_page}:
             return FOREIGN_PAGE
         if requester.browser_asks and not self._is_ours(requester.browser_asks):
@@ -146,8 +146,8 @@ class Access:
         return None
 
     def _is_ours(self, host: str) -> bool:
-        """Whether it names this host. The owner of another name can have it lead here, and a browser then takes pages of
-        that name for this member's own (DNS rebinding).
+        """Whether `host` names this host. The owner of another name can point it at this host, and a browser then treats
+        that owner's pages as this member's (DNS rebinding).
         """
         pair = addresses.split(host, 80)
         name = pair[0].lower().rstrip(".") if pair else ""
@@ -173,9 +173,9 @@ class Access:
 
 
 def foreign_page(origin: str, host: str, site: str) -> str:
-    """The site of a web page elsewhere that had a browser send this request; "" for any other.
+    """The origin of the web page that sent this request, if it belongs to another site; else "".
 
-    A browser that knows a password or a certificate for us shows it whichever page asks. `origin`, `host` and `site` are the
+    A browser sends its password or certificate for us, whichever page makes the request. `origin`, `host` and `site` are the
     headers Origin, Host and Sec-Fetch-Site. Browsers leave the last out where there is no TLS; programs send none but Host.
     """
     own = site in ("same-origin", "none") if site else origin.partition("://")[2].lower() == host.lower()
@@ -199,7 +199,7 @@ def on_one_host(peer: str, own: str) -> bool:
 
 
 def member_addresses(cluster: Cluster | None) -> frozenset[str]:
-    """Addresses of the hosts in all members' API URLs; none without a DCS view. An unknown host name has none."""
+    """Addresses of the hosts in all members' API URLs; none without a reading of the store. Unknown names are skipped."""
     found: set[str] = set()
     for member in cluster.members if cluster else ():
         with suppress(OSError, ValueError):

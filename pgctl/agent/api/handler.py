@@ -1,4 +1,4 @@
-"""Answers a request: checks access, then replies by the published state, queues a command for the loop, or makes a promise.
+"""Answers a request: checks access, then replies from the published state, queues a command, or makes a promise.
 
 A promise to a leader that cannot reach the store is made here and not by the loop, which may be waiting for the store.
 
@@ -40,19 +40,19 @@ _HANDED_ON = Seconds(600.0)
 """Time for another member to carry out an order: a restart waits for the checkpoint."""
 _PATIENCE = Seconds(1.0)
 _FOR_METRICS, _FOR_HANDOVER = 0.1, 0.02
-"""Seconds for which positions are good enough, so that no client can have the server open session after session. Rates are
-computed from metrics, and a leader hands over to a member with all of its WAL.
+"""Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent:
+rates are computed from metrics, and a leader hands over only to a member with all of its WAL.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class ApiOptions:
-    """Everything that a section of the configuration decides, swapped whole on reload."""
+    """Everything that depends on the section `restapi`. A reload replaces it as a whole."""
 
     section: RestSection
     access: Access
     headers: Mapping[str, str]
-    """What every reply has."""
+    """The headers of every reply."""
 
     @classmethod
     def of(cls, section: RestSection) -> "ApiOptions":
@@ -69,7 +69,7 @@ def _line(text: str) -> str:
 
 
 class RequestHandler:
-    """All but `options` is fixed for life."""
+    """Only `options` is replaced while the agent runs."""
 
     def __init__(self, options: ApiOptions, services: SharedServices) -> None:
         self.options = options
@@ -82,10 +82,10 @@ class RequestHandler:
         self._asked_at = Instant(0)
         """When the server was last asked for its positions."""
         self._one_document = threading.Lock()
-        """Threads that all make a large one would delay health checks."""
+        """Documents are built one at a time: many threads that build large ones would delay health checks."""
 
     def refusal(self, request: HttpRequest, requester: Requester) -> Reply | None:
-        """Why `requester` may not read this, or have this done; None if it may. All may know whether a server is healthy."""
+        """Why `requester` may not make this request; None if it may. A health check needs no account."""
         access = self.options.access
         if refusal := access.refusal_of_all(requester):
             return refusal
@@ -101,7 +101,7 @@ class RequestHandler:
         return refusal
 
     def answer(self, request: HttpRequest, requester: Requester) -> Reply:
-        """The reply to a request that was not refused. A command's comes when the loop has replied, or its time is over."""
+        """The reply to a request that was not refused. For a command it waits until the loop replies or time is up."""
         if (name := request.for_member) and name != self._me:
             return self._hand_on(request, requester, name)
         if (good_for := self._positions_good_for(request)) is not None:
@@ -165,7 +165,7 @@ class RequestHandler:
         return _FOR_HANDOVER if near else None
 
     def _renew_positions(self, good_for: float) -> None:
-        """Has the server say again how far it is, if it answered the last cycle. One question serves all waiting clients."""
+        """Reads the server's positions again, if it answered in the last cycle. One query serves all waiting clients."""
         if not self._asking.acquire(timeout=_PATIENCE):
             return
         try:
@@ -174,13 +174,13 @@ class RequestHandler:
                 positions = self._services.server.positions(_PATIENCE)
                 self._asked_at = self.clock.now()
                 self._published_state.set_positions(positions, self._asked_at)
-        except ServerError:  # told by the cycles, which ask it too
+        except ServerError:  # the cycles query the server too, and report the error
             pass
         finally:
             self._asking.release()
 
     def _promise_reply(self, ping: Ping) -> Reply:
-        """Counted from now, which is after the leader sent it."""
+        """Makes the promise. It runs from now, which is later than the moment when the leader sent its request."""
         now, view = self.clock.now(), self._published_state.read().view
         until = Instant(now + max(view.settings.ttl, ping.ttl))
         if refusal := self._services.promise.accept(ping, until, self.clock.now):

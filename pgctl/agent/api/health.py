@@ -1,9 +1,8 @@
-"""Health checks: which path asks for which check, and whether that holds, by the published state. Pure.
+"""Health checks: which path asks for which check, and whether the published state passes it. Pure.
 
-A load balancer must never be sent to a server that is not what it asks for. So, unlike Patroni, `primary` and
-`standby_leader` are given only for a server that was *seen* as such, on top of the lease; a look older than two TTLs is no
-look, nor is one at a process that has ended since; and data that has diverged is no replica's. The lease alone answers
-`/leader`.
+A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
+`standby_leader` need both the lease and a server that was *seen* in that role. An observation does not count if it is older
+than two TTLs, or if the process has ended since. A standby with diverged data is no replica. `/leader` needs only the lease.
 """
 
 from collections.abc import Mapping
@@ -59,7 +58,7 @@ def healthy(path: str, query: Mapping[str, str], snapshot: AgentSnapshot, body: 
 def _results(
     query: Mapping[str, str], snapshot: AgentSnapshot, body: Mapping[str, object], now: Instant
 ) -> Mapping[str, bool]:
-    """By the name of each check."""
+    """The result of each check, by its name."""
     view = snapshot.view
     phase = view.server.phase if api_status.fresh(snapshot, now) else Phase.HUNG
     role, running = body["role"], body["state"] == State.RUNNING
@@ -79,7 +78,7 @@ def _results(
         primary = locked and not standby_cluster and phase is Phase.PRIMARY
         standby_leader = locked and standby_cluster and phase is Phase.STANDBY
         replica = replica and not (locked and standby_cluster)
-    leads, seen = primary or standby_leader, cluster is not None  # unseen, the synchronous standbys are not known
+    leads, seen = primary or standby_leader, cluster is not None  # only the store lists the synchronous standbys
     return {
         "leader": leader,
         "primary": primary,
@@ -103,7 +102,7 @@ def _diverged(snapshot: AgentSnapshot) -> bool:
 
 
 def alive(snapshot: AgentSnapshot, now: Instant) -> bool:
-    """`/liveness`: the loop keeps its plan, with a TTL of patience for a primary and two for all others."""
+    """`/liveness`: the next cycle is overdue by less than one TTL on a primary, or two TTLs on other members."""
     view = snapshot.view
     if view.settings.pause:
         return True

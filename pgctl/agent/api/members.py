@@ -1,6 +1,6 @@
 """Asks the other members for their present state, for the web page of this one.
 
-One question serves all waiting clients.
+One round of requests serves all waiting clients.
 """
 
 import threading
@@ -18,18 +18,18 @@ from pgctl.rest.client import MemberClient
 from pgctl.units import Instant, Seconds
 
 _GOOD_FOR = 1.0
-"""Seconds for which an answer will do."""
+"""Seconds for which an answer is reused."""
 _PATIENCE = Seconds(1.0)
 _KNOCK = Seconds(0.5)
 """Time for a server to accept a connection."""
 _WATCHED = 10.0
-"""Seconds between two askings at most, for the second to tell what has changed since the first."""
+"""Two rounds of answers are compared only if they are at most so many seconds apart."""
 
 
 class Heard(NamedTuple):
     """`statuses`: of all members but this one, by name. `silent_since`: when those that are silent answered last, or were
-    first found silent. `listening`: a silent leader whose server takes connections all the same. `refused_since`: when one
-    of them was last a primary, if that was seen to end.
+    first found silent. `listening`: a silent leader whose server still accepts connections. `refused_since`: when one
+    of them was last seen as a primary, if none is now.
     """
 
     at: Instant = Instant(0)
@@ -48,7 +48,7 @@ NO_ANSWERS = Heard()
 
 
 class Members:
-    """Used by the threads of all clients."""
+    """The threads of all requests share it."""
 
     def __init__(self, client: MemberClient, clock: Clock) -> None:
         self._client = client
@@ -71,9 +71,7 @@ class Members:
         statuses = {status.name: replace(status, live=True) for status in answers}
         silent = [name for name in others if name not in statuses or not answered(statuses[name])]
         known = last if began - last.at < _WATCHED else NO_ANSWERS
-        since = {
-            name: last.silent_since.get(name, known.at if name in known.statuses else began) for name in silent
-        }  # fmt: skip
+        since = {name: last.silent_since.get(name, known.at if name in known.statuses else began) for name in silent}
         leader = cluster.leader_member
         hidden = leader is not None and leader.name in silent and self._client.listens(leader.conn_url or "", _KNOCK)
         heard = Heard(self._clock.now(), statuses, since, leader.name if leader and hidden else "")

@@ -20,7 +20,7 @@ TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One metric with its only value; a text is printed as it stands. `labels` come beside scope and name."""
+    """One metric with its only value; a text is printed as it stands. `labels` are added to scope and name."""
 
     name: str
     help: str

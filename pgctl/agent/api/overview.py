@@ -1,7 +1,6 @@
 """`GET /overview`: whether writes work, who leads, who could take over and why the others could not, and how each member is.
 
-For people, who want to know how it is now: what members answer at this moment counts before what the store says, where a
-leader whose host is lost leads until its lease is over. Pure.
+The members' current answers take precedence over the store, which lists a lost leader until its lease expires. Pure.
 """
 
 import json
@@ -28,7 +27,7 @@ Document = dict[str, object]
 Statuses = Mapping[str, PeerStatus]
 
 _OWN = ("name", "sentence", "reason", "since_s", "cycle_age_s", "job", "cut", "failsafe", "leaderless_s")
-"""What is told of this member's own decisions."""
+"""The fields of `/explain` that the overview includes."""
 
 
 class Writes(NamedTuple):
@@ -39,7 +38,7 @@ class Writes(NamedTuple):
 
 
 def all_statuses(snapshot: AgentSnapshot, heard: Heard, now: Instant) -> Statuses:
-    """What each member says of itself, this one included."""
+    """The status of each member, this one included."""
     me, body = str(snapshot.view.me), api_status.status(snapshot, now, detailed=True)
     return {**heard.statuses, me: replace(schema.read_status(me, json.dumps(body, default=str)), live=True)}
 
@@ -71,15 +70,15 @@ def writes(snapshot: AgentSnapshot, heard: Heard, statuses: Statuses) -> Writes:
 
 
 def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str:
-    """Whether every commit waits for a standby that is not there."""
+    """A message if commits wait for a missing synchronous standby, else empty."""
     wanted = cluster.settings.synchronous and (cluster.sync.standbys or cluster.settings.synchronous_mode_strict)
     there = any(row.get("sync_state") in ("sync", "quorum") for row in _mappings(primary.body.get("replication")))
     return "commits wait for a synchronous standby, and none is there" if wanted and not there else ""
 
 
 def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:
-    """Since when there is no primary: as it was seen to end, else by the last cycle that found one. By the store a leader
-    whose host is lost leads on, so its silence counts too.
+    """When a primary was last seen: in the members' answers, else by a cycle. The store still lists a lost leader, so the
+    moment when it fell silent counts too.
     """
     leader, last = last_leader(snapshot), snapshot.writable_at
     if leader == snapshot.view.me or heard.refused_since is None:
@@ -88,7 +87,7 @@ def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:
 
 
 def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, may: str) -> Document:
-    """`may`: what the requester is allowed to."""
+    """The document of `/overview`. `may`: what the requester may do."""
     statuses = all_statuses(snapshot, heard, now)
     cluster, found = snapshot.cluster, writes(snapshot, heard, statuses)
     idle = not any(status.primary for status in statuses.values())
@@ -146,7 +145,7 @@ def _last_change(cluster: Cluster) -> Document | None:
 
 
 def _takeover(cluster: Cluster, heard: Heard, statuses: Statuses, now: Instant, wall: Wall) -> Document:
-    """Who could, with an empty `why`; `within_s`: when the lease of a leader that is gone is over at the latest."""
+    """Why each member could not take over (empty if it could), and `within_s`: when a lost leader's lease expires."""
     unfit = unfit_members(cluster, datetime.fromtimestamp(wall, UTC), statuses)
     found: Document = {"members": [{"name": name, "why": why} for name, why in sorted(unfit.items())]}
     leader = cluster.leader_name or ""
@@ -185,7 +184,7 @@ def _member(
 def _problems(
     cluster: Cluster, heard: Heard, statuses: Statuses, reported: list[Mapping[str, object]]
 ) -> list[Mapping[str, object]]:
-    """Members that do not answer, then problems of the others; that standbys do not stream only while there is a primary."""
+    """Silent members, then the problems of the others. "Does not stream" is left out while there is no primary."""
     lost = [name for name in heard.silent_since if name in statuses or cluster.member(name) is None]
     gone = not any(status.primary for status in statuses.values())
     others = [

@@ -1,6 +1,6 @@
-"""`GET /ui`: the cluster as a web page, which asks this agent for what `routes` answers.
+"""`GET /ui`: the cluster as a web page, which gets its data from this agent's REST API.
 
-It is put together of the files in `ui` at the first request. Its policy names its own script and style by their
+It is assembled from the files in `ui` at the first request. Its policy names its own script and style by their
 digests, so a browser runs and loads nothing else, whatever a member's name or a message holds.
 """
 

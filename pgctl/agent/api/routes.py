@@ -1,7 +1,7 @@
-"""Which function answers which request: with a reply, or with a command for the queue. Pure: no store, no SQL, no wait.
+"""Routes a request to the function that returns its reply, or a command for the queue. Pure: no store, no SQL, no wait.
 
 Everything that is read comes from the published state, so a slow store or a stuck server never slows a health check. For
-`/metrics`, and for `/patroni` when the lead is about to move, `handler` has the positions in it renewed before.
+`/metrics`, and for `/patroni` when the lead is about to move, `handler` first renews the WAL positions.
 HEAD and OPTIONS are answered as GET on every path, without the body.
 """
 
@@ -43,9 +43,9 @@ class HttpRequest:
     query: Mapping[str, str]
     body: bytes | None = None
     heard: Heard = NO_ANSWERS
-    """What the other members answer, where it `asks_members`."""
+    """The other members' answers, if `asks_members`."""
     may: str = ""
-    """What its sender is allowed to."""
+    """What its sender may do: `operate`, `read` or `log in`."""
 
     @cached_property
     def endpoint(self) -> str:
@@ -75,7 +75,7 @@ class HttpRequest:
 
     @cached_property
     def detailed(self) -> bool:
-        """Another member asks for people."""
+        """Whether another member asks for the details that its overview shows."""
         return self.endpoint == schema.STATUS and parse_bool(self.query.get("detail")) is True
 
     @cached_property
@@ -86,9 +86,9 @@ class HttpRequest:
 
 @lru_cache(maxsize=32)
 def parse_request(method: str, target: str) -> HttpRequest:
-    """A request of its method and target. Blank parameters are dropped; of repeated ones the first counts.
+    """Parses a method and a target. Blank parameters are dropped; of repeated ones the first counts.
 
-    Health checks are always the same few requests.
+    The result is cached, because health checks repeat the same few requests.
     """
     path, _, query = target.partition("?")
     first: dict[str, str] = {}
@@ -98,7 +98,7 @@ def parse_request(method: str, target: str) -> HttpRequest:
 
 
 def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply | AcceptedCommand | Ping:
-    """What this request gets. Access has been checked before."""
+    """Answers a request whose access has been checked."""
     if request.changes:
         return orders.judge(ChangeRequest(request.method, request.endpoint, request.body, snapshot, now, wall))
     if request.method not in schema.READS:
@@ -203,4 +203,4 @@ _FOR_PEOPLE: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant, Wall], 
     schema.SWITCHOVER: _switchover,
     schema.RESTART: _restart,
 }
-"""What takes the members' answers of this moment."""
+"""The documents that need the current answers of all members."""

@@ -33,10 +33,10 @@ def known_cluster(snapshot: AgentSnapshot, now: Instant) -> Cluster | None:
 
 
 def fresh(snapshot: AgentSnapshot, now: Instant) -> bool:
-    """The look at the server is not older than two TTLs.
+    """Whether the server was observed within the last two TTLs.
 
-    The loop looks more often, even while every reading of the store takes all the time it may; an older look comes
-    from a loop that is stuck, and proves nothing.
+    The loop observes it more often, even if every reading of the store times out. An older observation means that the loop
+    is stuck, and proves nothing.
     """
     return now - snapshot.view.now <= 2 * snapshot.view.settings.ttl
 
@@ -55,7 +55,7 @@ def apart(view: View) -> bool:
 def role(snapshot: AgentSnapshot, now: Instant) -> str:
     """`primary` or `replica` by recovery, `standby_leader` for a standby cluster's leader; else the managed role.
 
-    A server whose data are another major version's is neither, though it is out of recovery.
+    A server that follows another major version is neither, although it is out of recovery.
     """
     view = snapshot.view
     if view.server.phase is Phase.PRIMARY:
@@ -126,7 +126,7 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
 
 
 def _restored_to(view: View) -> str:
-    """The earlier moment that its data is of, or will be in a while."""
+    """The moment to which this member's data was restored, or is being restored."""
     job = view.job.job if view.job is not None and not view.job.ended else None
     return job.to.isoformat() if isinstance(job, Recover) else view.server.restored_to
 
@@ -143,7 +143,7 @@ def _for_doctor(server: ServerState) -> dict[str, object]:
 
 
 def _server(server: ServerState) -> dict[str, object]:
-    """What only a server that answers queries tells. A standby that has received nothing shows its replayed position."""
+    """The fields that need a query to the server. A standby that has received nothing shows its replayed position."""
     started = server.postmaster.start_time if server.postmaster else None
     body: dict[str, object] = {} if started is None else {"postmaster_start_time": started}
     body["server_version"] = server.version
@@ -165,7 +165,7 @@ def _server(server: ServerState) -> dict[str, object]:
 
 
 def _cluster(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
-    """What the DCS view adds. `dcs_last_seen` is calendar time: 0 before the first reading."""
+    """The fields that come from the store. `dcs_last_seen` is calendar time: 0 before the first reading."""
     view, cluster = snapshot.view, known_cluster(snapshot, now)
     body: dict[str, object] = {}
     listed = cluster is not None and cluster.sync.active and cluster.sync.is_standby(view.me)

@@ -1,1 +1,1 @@
-"""Orders to this member over the REST API: which there are, and what is checked before the loop hears of them."""
+"""Orders to this member over the REST API: their table, and the checks before they are queued for the loop."""

@@ -27,7 +27,7 @@ BACKUPS_WITHIN = 65.0
 JOIN_WITHIN = 30.0
 """Seconds: the store is asked, and a certificate is signed."""
 ETCD_WITHIN = 90.0
-"""Seconds: it reads all its data as it starts."""
+"""Seconds: etcd reads all its data when it starts."""
 RECOVERY_BEGUN_WITHIN = 150.0
 """Seconds: the archive is asked for its backups, and the leader archives what it has."""
 
@@ -87,14 +87,14 @@ def forget(change: ChangeRequest) -> AcceptedCommand:
 
 
 def join(change: ChangeRequest) -> AcceptedCommand:
-    """A host wants to become a member. Whether its token counts only the store tells."""
+    """A host wants to become a member. Its token is checked later, against the store."""
     return accepted(change, body_of(change, required=True), JOIN_WITHIN)
 
 
 def recover(change: ChangeRequest) -> AcceptedCommand:
-    """A member is to restore that moment, or the leader to hand over to a `candidate` that has.
+    """Orders a member to restore the moment `to`, or the leader to hand over to a `candidate` that has restored it.
 
-    Whether there is a backup for it is found out before anything is touched.
+    The member looks for a suitable backup before it changes anything.
     """
     body = body_of(change, required=True)
     to, fault = json_values.timestamp(body.get("to"))
@@ -123,9 +123,9 @@ def restart_etcd(change: ChangeRequest) -> AcceptedCommand:
 
 
 def promise(change: ChangeRequest) -> Reply | Ping:
-    """A leader that cannot reach the store asks for a promise; refused when it is known that it does not lead.
+    """A leader that cannot reach the store asks for a promise; it is refused if it is known not to lead.
 
-    A member that was started while the store is away knows nothing of the mode; to promise is safe in any case.
+    A member that was started without the store does not know whether the mode is on. A promise is safe either way.
     """
     snapshot = change.snapshot
     known = snapshot.cluster is not None

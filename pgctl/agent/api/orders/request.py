@@ -1,4 +1,4 @@
-"""A request to change something, as its checks see it, and what they have in common. Pure."""
+"""A request to change something, and the helpers that its checks share. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -43,7 +43,7 @@ class Refused(Exception):
 def accepted(
     change: ChangeRequest, body: Mapping[str, object] | None, limit: float | None = None, text: str = ""
 ) -> AcceptedCommand:
-    """The command, with a TTL to wait for its reply by default: no cycle takes that long."""
+    """Accepts the command. By default the client waits one TTL for the reply: no cycle takes that long."""
     seconds = change.snapshot.view.settings.ttl if limit is None else limit
     message = text or f"no answer within {seconds:.0f} seconds; the request may still be carried out"
     return AcceptedCommand(body, Seconds(seconds), Reply(503, message))
@@ -75,7 +75,7 @@ def flag(body: Mapping[str, object], name: str) -> bool:
 
 
 def cluster_of(change: ChangeRequest) -> Cluster:
-    """The DCS view. Raises Refused when there is none."""
+    """The cluster as last read from the store. Raises Refused when that reading failed or is too old."""
     cluster = api_status.known_cluster(change.snapshot, change.now)
     if cluster is None:
         read_at = change.snapshot.cluster_read_at

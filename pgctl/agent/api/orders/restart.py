@@ -71,7 +71,7 @@ def _restart_pending(value: object, _: ChangeRequest) -> bool:
 
 
 def _restart_schedule(value: object, change: ChangeRequest) -> str:
-    """A time to come, with its zone, in ISO 8601."""
+    """A future time in ISO 8601, with its time zone."""
     at, fault = json_values.timestamp(value)
     if fault.endswith(json_values.NO_ZONE):
         raise Refused(400, "Timezone information is mandatory for the scheduled restart")

@@ -12,8 +12,8 @@ from pgctl.rest import schema
 
 
 class Order(NamedTuple):
-    """What it takes to send it, what is checked before the loop hears of it, and the method of `CommandExecutor` by which
-    the loop carries it out; "" where the check has answered.
+    """The level that the sender needs, the check before the order is queued, and the method of `CommandExecutor` that
+    carries it out. `act` is empty if the check itself replies.
     """
 
     right: Level
@@ -48,11 +48,11 @@ ORDERS: Mapping[tuple[str, str], Order] = {
     ("POST", schema.MPP): Order(_OPERATE, checks.citus),
     ("POST", schema.SIGTERM): Order(_OPERATE, lambda change: Reply(501, "Server does not support this operation")),
 }
-"""Requests that change something, or have the host work. Other methods than GET, HEAD and OPTIONS are answered 501."""
+"""Requests that change something, or make the host do work. Other methods than GET, HEAD and OPTIONS are answered 501."""
 
 
 def judge(change: ChangeRequest) -> Reply | AcceptedCommand | Ping:
-    """A refusal or another answer that can be given at once, a command, or a promise that is asked for."""
+    """Checks an order. Returns an immediate reply, a command for the queue, or a leader's request for a promise."""
     try:
         return ORDERS[change.method, change.path].check(change)
     except Refused as refused:

@@ -9,7 +9,7 @@ UPGRADE_CHECK_WITHIN = 300.0
 
 
 def check(change: ChangeRequest) -> AcceptedCommand:
-    """Names a version and no directory: which programs may run is this host's business."""
+    """The order names a version and no directory: only this host decides which programs may run."""
     to = body_of(change, required=False).get("to")
     if to is not None and (not isinstance(to, int) or isinstance(to, bool) or not 0 < to < 100):
         raise Refused(400, "to should be the number of a major version, such as 17")
