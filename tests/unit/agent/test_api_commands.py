@@ -101,6 +101,13 @@ def test_sigterm_is_not_for_the_network() -> None:
         ({"role": "master"}, REPLICA, 400, "PostgreSQL role should be either primary, standby_leader, or replica"),
         ({"role": ["replica"]}, REPLICA, 400, "PostgreSQL role should be either primary, standby_leader, or replica"),
         ({"postgres_version": "x"}, REPLICA, 400, "Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: x"),
+        pytest.param(
+            {"postgres_version": "1" * 5000 + ".1"},
+            REPLICA,
+            400,
+            f"Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: {'1' * 5000}.1",
+            id="more digits than int() takes",
+        ),
         ({"postgres_version": "9.6"}, REPLICA, 400, "Invalid PostgreSQL version: 9.6"),
         ({"timeout": 0}, REPLICA, 400, "Timeout should be a positive number of seconds"),
         ({"timeout": "-1s"}, REPLICA, 400, "Timeout should be a positive number of seconds"),

@@ -48,7 +48,7 @@ def _restart_role(value: object, _: ChangeRequest) -> str:
 def _restart_version(value: object, _: ChangeRequest) -> str:
     """`X.Y` from 10 on, `X.Y.Z` before."""
     text = str(value)
-    if not re.fullmatch(r"\d+\.\d+(\.\d+)?", text):
+    if not re.fullmatch(r"\d{1,9}\.\d+(\.\d+)?", text):
         raise Refused(400, f"Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: {text}")
     parts = text.split(".")
     if len(parts) != (2 if int(parts[0]) >= 10 else 3):
