@@ -892,3 +892,9 @@ def test_a_method_that_keeps_data_finds_it(pair, tmp_path):
         assert seen.read_text() == "there\n" and not os.path.samestat(os.fstat(old.fileno()), (data / "PG_VERSION").stat())
     beta.server.start(conf, deadline=soon())
     assert beta.caught_up(alpha)
+
+
+def test_a_member_whose_name_begins_with_a_digit_is_cloned(alpha: Member, tmp_path: Path, pg_bindir: Path) -> None:
+    with member(tmp_path, "10.0.0.2", pg_bindir) as beta:
+        assert beta.clone_of(alpha).caught_up(alpha)
+        assert alpha.sql("SELECT slot_name FROM pg_replication_slots") == [("10_0_0_2",)]

@@ -16,6 +16,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Slot
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Upstream, WantedSlot
+from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import copy as slot_copy
 from pgctl.postgresql.slots import physical as physical_slots
@@ -122,7 +123,7 @@ def _mark(instance: Instance, name: str) -> None:
     """Makes it a failover slot, for which a replication connection is needed."""
     deadline = instance.after(_ASK_WITHIN)
     with connection.local_replication(instance, deadline) as conn:
-        conn.rows(f"ALTER_REPLICATION_SLOT {name} (FAILOVER true)", None, deadline)
+        conn.rows(f"ALTER_REPLICATION_SLOT {quoted(name)} (FAILOVER true)", None, deadline)
 
 
 def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> None:

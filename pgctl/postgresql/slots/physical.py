@@ -10,6 +10,7 @@ from functools import partial
 from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.server_config import SlotPlan, Upstream
+from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
@@ -74,7 +75,7 @@ def create_on_upstream(instance: Instance, upstream: Upstream, deadline: Instant
     Raises ServerError.
     """
     with connection.remote_replication(instance, upstream, deadline) as conn, connection.accepting(DUPLICATE):
-        conn.rows(f"CREATE_REPLICATION_SLOT {upstream.slot} PHYSICAL RESERVE_WAL", None, deadline)
+        conn.rows(f"CREATE_REPLICATION_SLOT {quoted(upstream.slot or '')} PHYSICAL RESERVE_WAL", None, deadline)
 
 
 def try_create_on_upstream(instance: Instance, upstream: Upstream | None) -> None:
