@@ -305,3 +305,26 @@ def test_a_transaction_that_does_not_end_is_named_with_what_ends_it(alone: Membe
         with pytest.raises(ServerError, match=r"another has transactions that .*, and .* before their end: \d+") as caught:
             publisher.publish(open_on(alone), soon(100))
         assert f"pg_terminate_backend({session.info.backend_pid})" in caught.value.hint
+
+
+def test_rows_are_compared_whatever_their_columns_are_called(alone: Member) -> None:
+    alone.sql("CREATE TABLE public.named AS SELECT 1 AS t, 1 AS v, 1 AS other")
+    alone.sql("CREATE MATERIALIZED VIEW public.shown AS TABLE public.named")
+    alone.sql("CREATE DATABASE copy TEMPLATE postgres")
+    with open_on(alone)("") as one, open_on(alone)("copy") as other:
+        one.rows("UPDATE public.named SET other = 2; REFRESH MATERIALIZED VIEW public.shown", None, soon())
+        differing = rows.different(one, other, rows.tables(one, soon()), soon())
+        other.rows("UPDATE public.named SET other = 2", None, soon())
+        carried.early({"postgres": one}, {"postgres": other}, soon())
+        shown = other.rows("SELECT other FROM public.shown", None, soon())
+    assert ([table.name for table in differing], shown) == (["public.named"], [(2,)])
+
+
+def test_the_password_of_a_role_with_a_percent_sign_is_carried_over(alone: Member, tmp_path: Path, pg_bindir: Path) -> None:
+    stored = "SELECT rolpassword FROM pg_authid WHERE rolname = 'app@%'"
+    with member(tmp_path, "beta", pg_bindir) as beta:
+        alone.sql("""CREATE ROLE "app@%" PASSWORD 'new'""")
+        beta.bootstrap().sql("""CREATE ROLE "app@%" PASSWORD 'old'""")
+        with open_on(alone)("") as one, open_on(beta)("") as other:
+            carried.early({"postgres": one}, {"postgres": other}, soon())
+            assert other.rows(stored, None, soon()) == one.rows(stored, None, soon())

@@ -61,7 +61,7 @@ def _carry_passwords(serving: Sessions, first: Sessions, until: Instant) -> None
     if changed:
         other.keep_unlogged(until)
     for name, stored in changed.items():
-        other.rows(f"ALTER ROLE {quoted(name)} PASSWORD {'NULL' if stored is None else '%s'}", stored and [stored], until)
+        other.rows(f"ALTER ROLE {quoted(name).replace('%', '%%')} PASSWORD %s", [stored], until)
 
 
 _NEXT = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
@@ -112,7 +112,6 @@ _VIEWS = """
 SELECT oid::regclass::text, pg_relation_size(oid), relispopulated, pg_relation_filenode(oid),
        pg_stat_get_tuples_inserted(oid) + pg_stat_get_tuples_updated(oid) + pg_stat_get_tuples_deleted(oid)
 FROM pg_class WHERE relkind = 'm' ORDER BY oid"""
-_CONTENT = "SELECT count(*), sum(hashtextextended(v::text, 0)) FROM {} v"
 
 
 def _refresh_differing(serving: Sessions, first: Sessions, until: Instant) -> Views:
@@ -124,7 +123,7 @@ def _refresh_differing(serving: Sessions, first: Sessions, until: Instant) -> Vi
         there = _stamps(session, until)
         for name, stamp in known[database].items():
             same = name in there and there[name].populated == stamp.populated
-            content = _CONTENT.format(name)
+            content = rows.DIGEST.format(name)
             if not same or (
                 stamp.populated and serving[database].row(content, None, until) != session.row(content, None, until)
             ):

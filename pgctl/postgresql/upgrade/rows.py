@@ -17,6 +17,8 @@ _SAMPLE = 1000
 _TOLD_WITHIN = 2.0
 """Seconds until the statistics have all writes: each session reports them once in a while."""
 _LOOK_AGAIN = Seconds(0.1)
+DIGEST = "SELECT count(*), sum(hashtextextended(ROW(t.*)::text, 0)) FROM {} t"
+"""A bare `t` would mean the column, in a table that has one of that name."""
 
 _TABLES = """
 SELECT c.oid::regclass::text, pg_relation_size(c.oid),
@@ -58,7 +60,7 @@ def digest(conn: Connection, table: Table, until: Instant) -> tuple[object, ...]
         if not table.latest:
             return ()
         rows = f"(SELECT * FROM {rows} ORDER BY {table.latest} LIMIT {_SAMPLE})"
-    return conn.row(f"SELECT count(*), sum(hashtextextended(t::text, 0)) FROM {rows} t", None, until)
+    return conn.row(DIGEST.format(rows), None, until)
 
 
 def same_number(
