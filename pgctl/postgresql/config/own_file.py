@@ -19,6 +19,7 @@ from pgctl.postgresql.config import verdict
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_][\w$.]*)(?:\s*=\s*|\s+)('(?:[^'\\]|\\.|'')*'|[^\s'#]+)\s*(?:#.*)?\Z")
 _PLACE = re.compile(r'in file ".*" line (\d+)')
 _DEEPEST = 10
+_ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
 
 class Line(NamedTuple):
@@ -87,7 +88,12 @@ def _directory(place: Path) -> list[Path]:
 def _unquoted(value: str) -> str:
     if not value.startswith("'"):
         return value
-    return re.sub(r"''|\\(.)", lambda match: match[1] or "'", value[1:-1])
+    return re.sub(r"\\([0-7]{1,3})|[\\'](.)", _unescaped, value[1:-1])
+
+
+def _unescaped(match: re.Match[str]) -> str:
+    """The character for an octal number, a backslash sequence or a doubled quote."""
+    return os.fsdecode(bytes([int(match[1], 8) % 256])) if match[1] else _ESCAPED.get(match[2], match[2])
 
 
 def replacement(rejected: RejectedParameter) -> str:

@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.errors import ServerError
 from pgctl.postgresql.config import own_file
+from pgctl.postgresql.config import text as config_text
 
 
 def test_lines_come_in_the_order_in_which_they_count(tmp_path: Path) -> None:
@@ -47,3 +48,12 @@ def test_a_message_is_matched_to_its_line(tmp_path: Path) -> None:
     assert list(own_file.faults(unknown, lines, [0, 1, 2])) == [0]
     value = ['LOG:  parameter "jit" requires a Boolean value']
     assert own_file.faults(value, lines, [1, 2])[1].reason == f'requires a Boolean value, in "{main}" line 2'
+
+
+@pytest.mark.parametrize("value", ["cp /archive/%f %p\n", "it's \\n", ""])
+def test_a_written_value_is_read_back_unchanged(value: str) -> None:
+    assert own_file.read_line(config_text.assignments({"a.b": value}).strip(), Path(), 1).value == value
+
+
+def test_escapes_are_read_as_the_server_reads_them() -> None:
+    assert own_file.read_line(r"a.b = '\t\101\1011\'\x'", Path(), 1).value == "\tAA1'x"
