@@ -172,6 +172,7 @@ def _pass_file(instance: Instance, conf: ServerConfig) -> bool:
         role = connection.accepted(instance, conf.upstream, role, until)
     text = conninfo.passfile_text([(conf.upstream.host, conf.upstream.port)], role)
     if text:
-        instance.pgpass.parent.mkdir(parents=True, exist_ok=True)
+        with files.writing(instance.pgpass):
+            instance.pgpass.parent.mkdir(parents=True, exist_ok=True)
         files.write_if_changed(instance.pgpass, text, 0o600)
     return False

@@ -8,6 +8,7 @@ import pytest
 
 from pgctl.clock import SystemClock
 from pgctl.config.sections import Credentials, PostgresSection
+from pgctl.errors import ServerError
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
@@ -194,3 +195,10 @@ def test_the_copy_keeps_the_last_settings_that_could_be_used(instance: Instance)
     settings_copy.write(instance.data_dir, {"ttl": 20})
     settings_copy.write(instance.data_dir, {"ttl": 10**15})
     assert settings_copy.read(instance.data_dir) == {"ttl": 20}
+
+
+def test_a_password_file_without_a_directory_is_a_server_error(instance: Instance, tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    instance = replace(instance, section=replace(instance.section, pgpass=str(tmp_path / "file" / "run" / "pgpass")))
+    with pytest.raises(ServerError, match="pgpass"):
+        config_files.write(instance, ServerConfig(standby=True, upstream=UPSTREAM))
