@@ -81,7 +81,14 @@ def _parameters(dynamic: Mapping[str, object], local: Mapping[str, object]) -> d
     """Name by name, case-insensitively; the local value wins except for managed parameters."""
     merged = {name.lower(): value for name, value in dynamic.items()}
     merged |= {name.lower(): value for name, value in local.items() if name.lower() not in managed_parameters.NAMES}
-    return {name: value for name, value in merged.items() if value is not None}
+    return {name: _joined(value) for name, value in merged.items() if value is not None}
+
+
+def _joined(value: object) -> object:
+    """A list of plain values as the text that the server reads. Other lists stay, for `verdict.misread` to report."""
+    if isinstance(value, (list, tuple)) and all(isinstance(each, (str, int, float)) for each in value):
+        return ",".join(map(str, value))
+    return value
 
 
 def _typed(section: Mapping[str, object]) -> Options:

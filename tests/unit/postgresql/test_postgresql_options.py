@@ -96,3 +96,13 @@ def test_what_a_hosts_own_file_overrides() -> None:
         "bin_dir": "/x",
     }
     assert pg_options.overrides(local, dynamic) == ("pg_hba", "parameters.work_mem")
+
+
+def test_a_list_of_values_becomes_the_text_that_the_server_reads() -> None:
+    """The checks of libraries and of socket directories split that text."""
+    given = {"shared_preload_libraries": ["a", "b"], "unix_socket_directories": ["/a", "/b"], "broken": ["a", {"b": 1}]}
+    assert pg_options.merge({}, {"parameters": given}).parameters == {
+        "shared_preload_libraries": "a,b",
+        "unix_socket_directories": "/a,/b",
+        "broken": ["a", {"b": 1}],
+    }
