@@ -4,6 +4,7 @@ Children get no terminal. A child that must end gets SIGTERM first, then is kill
 have children too.
 """
 
+import logging
 import os
 import re
 import select
@@ -20,6 +21,8 @@ from typing import Any
 from pgctl.clock import Clock
 from pgctl.errors import ServerError, explained
 from pgctl.units import Instant
+
+log = logging.getLogger(__name__)
 
 Cancelled = Callable[[], bool]
 """Called repeatedly while a program runs; True ends the program."""
@@ -85,7 +88,7 @@ def run(
     """Runs a program to its end, and passes each line of output to `on_line`. `deadline` None: no limit, only cancellation.
 
     Raises ServerError if the program cannot be executed, if `deadline` passes, or if `cancelled` says so; the program and
-    its children are then gone.
+    its children are then gone, unless they run as another user.
     """
     name = os.path.basename(command[0])
 
@@ -147,11 +150,15 @@ def ends_within(child: Program, seconds: float) -> bool:
 
 def _end(child: Program) -> None:
     """Ends the child's whole process group: SIGTERM first, then SIGKILL."""
-    if child.poll() is None:
+    if child.poll() is not None:
+        return
+    try:
         _signal_group(child, signal.SIGTERM)
         if not ends_within(child, _GRACE):
             _signal_group(child, signal.SIGKILL)
             child.wait()
+    except PermissionError:
+        log.warning("process %d runs as another user and cannot be ended: it keeps running", child.pid)
 
 
 def _signal_group(child: Program, number: signal.Signals) -> None:

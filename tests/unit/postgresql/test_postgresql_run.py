@@ -197,3 +197,21 @@ def test_before_stop_has_a_deadline(instance: Instance) -> None:
     begun = CLOCK.now()
     assert not Callbacks(instance).run_and_wait(pg_options.merge({"before_stop": "sleep 60"}, {}), "before_stop", soon(0.2))
     assert CLOCK.now() - begun < 5
+
+
+def test_a_deadline_is_reported_if_the_program_may_not_be_signalled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As for a script that sudo runs as another user."""
+    children = []
+
+    def refuse(child: run.Program, number: int) -> None:
+        children.append(child)
+        raise PermissionError
+
+    monkeypatch.setattr(run, "_signal_group", refuse)
+    try:
+        with pytest.raises(ServerError, match="deadline"):
+            sh("exec sleep 30", deadline=soon(0.1))
+    finally:
+        for child in children:
+            child.kill()
+            child.wait()
