@@ -4,6 +4,7 @@ A file is replaced by rename after fsync, so that a reader finds the old text or
 """
 
 import errno
+import glob
 import os
 import shutil
 import stat
@@ -125,6 +126,12 @@ def beside(data_dir: Path, what: str) -> Path:
     """`<data_dir>.<what>`, on the same file system."""
     place = data_dir.resolve()
     return place.with_name(f"{place.name}.{what}")
+
+
+def all_beside(data_dir: Path, pattern: str) -> list[Path]:
+    """The directories `<data_dir>.<pattern>`, sorted by name."""
+    place = data_dir.resolve()
+    return sorted(path for path in place.parent.glob(f"{glob.escape(place.name)}.{pattern}") if path.is_dir())
 
 
 def unfinished(data_dir: Path) -> Path:

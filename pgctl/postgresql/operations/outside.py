@@ -121,7 +121,7 @@ def _used(data_dir: Path) -> frozenset[Path]:
     """
     found: set[Path] = set()
     servers = (process for process in Path("/proc").glob("[0-9]*/cwd") if os.path.exists(process / "postmaster.pid"))
-    for place in (*servers, *data_dir.parent.glob(f"{data_dir.name}.*/")):
+    for place in (*servers, *files.all_beside(data_dir, "*")):
         with suppress(OSError):
             found |= {path for _, path in remove_data.linked_directories(place.resolve())}
     return frozenset(found)

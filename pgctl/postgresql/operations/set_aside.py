@@ -4,7 +4,6 @@ Its pg_wal and its tablespaces elsewhere are moved along. After each step a serv
 loses nothing. The number is limited, as each takes the space of a whole copy: an operator has to look at them sometime.
 """
 
-import glob
 import logging
 import os
 import shutil
@@ -24,8 +23,7 @@ DIVERGED = "diverged"
 
 def kept(data_dir: Path) -> list[Path]:
     """The directories that were set aside, oldest first."""
-    place = data_dir.resolve()
-    return sorted(path for path in place.parent.glob(f"{glob.escape(place.name)}.diverged-*") if path.is_dir())
+    return files.all_beside(data_dir, f"{DIVERGED}-*")
 
 
 def mark(data_dir: Path) -> Path:

@@ -10,7 +10,6 @@ Between them there is no data directory, and a mark, written when all of the new
 rename is to be made up for.
 """
 
-import glob
 import json
 import logging
 import os
@@ -227,9 +226,7 @@ def discard(data_dir: Path) -> None:
 
 def kept(data_dir: Path) -> list[Path]:
     """Data directories of former versions, oldest first."""
-    place = data_dir.resolve()
-    found = place.parent.glob(f"{glob.escape(place.name)}.pg[0-9][0-9]-*")
-    return sorted(path for path in found if (path / "PG_VERSION").is_file())
+    return [path for path in files.all_beside(data_dir, "pg[0-9][0-9]-*") if (path / "PG_VERSION").is_file()]
 
 
 def remove(path: Path) -> None:

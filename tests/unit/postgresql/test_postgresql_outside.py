@@ -107,3 +107,12 @@ def test_a_data_directory_that_links_nowhere_has_no_note(tmp_path):
     (tmp_path / "data").mkdir()
     outside.note(tmp_path / "data")
     assert os.listdir(tmp_path) == ["data"]
+
+
+def test_kept_data_is_found_if_the_data_directory_is_a_link(data):
+    data.rename(data.with_name("data.pg15-20261218T140500"))
+    data.mkdir()
+    (link := data.with_name("link")).symlink_to(data)
+    outside.clear(link, NOW)
+    assert os.listdir(data.parent / "wal") == [SEGMENT]
+    assert sorted(os.listdir(data.parent / "space")) == ["PG_13_1", "PG_15_1"]
