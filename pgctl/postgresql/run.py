@@ -26,8 +26,6 @@ log = logging.getLogger(__name__)
 
 Cancelled = Callable[[], bool]
 """Called repeatedly while a program runs; True ends the program."""
-never: Cancelled = bool
-"""Stands for work that is never cancelled: bool() is False."""
 Progress = Callable[[str], None]
 """Takes a line for people on the progress of an operation."""
 Program = subprocess.Popen[bytes]
@@ -54,9 +52,20 @@ class Finished:
         """The last five lines as one, for an error's detail."""
         return "; ".join(line.strip() for line in self.lines[-5:] if line.strip())
 
+    def require(self, failure: str) -> tuple[str, ...]:
+        """Returns the lines. Raises ServerError with the message `failure` if the program failed."""
+        if not self.ok:
+            raise ServerError(failure, detail=self.tail)
+        return self.lines
 
-def ignore(line: str) -> None:
-    """Takes the output of programs that is not needed."""
+
+def ignore(*_: object) -> None:
+    """The default for a callback: does nothing."""
+
+
+def never() -> bool:
+    """The default for `Cancelled`."""
+    return False
 
 
 def with_c_locale(environment: Mapping[str, str]) -> dict[str, str]:

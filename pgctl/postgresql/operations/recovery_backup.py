@@ -61,10 +61,7 @@ def read_backups(instance: Instance) -> tuple[Source, tuple[Backup, ...]]:
         )
 
     def ask(command: Sequence[str]) -> tuple[str, ...]:
-        done = instance.run_script(command, instance.after(_ASK_WITHIN))
-        if not done.ok:
-            raise ServerError(f"{source} does not tell its backups", detail=done.tail)
-        return done.lines
+        return instance.run_script(command, instance.after(_ASK_WITHIN)).require(f"{source} does not tell its backups")
 
     return source, source.backups(ask)
 

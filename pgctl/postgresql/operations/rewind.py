@@ -94,14 +94,8 @@ def _finish_recovery(instance: Instance) -> None:
     before its first checkpoint, pg_rewind would find nothing to do, again and again.
     """
     log.info("the last checkpoint does not tell how far the WAL here goes: having one made, so that pg_rewind sees it")
-    main = paths.main(instance)
-    done = instance.run(
-        ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={main}", "template1"],
-        None,
-        cancelled=instance.cancelled,
-    )
-    if not done.ok:
-        raise ServerError("could not finish the recovery before the rewind", detail=done.tail)
+    words = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}", "template1"]
+    instance.run(words, None, cancelled=instance.cancelled).require("could not finish the recovery before the rewind")
 
 
 @contextmanager

@@ -72,11 +72,9 @@ def read(instance: Instance) -> ControlData | None:
         return None
     if raw not in _parsed:
         done = instance.run(["pg_controldata", str(instance.data_dir)], instance.after(_LIMIT))
-        if not done.ok:
-            raise ServerError("pg_controldata failed", detail=done.tail)
         while len(_parsed) >= _REMEMBERED:
             _parsed.pop(next(iter(_parsed)), None)
-        _parsed[raw] = parse(done.lines)
+        _parsed[raw] = parse(done.require("pg_controldata failed"))
     return _parsed[raw]
 
 

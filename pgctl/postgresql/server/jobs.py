@@ -10,7 +10,7 @@ from pgctl.model.member import State
 from pgctl.model.server import ControlData
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.values.poolers import Pooler
-from pgctl.postgresql import files
+from pgctl.postgresql import files, run
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import recovery_target
 from pgctl.postgresql.operations import bootstrap, clone, recover, restored, rewind, set_aside
@@ -86,7 +86,7 @@ class Server(DataReplacement):
         *,
         deadline: Instant | None,
         on_safe: Callable[[ControlData], None] | None = None,
-        on_signal: Callable[[], None] = lambda: None,
+        on_signal: Callable[[], None] = run.ignore,
     ) -> ControlData | None:
         """Stops the server and returns what pg_control then says; a stopped one is left so.
 
@@ -168,7 +168,7 @@ class Server(DataReplacement):
         return promotion.promote(self._configured(), timeline, deadline, last_moment)
 
     def bootstrap(
-        self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = bool
+        self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = run.ignore
     ) -> None:
         """Makes a new cluster in an empty data directory and leaves it running as a primary; or ends what an earlier agent
         began (`ServerState.unfinished`). `on_state` hears how far a method of the operator's is.
@@ -212,7 +212,7 @@ class Server(DataReplacement):
         """
         clone.check_source(self._configured(conf), source, identifier or controldata.identifier(self._instance))
 
-    def rewind(self, source: Upstream, conf: ServerConfig, *, before: Callable[[], None] = lambda: None) -> None:
+    def rewind(self, source: Upstream, conf: ServerConfig, *, before: Callable[[], None] = run.ignore) -> None:
         """Stops the server if it runs, and brings its data back to the fork point with `source`. Does not start.
 
         `before` is called once the source has answered, and nothing here is changed yet.

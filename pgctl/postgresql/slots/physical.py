@@ -11,6 +11,7 @@ from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.server_config import SlotPlan, Upstream
 from pgctl.model.values.sql_names import quoted
+from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
@@ -47,7 +48,7 @@ def apply(session: Callable[[], Connection], plan: SlotPlan, deadline: Instant) 
         raise ServerError("some replication slots could not be changed", detail="; ".join(failures))
 
 
-def try_each(steps: Iterable[Step], level: int, stopped: Callable[[], bool] = bool) -> list[str]:
+def try_each(steps: Iterable[Step], level: int, stopped: run.Cancelled = run.never) -> list[str]:
     """Takes every step that succeeds, until told to stop; returns why the others failed."""
     failures = []
     for what, step in steps:

@@ -21,7 +21,7 @@ from pgctl.errors import ServerError
 from pgctl.model import addresses
 from pgctl.model.server_config import Upstream
 from pgctl.model.values.poolers import Pooler
-from pgctl.postgresql import conninfo, listening
+from pgctl.postgresql import conninfo, listening, run
 from pgctl.postgresql.instance import Instance
 from pgctl.units import Instant, Seconds
 
@@ -263,7 +263,7 @@ class Connection:
         deadline: Instant,
         *,
         every: Seconds | None = None,
-        meanwhile: Callable[[], object] = bool,
+        meanwhile: Callable[[], object] = run.ignore,
     ) -> list[Row]:
         """Runs one statement; its rows, or none when it returns none. `meanwhile` is called `every` so often, if given.
 
@@ -331,7 +331,7 @@ class Connection:
             libpq.PQsetErrorVerbosity(ctypes.c_void_p(self._raw.pgconn_ptr), verbosity)
 
     def _finish(
-        self, deadline: Instant, what: str, every: Seconds | None = None, meanwhile: Callable[[], object] = bool
+        self, deadline: Instant, what: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
     ) -> None:
         poller = select.poll()
         while events := _WAITS_FOR[self._raw.poll()]:

@@ -15,7 +15,7 @@ from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import ServerConfig
-from pgctl.postgresql import files, programs
+from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, start
 from pgctl.postgresql.process import postmaster as postmasters
@@ -87,7 +87,7 @@ def _separated(instance: Instance, conf: ServerConfig, position: Lsn, until: Ins
     with trial.short_directory() as directory:
         files.write(Path(directory, "pg_hba.conf"), "local all all trust\n", 0o600)
         words = [f"--{name}={value}" for name, value in _parameters(directory, position).items()]
-        start.start(instance, conf, until, extra=words, recovering=bool)
+        start.start(instance, conf, until, extra=words, recovering=run.ignore)
         try:
             yield sessions.here(instance, until, directory)
         finally:

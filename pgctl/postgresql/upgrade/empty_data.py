@@ -5,7 +5,6 @@ Source: PostgreSQL 17, pg_upgrade and initdb.
 
 from collections.abc import Mapping, Sequence
 
-from pgctl.errors import ServerError
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql.connection import Connection
@@ -30,14 +29,12 @@ def make(
     `more`: options of initdb. Raises ServerError.
     """
     owner, *words = _words(conn, major, until)
-    made = new.run(
+    new.run(
         ["initdb", f"--pgdata={new.data_dir}", f"--username={owner}", "--auth=trust", "--no-sync", *words, *more],
         until,
         cancelled=new.cancelled,
         cwd=new.data_dir.parent,
-    )
-    if not made.ok:
-        raise ServerError(f"initdb of PostgreSQL {major} failed", detail=made.tail)
+    ).require(f"initdb of PostgreSQL {major} failed")
     like = {str(name): str(value) for name, value in conn.rows(_FOR_SLOTS, None, until)}
     if major >= _COUNTS_ORIGINS:
         like["max_active_replication_origins"] = like["max_replication_slots"]

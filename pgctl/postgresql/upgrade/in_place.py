@@ -163,9 +163,7 @@ class DataUpgrade:
         """
         wal = new.data_dir / "pg_wal"
         last = max(name for name in os.listdir(wal) if len(name) == 24)
-        done = new.run(["pg_resetwal", "-l", f"{timeline:08X}{last[8:]}", str(new.data_dir)], until)
-        if not done.ok:
-            raise ServerError("pg_resetwal failed", detail=done.tail)
+        new.run(["pg_resetwal", "-l", f"{timeline:08X}{last[8:]}", str(new.data_dir)], until).require("pg_resetwal failed")
         former, name = control.last_timeline, f"{timeline:08X}.history"
         ancestors = files.read_text(self.instance.data_dir / "pg_wal" / f"{former:08X}.history") or ""
         end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\tupgraded to PostgreSQL {files.known_major(new.data_dir)}\n"

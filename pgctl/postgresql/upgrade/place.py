@@ -138,8 +138,7 @@ def sync(instance: Instance) -> None:
     new = new_data(instance.data_dir)
     places = {new, (new / "pg_wal").resolve(), *tablespaces(instance.data_dir.resolve())}
     done = instance.run_script(["sync", "--file-system", *map(str, places)], None)
-    if not done.ok:
-        raise ServerError("the new version's data could not be written to disk", detail=done.tail)
+    done.require("the new version's data could not be written to disk")
 
 
 def exchange(data_dir: Path, now: Wall) -> Path:

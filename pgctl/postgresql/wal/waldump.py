@@ -10,7 +10,6 @@ import re
 import struct
 import sys
 from bisect import bisect_left
-from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -45,7 +44,7 @@ def dump(
     begin: Lsn,
     deadline: Instant,
     *options: str,
-    on_line: Callable[[str], None] = lambda _: None,
+    on_line: run.Progress = run.ignore,
 ) -> run.Finished:
     """Prints the records from `begin` to the end of the continuous files, as it would wait five seconds for a missing one.
 
