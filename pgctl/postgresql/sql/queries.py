@@ -1,6 +1,5 @@
 """SQL statements, and their rows as values. Opens a connection only where a function runs a single statement."""
 
-import json
 import logging
 from collections.abc import Mapping
 from typing import Any
@@ -68,7 +67,7 @@ SELECT json_build_object({_POSITIONS},
                        SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1),
                        setting) ORDER BY name)
               FROM pg_settings s WHERE pending_restart)
-)::text
+)
 FROM (SELECT pg_is_in_recovery() AS recovery) r, pg_control_checkpoint() c
 """
 """Everything that `probe` needs, in one round trip. `pg_stat_get_wal_receiver` has a row even without a receiver.
@@ -77,9 +76,7 @@ Before PostgreSQL 15 statistics are read from a file that their collector writes
 """
 
 
-_LOOK_AT_POSITIONS = f"""
-SELECT json_build_object({_POSITIONS})::text FROM (SELECT pg_is_in_recovery() AS recovery) r
-"""
+_LOOK_AT_POSITIONS = f"SELECT json_build_object({_POSITIONS}) FROM (SELECT pg_is_in_recovery() AS recovery) r"
 
 
 _TRANSACTIONS = """
@@ -99,9 +96,7 @@ def describe_transactions(instance: Instance, deadline: Instant) -> str:
 
 def read_positions(conn: connection.Connection, deadline: Instant) -> Positions:
     """The server's positions. Raises ServerError."""
-    (text,) = conn.row(_LOOK_AT_POSITIONS, None, deadline)
-    found: Mapping[str, Any] = json.loads(text)
-    return positions(found)
+    return positions(conn.row(_LOOK_AT_POSITIONS, None, deadline)[0])
 
 
 def positions(state: Mapping[str, Any]) -> Positions:
@@ -121,7 +116,7 @@ def positions(state: Mapping[str, Any]) -> Positions:
 
 def read_state(conn: connection.Connection, deadline: Instant) -> Mapping[str, Any]:
     """The server's state, by the names in `_LOOK`. Raises ServerError."""
-    state: Mapping[str, Any] = json.loads(conn.row(_LOOK, None, deadline)[0])
+    state: Mapping[str, Any] = conn.row(_LOOK, None, deadline)[0]
     return state
 
 
@@ -201,12 +196,11 @@ def checkpoint_of_source(conn: connection.Connection, clock: Clock, deadline: In
 
     Runs CHECKPOINT there if it must and may, and else waits for the one that its own agent ordered. Raises ServerError.
     """
-    recovering, major = conn.row("SELECT pg_is_in_recovery(), current_setting('server_version_num')::int", None, deadline)
-    if recovering:
+    if conn.row("SELECT pg_is_in_recovery()", None, deadline)[0]:
         raise ServerError("the server to rewind from is in recovery", hint="Wait until it is promoted.")
     if timeline := _current_checkpoint(conn, deadline):
         return timeline
-    grantable = version.major_of(major) >= version.CHECKPOINT_ROLE
+    grantable = version.major_of(conn.server_version) >= version.CHECKPOINT_ROLE
     allowed = "pg_has_role('pg_checkpoint', 'USAGE')" if grantable else "false"
     may = conn.row(f"SELECT {allowed} OR usesuper FROM pg_user WHERE usename = current_user", None, deadline)[0]
     if may:

@@ -36,7 +36,7 @@ def create_others(conn: Connection, section: PostgresSection, deadline: Instant)
     name = quoted(role.username)
     for function in _FOR_REWIND:
         conn.rows(f"GRANT EXECUTE ON FUNCTION {function} TO {name}", None, deadline)
-    major = version.major_of(int(conn.row("SHOW server_version_num", None, deadline)[0]))
+    major = version.major_of(conn.server_version)
     if major >= version.CHECKPOINT_ROLE:
         # So that the rewind role can end the wait for a fresh primary's first checkpoint.
         conn.rows(f"GRANT pg_checkpoint TO {name}", None, deadline)
@@ -50,17 +50,10 @@ def create_others(conn: Connection, section: PostgresSection, deadline: Instant)
 
 def check_rewind(conn: Connection, deadline: Instant) -> None:
     """Raises ServerError if the role of this connection may not read what pg_rewind needs."""
-    denied = [
-        str(row[0])
-        for row in conn.rows(
-            "SELECT f FROM unnest(%s::text[]) f WHERE NOT has_function_privilege(f, 'EXECUTE')",
-            [list(_FOR_REWIND)],
-            deadline,
-        )
-    ]
-    if denied:
+    sql = "SELECT f FROM unnest(%s::text[]) f WHERE NOT has_function_privilege(f, 'EXECUTE')"
+    if denied := conn.rows(sql, [list(_FOR_REWIND)], deadline):
         name = conn.row("SELECT quote_ident(current_user)", None, deadline)[0]
-        grants = "; ".join(f"GRANT EXECUTE ON FUNCTION {function} TO {name}" for function in denied)
+        grants = "; ".join(f"GRANT EXECUTE ON FUNCTION {function} TO {name}" for (function,) in denied)
         raise ServerError(f"the role {name} may not read the files there", hint=f"Run this on the primary: {grants}")
 
 

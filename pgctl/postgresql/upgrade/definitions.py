@@ -130,12 +130,12 @@ _STAMP = "SELECT " + ", ".join(
 
 def of_database(conn: Connection, until: Instant) -> Definitions:
     """The definitions of a database. Raises ServerError."""
-    return {str(name): str(digest) for name, digest in conn.rows(_DATABASE, None, until)}
+    return dict(conn.rows(_DATABASE, None, until))
 
 
 def of_cluster(conn: Connection, until: Instant) -> Definitions:
     """The definitions of roles, databases and tablespaces. Raises ServerError."""
-    return {str(name): str(digest) for name, digest in conn.rows(_CLUSTER, None, until)}
+    return dict(conn.rows(_CLUSTER, None, until))
 
 
 def of_all(among: Iterable[tuple[str, Connection]], until: Instant) -> dict[str, Definitions]:

@@ -35,7 +35,7 @@ def make(
         cancelled=new.cancelled,
         cwd=new.data_dir.parent,
     ).require(f"initdb of PostgreSQL {major} failed")
-    like = {str(name): str(value) for name, value in conn.rows(_FOR_SLOTS, None, until)}
+    like: dict[str, str] = dict(conn.rows(_FOR_SLOTS, None, until))
     if major >= _COUNTS_ORIGINS:
         like["max_active_replication_origins"] = like["max_replication_slots"]
     with open(new.data_dir / "postgresql.conf", "a", encoding="utf-8") as file:

@@ -41,7 +41,7 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
         if found is None:
             return replace(here, looked_in=looked_in)
         new, version = found
-        settings = {str(name): str(value) for name, value in conn.rows(_SETTINGS, None, until)}
+        settings: dict[str, str] = dict(conn.rows(_SETTINGS, None, until))
         rejected = (*_rejected(new, settings, until), *_plugins(new, conn, until))
         preload = _preloaded(settings, rejected)
         marked = () if standby else column_marks.unknown_to(new, sessions.here(instance, until), until)

@@ -85,13 +85,13 @@ def same_number(
 
 
 def _number(conn: Connection, table: Table, until: Instant) -> int:
-    return int(str(conn.row(f"SELECT count(*) FROM ONLY {table.name}", None, until)[0]))
+    return int(conn.row(f"SELECT count(*) FROM ONLY {table.name}", None, until)[0])
 
 
 def _written(conn: Connection, table: Table, until: Instant) -> int | None:
     """How many rows clients have added and removed so far; None if they are not counted."""
     found = conn.row(_WRITTEN, [table.name], until)[0]
-    return None if found is None else int(str(found))
+    return None if found is None else int(found)
 
 
 def different(one: Connection, other: Connection, among: tuple[Table, ...], until: Instant) -> tuple[Table, ...]:

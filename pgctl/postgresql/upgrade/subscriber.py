@@ -79,7 +79,7 @@ def workers(conn: Connection, until: Instant) -> frozenset[int]:
     """The processes that apply changes now, one for each database. One that fails is started again every few seconds. Raises
     ServerError.
     """
-    return frozenset(int(str(pid)) for (pid,) in conn.rows(_WORKERS, [SUBSCRIPTION], until))
+    return frozenset(pid for (pid,) in conn.rows(_WORKERS, [SUBSCRIPTION], until))
 
 
 def end(conn: Connection, until: Instant) -> None:

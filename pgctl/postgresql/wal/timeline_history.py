@@ -52,4 +52,4 @@ def identify(conn: Connection, upstream: Upstream, own: str, deadline: Instant) 
             f'"{upstream.name}" has the data of another cluster',
             detail=f"its system identifier is {identifier}, and {own} here",
         )
-    return int(str(timeline))
+    return int(timeline)
