@@ -11,10 +11,12 @@ import stat
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 from pgctl.errors import ServerError, explained
 from pgctl.model.server import DiskRoom
+from pgctl.units import Wall
 
 
 @contextmanager
@@ -128,6 +130,11 @@ def beside(data_dir: Path, what: str) -> Path:
     return place.with_name(f"{place.name}.{what}")
 
 
+def dated(name: str, now: Wall) -> str:
+    """The suffix for files that are set aside, such as `diverged-20261218T140500`."""
+    return datetime.fromtimestamp(now, UTC).strftime(f"{name}-%Y%m%dT%H%M%S")
+
+
 def all_beside(data_dir: Path, pattern: str) -> list[Path]:
     """The directories `<data_dir>.<pattern>`, sorted by name."""
     place = data_dir.resolve()
@@ -174,8 +181,6 @@ def size_of(place: Path) -> int:
     total = 0
     for directory, _, names in os.walk(place):
         for name in names:
-            try:
+            with suppress(FileNotFoundError):
                 total += os.lstat(os.path.join(directory, name)).st_size
-            except FileNotFoundError:
-                continue
     return total

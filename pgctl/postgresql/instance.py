@@ -59,6 +59,10 @@ class Instance:
         return Path(self.section.config_dir or self.section.data_dir)
 
     @cached_property
+    def wal_dir(self) -> Path:
+        return self.data_dir / "pg_wal"
+
+    @cached_property
     def pid_file(self) -> Path:
         return self.data_dir / "postmaster.pid"
 

@@ -12,7 +12,6 @@ import json
 import logging
 import os
 from contextlib import suppress
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,6 +19,7 @@ from pgctl.errors import ServerError
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data, set_aside, staging
+from pgctl.postgresql.wal import segments
 from pgctl.units import Wall
 
 log = logging.getLogger(__name__)
@@ -85,9 +85,8 @@ def _record(data_dir: Path) -> Path:
 
 
 def _read(path: Path) -> Places:
-    found = json_values.mapping(json_values.load(files.read_text(path) or "")) or {}
-    spaces = found.get("tablespaces")
-    pairs = spaces.items() if isinstance(spaces, dict) else ()
+    found = json_values.fields(json_values.load(files.read_text(path) or ""))
+    pairs = json_values.fields(found.get("tablespaces")).items()
     own = tuple((path, inode) for path, inode in pairs if isinstance(inode, int))
     return Places(str(found.get("wal", "")), str(found.get("cluster", "")), own)
 
@@ -105,8 +104,7 @@ def _places(data_dir: Path) -> Places:
 
 def _cluster(wal: Path) -> str:
     """The system identifier in the newest WAL file; empty without one."""
-    names = sorted(name for name in os.listdir(wal) if len(name) == 24 and set(name) <= set("0123456789ABCDEF"))
-    for name in reversed(names):
+    for name in reversed(segments.names_in(wal)):
         with (wal / name).open("rb") as segment:
             found = int.from_bytes(segment.read(32)[_SYSTEM_IDENTIFIER], "little")
         if found:  # one that is kept for later use may be empty
@@ -129,7 +127,7 @@ def _used(data_dir: Path) -> frozenset[Path]:
 
 def _move(path: Path, now: Wall) -> None:
     """Moves it beside the tablespace's directory, or into that if it is a volume."""
-    suffix = datetime.fromtimestamp(now, UTC).strftime("left-%Y%m%dT%H%M%S")
+    suffix = files.dated("left", now)
     beside = path.parent.with_name(f"{path.parent.name}.{suffix}")
     try:
         beside.mkdir(mode=0o700, exist_ok=True)

@@ -127,7 +127,7 @@ def archive_own_timeline(instance: Instance, control: ControlData | None, *, goe
 
     `goes_on`: it stays on this timeline, so the server archives its last segment when that is full.
     """
-    wal, last = instance.data_dir / "pg_wal", control.redo_wal_file if control else ""
+    wal, last = instance.wal_dir, control.redo_wal_file if control else ""
     for path in wal.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
         if path.suffix == ".history" or path.name < last or (path.name == last and not goes_on):
             files.write(wal / "archive_status" / f"{path.name}.ready", "")

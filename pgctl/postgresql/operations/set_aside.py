@@ -7,7 +7,6 @@ loses nothing. The number is limited, as each takes the space of a whole copy: a
 import logging
 import os
 import shutil
-from datetime import UTC, datetime
 from pathlib import Path
 
 from pgctl.errors import NotBegun, explained
@@ -65,7 +64,7 @@ def rename(data_dir: Path, reason: str, now: Wall, name: str = DIVERGED) -> Path
     """
     check(data_dir)
     place = data_dir.resolve()
-    suffix = _suffix(now, name)
+    suffix = files.dated(name, now)
     goal = files.beside(place, suffix)
     hint = "Move it away by hand, or run `pgctl reinit` if you do not need what only this member has."
     with explained(f'could not set the data directory "{data_dir}" aside', hint=hint):
@@ -95,14 +94,10 @@ def keep_wal(data_dir: Path, wal: Path, now: Wall) -> None:
     if not [name for name in os.listdir(wal) if name not in remove_data.KEPT]:
         return
     _check_number(data_dir)
-    goal = files.beside(data_dir, _suffix(now)) / "pg_wal"
+    goal = files.beside(data_dir, files.dated(DIVERGED, now)) / "pg_wal"
     message = f'there is WAL in "{wal}" without its data directory, and it could not be set aside'
     with explained(message, hint="Move it away by hand, or delete it if you do not need it."):
         goal.parent.mkdir(mode=0o700)
         remove_data.copy_wal(wal, goal)
         remove_data.empty(wal)
     log.warning('WAL that was left in "%s" without its data directory is kept in "%s"', wal, goal)
-
-
-def _suffix(now: Wall, name: str = DIVERGED) -> str:
-    return datetime.fromtimestamp(now, UTC).strftime(f"{name}-%Y%m%dT%H%M%S")

@@ -57,7 +57,7 @@ def read(instance: Instance, leader: Upstream, names: Iterable[str]) -> tuple[Sl
         raise ServerError(f"could not read the logical slots of {leader.name}", detail=str(error), hint=_HINT) from error
     copyable = []
     for name, at, content, size in rows:
-        if at and segments.is_here(instance, segments.suffix(lsns.parse(at), size)):
+        if at and segments.timelines_with(instance, segments.suffix(lsns.parse(at), size)):
             copyable.append(SlotFile(name, at, bytes(content)))
         else:
             log.debug("slot %s cannot be copied yet: its WAL from %s on is not here", name, at)

@@ -25,6 +25,7 @@ from pgctl.postgresql.process import controldata, parameter_check
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.upgrade import column_marks, empty_data, place, sessions, trial
+from pgctl.postgresql.wal import segments
 from pgctl.units import Instant, show_seconds
 
 log = logging.getLogger(__name__)
@@ -161,11 +162,11 @@ class DataUpgrade:
 
         pg_upgrade begins with timeline 1 again, and an archive would take its WAL for the old version's.
         """
-        wal = new.data_dir / "pg_wal"
-        last = max(name for name in os.listdir(wal) if len(name) == 24)
+        wal = new.wal_dir
+        last = max(segments.names_in(wal))
         new.run(["pg_resetwal", "-l", f"{timeline:08X}{last[8:]}", str(new.data_dir)], until).require("pg_resetwal failed")
         former, name = control.last_timeline, f"{timeline:08X}.history"
-        ancestors = files.read_text(self.instance.data_dir / "pg_wal" / f"{former:08X}.history") or ""
+        ancestors = files.read_text(self.instance.wal_dir / f"{former:08X}.history") or ""
         end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\tupgraded to PostgreSQL {files.known_major(new.data_dir)}\n"
         files.write(wal / name, ancestors + end, files.mode_below(new.data_dir))
         (wal / "archive_status" / f"{name}.ready").touch(mode=0o600)

@@ -16,7 +16,6 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from pathlib import Path
 
 from pgctl.errors import NotBegun, ServerError
@@ -146,8 +145,7 @@ def exchange(data_dir: Path, now: Wall) -> Path:
     ServerError.
     """
     place, work = data_dir.resolve(), work_of(data_dir)
-    date = datetime.fromtimestamp(now, UTC).strftime("%Y%m%dT%H%M%S")
-    goal = files.beside(place, f"pg{files.known_major(place)}-{date}")
+    goal = files.beside(place, files.dated(f"pg{files.known_major(place)}", now))
     with files.writing(place.parent):
         mark(data_dir, _COMPLETE)
         place.rename(goal)

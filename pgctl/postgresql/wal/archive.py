@@ -49,7 +49,7 @@ def archive_last_segment(instance: Instance, control: ControlData | None) -> Non
 
 
 def _status(instance: Instance) -> Path:
-    return instance.data_dir / "pg_wal" / "archive_status"
+    return instance.wal_dir / "archive_status"
 
 
 def _command(options: Options) -> str:

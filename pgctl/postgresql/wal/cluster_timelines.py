@@ -45,7 +45,7 @@ def bring(instance: Instance, control: ControlData | None, known: KnownTimelines
     history = timeline_history.local(instance, own) or TimelineHistory(own)
     if not timelines.agree(history, line) or not timelines.can_follow(line, own, reached):
         return
-    wal = instance.data_dir / "pg_wal"
+    wal = instance.wal_dir
     for path in wal.glob("????????.history"):
         found = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
         real = found.timeline <= known.newest and timelines.agree(found, line) and timelines.can_follow(found, own, reached)

@@ -14,7 +14,6 @@ Continuous Archiving.
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from pathlib import Path
 
 from pgctl.errors import ServerError
 from pgctl.postgresql import files
@@ -33,7 +32,7 @@ _COMMANDS = "SELECT current_setting('archive_mode'), current_setting('restore_co
 def missing_files(instance: Instance, current: int, timeline: int) -> tuple[str, ...]:
     """Names of the history files that are missing for `timeline` to be the next one after `current`; none for 0."""
     names = (f"{skipped:08X}.history" for skipped in range(current + 1, timeline))
-    return tuple(name for name in names if not (instance.data_dir / "pg_wal" / name).exists())
+    return tuple(name for name in names if not (instance.wal_dir / name).exists())
 
 
 def free_in_archive(instance: Instance, command: str, timeline: int, deadline: Instant) -> int:
@@ -77,20 +76,16 @@ def _archived(instance: Instance, command: str, name: str, until: Instant) -> bo
 def write_files(instance: Instance, names: Iterable[str], to_archive: Iterable[str]) -> None:
     """Writes the files, and marks those `to_archive` as ready for the archiver. Raises ServerError."""
     for name in names:
-        files.write(_wal(instance) / name, TEXT)
+        files.write(instance.wal_dir / name, TEXT)
     for name in to_archive:
-        files.write(_wal(instance) / "archive_status" / f"{name}.ready", "")
+        files.write(instance.wal_dir / "archive_status" / f"{name}.ready", "")
 
 
 def remove_unneeded(instance: Instance) -> None:
     """Removes placeholders after which no later timeline is known here, as the timeline of such a number may be real."""
-    histories = sorted(path for path in _wal(instance).glob("????????.history"))
+    histories = sorted(instance.wal_dir.glob("????????.history"))
     while histories and files.read_text(histories[-1]) == TEXT:
         path = histories.pop()
         files.remove_if_there(path)
         for state in ("ready", "done"):
             files.remove_if_there(path.parent / "archive_status" / f"{path.name}.{state}")
-
-
-def _wal(instance: Instance) -> Path:
-    return instance.data_dir / "pg_wal"

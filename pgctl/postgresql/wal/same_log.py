@@ -7,6 +7,7 @@ timeline is looked up at the same position there, by its header, which has a che
 Source: PostgreSQL 15, xlogrecord.h, pg_rewind.c (findCommonAncestorTimeline).
 """
 
+import os
 import re
 from contextlib import suppress
 
@@ -74,11 +75,14 @@ def _within_record(instance: Instance, timeline: int, replayed: Lsn, deadline: I
 
 def _differs(instance: Instance, upstream: Upstream, timeline: int, record: Lsn, deadline: Instant) -> bool:
     """Whether `upstream` has another record there; False where either has removed the segment. Raises ServerError."""
-    place = segments.place(instance, timeline, record)
-    mine = segments.read(instance, place, _HEAD) if place is not None else b""
-    if place is None or not mine:
+    if not (size := segments.size(instance)):
         return False
-    ((found,),) = connection.ask(instance, upstream, _READ, [f"pg_wal/{place.name}", place.offset, len(mine)], deadline)
+    name, offset, mine = segments.name_of(timeline, record, size), record % size, b""
+    with suppress(OSError), (instance.wal_dir / name).open("rb") as file:
+        mine = os.pread(file.fileno(), _HEAD, offset)
+    if not mine:
+        return False
+    ((found,),) = connection.ask(instance, upstream, _READ, [f"pg_wal/{name}", offset, len(mine)], deadline)
     return bool(found) and found != mine.hex()
 
 

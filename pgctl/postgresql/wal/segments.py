@@ -1,131 +1,99 @@
-"""Finds the timeline of a running server by the names of its WAL files, without asking it.
+"""The WAL segments in pg_wal, and the timeline of a running server by their names.
 
-A segment is named by its timeline and its number. A server writes one of a later timeline only once it follows that, and its
-history has the position where it begins. Source: PostgreSQL 15, xlog_internal.h (XLogFileName), timeline.c.
+A segment's name consists of its timeline and its number. A server writes a segment of a later timeline only once it follows
+that timeline, whose history file says where it begins. Source: PostgreSQL 15, xlog_internal.h (XLogFileName), timeline.c.
 """
 
 import os
 import re
-from collections.abc import Iterable
+from contextlib import suppress
 from itertools import pairwise
-from typing import NamedTuple
+from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model.lsn import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import timeline_history
 
-_NAME = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})\Z")
+_NAME = re.compile(r"[0-9A-F]{24}")
 _IDS = 1 << 32
 
 
-def newest_timeline(instance: Instance) -> int | None:
-    """The latest timeline with a segment here, which the server is on or follows; None if there is none."""
-    return max((int(found[1], 16) for found in _segments(instance)), default=None)
+def names_in(wal: Path) -> list[str]:
+    """The names of the segments in a directory, sorted. Raises OSError."""
+    return sorted(filter(_NAME.fullmatch, os.listdir(wal)))
 
 
-class Place(NamedTuple):
-    """Where a record begins: the segment's name, and the offset in it."""
-
-    name: str
-    offset: int
-
-
-def place(instance: Instance, timeline: int, lsn: Lsn) -> Place | None:
-    """None if no segment shows their size."""
-    size = _segment_size(instance, (found[0] for found in _segments(instance)))
-    if not size:
-        return None
-    return Place(_name(timeline, lsn, size), lsn % size)
+def names(instance: Instance) -> list[str]:
+    """The names of this server's segments, sorted; empty if pg_wal cannot be read."""
+    with suppress(OSError):
+        return names_in(instance.wal_dir)
+    return []
 
 
-def place_of(name: str, size: int) -> Lsn:
+def size(instance: Instance) -> int:
+    """The size of a segment, which has its full size from the beginning; 0 if there is no segment."""
+    for name in names(instance):
+        with suppress(OSError):  # it was recycled just now
+            return (instance.wal_dir / name).stat().st_size
+    return 0
+
+
+def name_of(timeline: int, lsn: Lsn, size: int) -> str:
+    """The name of the segment with this position."""
+    return f"{timeline:08X}{suffix(lsn, size)}"
+
+
+def suffix(lsn: Lsn, size: int) -> str:
+    """The name of the segment with this position, without the timeline."""
+    number, in_each = lsn // size, _IDS // size
+    return f"{number // in_each:08X}{number % in_each:08X}"
+
+
+def start_of(name: str, size: int) -> Lsn:
     """The position at which the segment of this name begins."""
     return Lsn(int(name[8:16], 16) * _IDS + int(name[16:], 16) * size)
 
 
-def read(instance: Instance, where: Place, length: int) -> bytes:
-    """At most `length` bytes from there, within the segment; empty if it is gone."""
-    try:
-        with (instance.data_dir / "pg_wal" / where.name).open("rb") as file:
-            file.seek(where.offset)
-            return file.read(length)
-    except OSError:
-        return b""
+def timelines_with(instance: Instance, ending: str = "") -> list[int]:
+    """The timelines that have a segment with this suffix here, in ascending order."""
+    return sorted({int(name[:8], 16) for name in names(instance) if name.endswith(ending)})
+
+
+def newest_timeline(instance: Instance) -> int | None:
+    """The latest timeline with a segment here, which the server is on or follows; None if there is none."""
+    return max(timelines_with(instance), default=None)
 
 
 def end_of_files(instance: Instance, timeline: int, since: Lsn) -> Lsn:
     """The end of the continuous files from `since` on; `since` if there are none."""
-    names = {found[0] for found in _segments(instance)}
-    size, end = _segment_size(instance, names), since
-    while size and _name(timeline, end, size) in names:
-        end = Lsn(end - end % size + size)
+    present, length, end = set(names(instance)), size(instance), since
+    while length and name_of(timeline, end, length) in present:
+        end = Lsn(end - end % length + length)
     return end
 
 
 def timeline_at(instance: Instance, lsn: Lsn) -> int | None:
-    """The timeline of a standby that has replayed its log up to `lsn`; None if unknown."""
-    segments = _segments(instance)
-    size = _segment_size(instance, (found[0] for found in segments))
-    if not size or not lsn:
+    """The timeline of a standby that has replayed its WAL up to `lsn`; None if unknown."""
+    length = size(instance)
+    if not length or not lsn:
         return None
-    number = (lsn - 1) // size
-    timelines = {int(name[1], 16) for name in segments if int(name[2], 16) * (_IDS // size) + int(name[3], 16) == number}
-    for timeline in sorted(timelines, reverse=True):
-        # pg_rewind may leave a segment of the timeline that it took back, and removes its history.
-        if 0 < _begin(instance, timeline) < lsn:
+    timelines = timelines_with(instance, suffix(Lsn(lsn - 1), length))
+    for timeline in reversed(timelines):
+        # pg_rewind may leave a segment of the timeline that it undid, but removes the history file.
+        history = timeline_history.of(instance, timeline)
+        if history is not None and history.switches and 0 < history.switches[-1].lsn < lsn:
             return timeline
     return min(timelines, default=None)
 
 
 def timelines_within(instance: Instance, timeline: int, ending: str = "") -> list[int]:
-    """The ancestors of a timeline that began and ended within one segment: that with this suffix, or in which it began."""
-    history = timeline_history.of(instance, timeline)
-    size = _segment_size(instance, (found[0] for found in _segments(instance)))
-    if history is None or not history.switches or not size:
+    """The ancestors of `timeline` that began and ended within one segment.
+
+    `ending` is the suffix of that segment; the default is the segment in which `timeline` began.
+    """
+    history, length = timeline_history.of(instance, timeline), size(instance)
+    if history is None or not history.switches or not length:
         return []
-    ends = [(switch.timeline, suffix(switch.lsn, size)) for switch in history.switches]
+    ends = [(switch.timeline, suffix(switch.lsn, length)) for switch in history.switches]
     ending = ending or ends[-1][1]
     return [timeline for (_, begin), (timeline, end) in pairwise(ends) if begin == end == ending]
-
-
-def suffix(lsn: Lsn, size: int) -> str:
-    """What the names of the segments with this position end with, on any timeline."""
-    number, in_each = lsn // size, _IDS // size
-    return f"{number // in_each:08X}{number % in_each:08X}"
-
-
-def is_here(instance: Instance, ending: str) -> bool:
-    """Whether there is a segment with this suffix."""
-    return any(name[0].endswith(ending) for name in _segments(instance))
-
-
-def _name(timeline: int, lsn: Lsn, size: int) -> str:
-    return f"{timeline:08X}{suffix(lsn, size)}"
-
-
-def _segments(instance: Instance) -> list[re.Match[str]]:
-    try:
-        names = os.listdir(instance.data_dir / "pg_wal")
-    except OSError:
-        return []
-    return [found for name in names if (found := _NAME.match(name))]
-
-
-def _segment_size(instance: Instance, names: Iterable[str]) -> int:
-    """The size of a segment, which is full from the beginning; 0 if there is none to look at."""
-    for name in names:
-        try:
-            return (instance.data_dir / "pg_wal" / name).stat().st_size
-        except OSError:  # recycled just now
-            continue
-    return 0
-
-
-def _begin(instance: Instance, timeline: int) -> int:
-    """Where the timeline branched off; 0 if unknown."""
-    try:
-        history = timeline_history.local(instance, timeline)
-    except ServerError:
-        return 0
-    return history.switches[-1].lsn if history is not None and history.switches else 0

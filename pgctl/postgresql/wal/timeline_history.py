@@ -15,7 +15,7 @@ from pgctl.units import Instant
 
 def local(instance: Instance, timeline: int) -> TimelineHistory | None:
     """The content of pg_wal/<timeline>.history; None without the file. Raises ServerError."""
-    text = files.read_text(instance.data_dir / "pg_wal" / f"{timeline:08X}.history")
+    text = files.read_text(instance.wal_dir / f"{timeline:08X}.history")
     return timelines.parse(timeline, text) if text is not None else None
 
 

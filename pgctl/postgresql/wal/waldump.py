@@ -27,7 +27,6 @@ _COMMITS = re.compile(r"\s*Transaction/COMMIT\S*\s+(\d+)\s")
 _TOTAL = re.compile(r"\s*Total\s+\d+\s+.*?(\d+)\s+\[100%\]\s*\Z")
 _RECORD = re.compile(r"rmgr: .* len \(rec/tot\): *\d+/ *(\d+), .* lsn: ([0-9A-F]+/[0-9A-F]+),")
 _ALIGNED = 8
-_SEGMENT = re.compile(r"[0-9A-F]{24}\Z")
 _SEGMENT_HEADER = struct.Struct("=HHIQI4xQII")
 """A segment's first header: magic, flags, timeline, address, rest of a record, system identifier, segment and page size."""
 _PAGE_HEADER = 24
@@ -53,7 +52,7 @@ def dump(
     end = segments.end_of_files(instance, timeline, begin)
     if end <= begin:
         raise ServerError(f"there is no WAL from {lsns.show(begin)} on", detail=f"timeline {timeline}")
-    command = [instance.program("pg_waldump"), f"--path={instance.data_dir / 'pg_wal'}", f"--timeline={timeline}"]
+    command = [instance.program("pg_waldump"), f"--path={instance.wal_dir}", f"--timeline={timeline}"]
     return instance.run(
         [*command, f"--start={lsns.show(begin)}", f"--end={lsns.show(end)}", *options], deadline, on_line=on_line
     )
@@ -81,9 +80,9 @@ def _parse(lines: tuple[str, ...]) -> LostWal | None:
 
 def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -> Lsn:
     """The end of the last record after `since`, or `since`; no more than was found by the deadline."""
-    found, begin = since, segments.place(instance, timeline, since)
+    found, size = since, segments.size(instance)
     with suppress(ServerError, OSError):
-        first = _first_page(instance, begin.name) if begin else None
+        first = _first_page(instance, segments.name_of(timeline, since, size)) if size else None
 
         def note(line: str) -> None:
             nonlocal found
@@ -115,7 +114,7 @@ class _FirstPage(NamedTuple):
 
 def _first_page(instance: Instance, name: str) -> _FirstPage | None:
     """None if the file has no valid header. Raises OSError."""
-    with open(instance.data_dir / "pg_wal" / name, "rb", buffering=0) as file:
+    with open(instance.wal_dir / name, "rb", buffering=0) as file:
         content = file.read(_SEGMENT_HEADER.size)
     if len(content) < _SEGMENT_HEADER.size:
         return None
@@ -134,7 +133,7 @@ def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
         if segment is None:
             return None
         name, (begin, size, page) = segment
-        with open(instance.data_dir / "pg_wal" / name, "rb", buffering=0) as file:
+        with open(instance.wal_dir / name, "rb", buffering=0) as file:
 
             def is_old(at: int) -> bool:
                 """Whether that page has the address of another one: from the end on all do."""
@@ -158,12 +157,12 @@ def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
 
 def _last_segment(instance: Instance) -> tuple[str, _FirstPage] | None:
     """The last one that has begun: its first page has its right address."""
-    names = sorted(name for name in os.listdir(instance.data_dir / "pg_wal") if _SEGMENT.match(name))
+    names = segments.names(instance)
     names = [name for name in names if name[:8] == names[-1][:8]]
 
     def is_recycled(name: str) -> bool:
         first = _first_page(instance, name)
-        return first is None or segments.place_of(name, first.size) != first.address
+        return first is None or segments.start_of(name, first.size) != first.address
 
     count = bisect_left(names, True, key=is_recycled)  # there may be thousands, and those in use come first
     first = _first_page(instance, names[count - 1]) if count else None
