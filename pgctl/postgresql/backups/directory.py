@@ -7,7 +7,7 @@ was copied since. Source: PostgreSQL 15, 77 Backup Manifest Format; pg_basebacku
 import re
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -67,10 +67,8 @@ class Directory(Source):
                 combine = _installed(self.program("pg_combinebackup"), found)
                 return ([combine, f"--output={place}", *map(str, links)],)
 
-    @contextmanager
-    def _reading(self) -> Iterator[None]:
-        with explained(f'could not read the backups in "{self.path}"'):
-            yield
+    def _reading(self) -> AbstractContextManager[None]:
+        return explained(f'could not read the backups in "{self.path}"')
 
 
 def _unpack(archive: Path, goal: Path) -> Sequence[str]:

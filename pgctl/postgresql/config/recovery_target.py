@@ -35,7 +35,7 @@ def moment(data_dir: Path) -> str:
 
 def recovery(data_dir: Path) -> dict[str, str]:
     """The settings by which the server reaches the moment. Raises ServerError."""
-    found = json_values.mapping(_read(data_dir).get("recovery")) or {}
+    found = json_values.fields(_read(data_dir).get("recovery"))
     return {name: str(value) for name, value in found.items()}
 
 
@@ -49,5 +49,4 @@ def _mark(data_dir: Path) -> Path:
 
 
 def _read(data_dir: Path) -> Mapping[str, object]:
-    text = files.read_text(_mark(data_dir))
-    return {} if text is None else json_values.mapping(json_values.load(text)) or {}
+    return json_values.fields(json_values.load(files.read_text(_mark(data_dir)) or "{}"))

@@ -97,7 +97,7 @@ def _await_end(instance: Instance, host: str) -> None:
             raise ServerError("the restored server ended before its recovery did", hint=hint)
         if instance.cancelled():
             raise ServerError("the restore was cancelled while its recovery paused")
-        until = Instant(instance.clock.now() + _ASK_WITHIN)
+        until = instance.after(_ASK_WITHIN)
         with suppress(ServerError), connection.local(instance, "bootstrap", until, host=host) as conn:
             paused = conn.row("SELECT pg_is_wal_replay_paused()", None, until)[0]
             instance.progress(f"recovery pauses at its target; to go on: {how}" if paused else _replaying(instance))

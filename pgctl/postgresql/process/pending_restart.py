@@ -33,7 +33,7 @@ def parameters(
     found = {}
     for name, shown, written, running in rows:
         if managed.get(str(name)) == running:
-            _tell_vain(str(name))
+            _warn_no_effect(str(name))
         elif standby or not str(name).startswith("recovery_target"):  # of a primary the recovery is over
             found[str(name)] = PendingParameter(str(name), str(shown), written or "?")
     for name, needed in control.settings if control else ():
@@ -43,8 +43,8 @@ def parameters(
 
 
 @functools.cache
-def _tell_vain(name: str) -> None:
-    """Once."""
+def _warn_no_effect(name: str) -> None:
+    """Logs the warning once for each parameter."""
     log.warning(
         "a restart would not change %s, so none is pending for it: postgresql.auto.conf does not count there  "
         "hint: Use `pgctl edit-config` for it, and ALTER SYSTEM RESET.",

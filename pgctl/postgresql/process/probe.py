@@ -153,9 +153,9 @@ class Probe:
         phase = without_session.phase_by_answer(self._instance, failure, again, deadline)
         if phase is not again:
             return self._from_files(phase, postmaster, failure.with_hint)
-        return self._unasked(again, postmaster, failure.with_hint)
+        return self._unanswered(again, postmaster, failure.with_hint)
 
-    def _unasked(self, by_signal: Phase, postmaster: Postmaster, problem: str) -> ServerState:
+    def _unanswered(self, by_signal: Phase, postmaster: Postmaster, problem: str) -> ServerState:
         """A server that is up and did not answer the query."""
         control, last = controldata.read_if_possible(self._instance), self._last
         phase = without_session.role(control, by_signal)

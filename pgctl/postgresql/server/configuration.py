@@ -134,14 +134,14 @@ class Configuration:
         if libraries := [each for each in self.rejected if each.name in requirements.PRELOADED]:
             hint = "Install it, or take it out with `pgctl edit-config`. A server that is down starts without it."
             raise ServerError("the server would start without a library", detail=str(libraries[0]), hint=hint)
-        self._rehearse(conf)
+        self._dry_run(conf)
 
     def check_files(self, conf: ServerConfig) -> None:
         """Raises ServerError if the running server could not start again with its present files, without those lines of the
         operator's own file that it cannot take.
         """
         self._write_files(conf)
-        self._rehearse(conf)
+        self._dry_run(conf)
 
     def _write_files(self, conf: ServerConfig) -> bool:
         changed, rejected = parameter_check.write_files(self.instance(conf), conf)
@@ -149,7 +149,7 @@ class Configuration:
         self._rejected_in_file = rejected
         return changed
 
-    def _rehearse(self, conf: ServerConfig) -> None:
+    def _dry_run(self, conf: ServerConfig) -> None:
         dry_run.check(self.instance(conf), conf, self.bare.after(_PATIENCE))
 
 

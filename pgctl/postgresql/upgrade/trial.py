@@ -97,11 +97,9 @@ def pg_upgrade(
         )
 
 
-@contextmanager
-def short_directory() -> Iterator[str]:
-    """For sockets, whose paths may have 107 bytes: private, and gone afterwards."""
-    with tempfile.TemporaryDirectory(prefix="pgctl-", ignore_cleanup_errors=True) as directory:
-        yield directory
+def short_directory() -> tempfile.TemporaryDirectory[str]:
+    """A private temporary directory for sockets, whose paths are limited to 107 bytes."""
+    return tempfile.TemporaryDirectory(prefix="pgctl-", ignore_cleanup_errors=True)
 
 
 @contextmanager
