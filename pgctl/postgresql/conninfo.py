@@ -1,7 +1,7 @@
-"""libpq connection strings and password file lines: text, pure.
+"""Builds libpq connection strings and password file lines. Pure.
 
-A password is never in a string that is written to a file, put on a command line or shown: programs find it in a password
-file. Source: PostgreSQL 15, 34.1.1 Connection Strings and 34.16 The Password File.
+A string that is written to a file, put on a command line or shown never contains the password. Programs read it from a
+password file. Source: PostgreSQL 15, 34.1.1 Connection Strings and 34.16 The Password File.
 """
 
 import re
@@ -17,7 +17,7 @@ _ORDER = (
     "sslpassword", "sslrootcert", "sslcrl", "sslcrldir", "application_name", "krbsrvname", "gssencmode",
     "channel_binding", "target_session_attrs", "sslnegotiation",
 )  # fmt: skip
-"""The order in which Patroni writes keywords too, so that equal settings are equal texts."""
+"""Patroni writes keywords in the same order, so equal settings give equal strings."""
 _NEEDS = {"sslcrldir": version.SSLCRLDIR, "sslnegotiation": version.SSLNEGOTIATION}
 _SECRETS = frozenset({"password", "sslpassword"})
 
@@ -30,7 +30,7 @@ def text(keywords: Mapping[str, object]) -> str:
 
 
 def quoted(value: str) -> str:
-    """A value as libpq reads it back: in quotes only where it must be."""
+    """Quotes a value for libpq, if it needs quotes."""
     if value and not re.search(r"[\s'\\]", value):
         return value
     escaped = value.replace("\\", "\\\\").replace("'", "\\'")
@@ -43,7 +43,7 @@ def known_options(credentials: Credentials, major: int) -> dict[str, str]:
 
 
 def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
-    """primary_conninfo: whom to stream from, and as which role; the password is in the instance's password file."""
+    """The value of primary_conninfo for this upstream. The password is in the instance's password file."""
     role = instance.section.replication
     keywords: dict[str, object] = {"sslmode": "prefer", "gssencmode": "prefer", "channel_binding": "prefer"}
     if major >= version.SSLNEGOTIATION:
@@ -70,7 +70,7 @@ _SERVICE = "pgctl"
 
 
 def service_text(role: Credentials) -> str:
-    """A service file with the secrets among the role's options; empty where there is none."""
+    """A service file with the secret options of the role; empty if it has none."""
     secrets = [f"{name}={value}\n" for name, value in role.options.items() if name in _SECRETS]
     return "".join([f"[{_SERVICE}]\n", *secrets]) if secrets else ""
 

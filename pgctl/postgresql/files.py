@@ -21,7 +21,7 @@ from pgctl.units import Wall
 
 @contextmanager
 def writing(path: Path) -> Iterator[None]:
-    """Makes an OSError inside the block a ServerError that names `path`, or the file in that directory."""
+    """Turns an OSError in the block into a ServerError that names `path`, or the failing file if `path` is a directory."""
     try:
         yield
     except OSError as error:
@@ -88,8 +88,9 @@ def remove_if_there(path: Path) -> bool:
 
 @contextmanager
 def memory_file(text: str) -> Iterator[Path]:
-    """A file of mode 0600 for a program to read, such as one with passwords. It exists only inside the block, and on no
-    disk, so nothing is left of it when the agent is killed. Raises ServerError.
+    """A file of mode 0600 for a program to read, such as a password file. Raises ServerError.
+
+    It exists only in memory and inside the block, so a killed agent leaves nothing behind.
     """
     with explained("could not make a file in memory"):
         fd = os.memfd_create("pgctl", os.MFD_CLOEXEC)
@@ -103,7 +104,7 @@ def memory_file(text: str) -> Iterator[Path]:
 
 
 def mode_below(directory: Path) -> int:
-    """The mode of a file in the directory: 0640 where the group may read that, else 0600. Source: initdb -g."""
+    """The mode for a new file: 0640 if the group may read the directory, else 0600. Source: initdb -g."""
     with suppress(OSError):
         if directory.stat().st_mode & stat.S_IRGRP:
             return 0o640
@@ -142,7 +143,7 @@ def all_beside(data_dir: Path, pattern: str) -> list[Path]:
 
 
 def unfinished(data_dir: Path) -> Path:
-    """Marks a new cluster without its roles. If the agent ends meanwhile, the next one goes on."""
+    """The file that marks a new cluster whose roles are still missing. If the agent dies, the next one creates them."""
     return data_dir / "bootstrap.unfinished"
 
 
@@ -159,9 +160,9 @@ def known_major(data_dir: Path) -> int:
 
 
 def disk_room(data_dir: Path | str) -> DiskRoom | None:
-    """The room for the data directory and pg_wal; None without a data directory.
+    """The disk space for the data directory and pg_wal; None without a data directory.
 
-    Free space is rounded down to a thousandth of the disk, as every cycle asks, and small changes are no news.
+    Free space is rounded down to a thousandth of the disk, so that it does not change in every cycle.
     """
     wal = Path(data_dir, "pg_wal")
     try:

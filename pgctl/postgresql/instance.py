@@ -1,4 +1,4 @@
-"""`Instance`: where the server lives: its paths, programs, clock and environment."""
+"""`Instance` holds the paths, programs, clock and environment of the local server."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -35,7 +35,7 @@ def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
 class Instance:
     """One server on this host. `name` is the member's; `environment` is the agent's own, as it was at start.
 
-    `find_programs` says where the programs of its data's version are; None: those of the section count.
+    `find_programs` returns the directory of the programs for the data's version; the default is the section's `bin_dir`.
     """
 
     section: PostgresSection
@@ -48,7 +48,7 @@ class Instance:
     """The `postgresql` section in force."""
     progress: Progress = run.ignore
     cancelled: Cancelled = run.never
-    """What hears of the operation on this server, and may end it."""
+    """`progress` receives the progress of the running operation, and `cancelled` can end it."""
 
     @cached_property
     def data_dir(self) -> Path:
@@ -73,7 +73,7 @@ class Instance:
 
     @property
     def socket_directories(self) -> tuple[Path, ...]:
-        """Those in the parameters; none if the server uses its own default."""
+        """The directories in unix_socket_directories; empty if the server uses its default."""
         named = map(str.strip, str(self.options.parameters.get("unix_socket_directories", "")).split(","))
         return tuple(self.data_dir / one for one in named if one and not one.startswith("@"))
 
@@ -101,7 +101,7 @@ class Instance:
         return replace(self, section=replace(self.section, data_dir=str(data_dir), config_dir=""))
 
     def after(self, seconds: float) -> Instant:
-        """The moment so many seconds from now."""
+        """The instant `seconds` from now."""
         return Instant(self.clock.now() + seconds)
 
     def run_script(
@@ -130,8 +130,8 @@ class Instance:
     ) -> Finished:
         """Runs one of PostgreSQL's programs, by its name, or another one by its path; see `run.run`. Raises ServerError.
 
-        `variables` are added to its environment. `own_locale`: it needs the locale of this host; others get the C locale, so
-        that their output can be read.
+        `variables` are added to its environment. It runs in the C locale, so that its output can be parsed, unless
+        `own_locale` is set.
         """
         environment = child_environment(self.environment) | dict(variables)
         return run.run([self.program(command[0]), *command[1:]], clock=self.clock, deadline=until, on_line=on_line,

@@ -1,4 +1,4 @@
-"""Where the running server listens, by its own files: the configuration may have changed since it started.
+"""Reads the running server's addresses from its own files, as the configuration may have changed since it started.
 
 Source: PostgreSQL 15, src/include/utils/pidfile.h; postmaster.opts is described in 73.1 Database File Layout.
 """
@@ -39,6 +39,6 @@ def read(instance: Instance) -> Listening:
     hosts = next((word.partition("=")[2] for word in words if word.startswith("--listen_addresses=")), None)
     listed = configured.hosts if hosts is None else tuple(filter(None, map(str.strip, hosts.split(","))))
     directory = lines[_SOCKET_LINE].strip()
-    if directory and not directory.startswith("@"):  # which is no file
+    if directory and not directory.startswith("@"):  # an abstract socket has no directory
         directory = str(instance.data_dir / directory)
     return Listening(listed, int(lines[_PORT_LINE]), directory)

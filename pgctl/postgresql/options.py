@@ -1,7 +1,7 @@
-"""The `postgresql` section in force: the dynamic one under the local one, typed. Pure.
+"""Merges the local `postgresql` section over the cluster-wide one, into typed `Options`. Pure.
 
-One level deep: a local key replaces the dynamic one as a whole, except `parameters`, merged name by name. Wrong shapes
-are read as absent: `config.check` and `settings` tell the person who wrote them.
+A local key replaces the cluster-wide key as a whole, except that `parameters` are merged by name. A value of the wrong type
+counts as absent; `config.check` and `settings` report it.
 """
 
 from collections.abc import Mapping
@@ -42,7 +42,7 @@ class Options:
     rewind: object = ()
     replace_diverged: bool = True
     replace_unrewound: bool = True
-    """False only where remove_data_directory_on_diverged_timelines or ..._on_rewind_failure is switched off."""
+    """Each is False only if remove_data_directory_on_diverged_timelines or ..._on_rewind_failure is set to false."""
     create_replica_methods: tuple[str, ...] = ("basebackup",)
     callbacks: Mapping[str, str] = field(default_factory=dict)
     pre_promote: str = ""
@@ -67,7 +67,7 @@ def merge(local: Mapping[str, object], dynamic: Mapping[str, object]) -> Options
 
 
 def overrides(local: Mapping[str, object], dynamic: Mapping[str, object]) -> tuple[str, ...]:
-    """Keys of the cluster's section for which the host's own has another value; each parameter counts by itself."""
+    """The cluster-wide keys and parameters for which the local section has another value."""
     keys = [
         key
         for key, value in local.items()
@@ -78,7 +78,7 @@ def overrides(local: Mapping[str, object], dynamic: Mapping[str, object]) -> tup
 
 
 def _parameters(dynamic: Mapping[str, object], local: Mapping[str, object]) -> dict[str, object]:
-    """Name by name, case-insensitively; the local value wins except for managed parameters."""
+    """Merges parameters by name, ignoring case. The local value wins, except for managed parameters."""
     merged = {name.lower(): value for name, value in dynamic.items()}
     merged |= {name.lower(): value for name, value in local.items() if name.lower() not in managed_parameters.NAMES}
     return {name: _joined(value) for name, value in merged.items() if value is not None}
@@ -121,17 +121,17 @@ def is_on(method: object, flag: str) -> bool:
 
 
 def lines(value: object) -> tuple[str, ...]:
-    """A list of lines; a single text is one line each. Items that are only comments are dropped."""
+    """The lines of a list, or of a text. Items that are only comments are dropped."""
     if isinstance(value, str):
         return tuple(value.splitlines())
     return tuple(str(line) for line in value if line is not None) if isinstance(value, (list, tuple)) else ()
 
 
 def arguments(options: object, refused: frozenset[str]) -> tuple[list[str], list[str]]:
-    """(arguments, names left out) of an option list: `x` becomes --x, `{k: v}` --k=v.
+    """Turns configured options into arguments: `x` becomes --x, `{k: v}` becomes --k=v. Also returns the refused names.
 
-    Accepts a list of words and one-pair mappings, or one mapping. Numbers are values like any other. One that is `false`, or
-    needs a value and has none, is not given: it would take the next argument for its value.
+    Accepts one mapping, or a list of words and mappings. Numbers count as values. An option that is `false` is dropped. So
+    is one that lacks a required value, as it would consume the next argument.
     """
     pairs: list[tuple[str, object]] = []
     for item in [options] if isinstance(options, Mapping) else list(options) if isinstance(options, (list, tuple)) else []:

@@ -1,10 +1,10 @@
 """Finds PostgreSQL's programs of a major version on this host, and their exact version.
 
-Programs follow the data (`of_data`): a server is started, rewound, copied and read with programs of its own version,
-also if `bin_dir` was not changed after an upgrade.
+The data decide which programs are used (`of_data`). A server is started, rewound, copied and read with the programs of its
+own version, even if `bin_dir` was not changed after an upgrade.
 
-No request names a place: the programs are looked for beside the configured directory, and where packages put them. They and
-their directory must belong to root or to the agent's user.
+A request cannot name a directory. The programs are searched beside the configured directory, and where packages install
+them. They and their directory must belong to root or to the agent's user.
 """
 
 import logging
@@ -30,7 +30,7 @@ _LIMIT = 5.0
 
 
 _found: dict[tuple[str, tuple[int, int], int], str] = {}
-"""Where the programs of a version are: configured place, state of the program there, version → directory."""
+"""The directory of the programs, by the configured directory, the `stamp` of its postgres, and the major version."""
 
 
 def of_data(instance: Instance) -> str:
@@ -57,7 +57,7 @@ def with_major(instance: Instance, major: int) -> Instance:
         elif found := find(configured, places(place, running or _major_in(place), major), major, until):
             _found[key] = found[0].section.bin_dir
             log.info(
-                'the programs of PostgreSQL %d are taken from "%s", for those in %s are of %s',
+                'the programs of PostgreSQL %d are taken from "%s", as those in %s are of %s',
                 major, _found[key], f'"{place}"' if place else "the search path", running or "no known version",
             )  # fmt: skip
     return instance.with_programs(_found.get(key, place))
@@ -133,9 +133,9 @@ def _trusted(program: Path) -> bool:
 
 
 def is_running(program: Path, pid: int) -> bool:
-    """Whether that process runs this very file, which a package may have replaced; True if that cannot be found out.
+    """Whether the process runs this file, and not one that a package has since replaced.
 
-    A script starts a program of its own choice.
+    Returns True if that is unknown, as for a script, which may start any program.
     """
     try:
         with open(program, "rb") as file:

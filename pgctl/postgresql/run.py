@@ -38,7 +38,7 @@ _GRACE = 3.0
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """What a program left behind: exit status (negative: the signal), and its last lines, both streams merged."""
+    """A program's exit status (negative for a signal), and the last lines of its merged stdout and stderr."""
 
     status: int
     lines: tuple[str, ...]
@@ -76,7 +76,7 @@ def with_c_locale(environment: Mapping[str, str]) -> dict[str, str]:
 def split(command: str) -> list[str]:
     """The words of an operator's command, as a shell would split it.
 
-    Raises ServerError, which tells only the first word: the others may be secret.
+    Raises ServerError. The message shows only the first word, as the others may be secret.
     """
     try:
         return shlex.split(command)
@@ -102,7 +102,7 @@ def run(
     name = os.path.basename(command[0])
 
     def rest() -> float:
-        """Seconds until the next look. Raises ServerError if the program has to end."""
+        """Seconds until the next check. Raises ServerError if the program has to end."""
         if cancelled():
             raise ServerError(f"{name} was cancelled")
         left = _SLICE if deadline is None else deadline - clock.now()
@@ -151,7 +151,7 @@ def _lines(child: Program, fd: int, rest: Callable[[], float]) -> Iterator[str]:
 
 
 def ends_within(child: Program, seconds: float) -> bool:
-    """Whether a program ends so soon; waits for it."""
+    """Waits up to `seconds` for the program, and returns whether it has ended."""
     with suppress(subprocess.TimeoutExpired):
         child.wait(seconds)
     return child.returncode is not None
@@ -185,7 +185,7 @@ def kill(child: Program) -> bool:
 
 
 _DETACH = '"$@" </dev/null >>"$0" 2>&1 & echo $!'
-"""The shell starts the program, prints its pid and is gone: the program is then init's child."""
+"""The shell starts the program, prints its pid and exits, so the program becomes a child of init."""
 
 
 def detach(command: Sequence[str], output: Path, *, clock: Clock, environment: Mapping[str, str], until: Instant) -> int:

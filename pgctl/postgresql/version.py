@@ -1,7 +1,7 @@
-"""The features of each major version of PostgreSQL, as the first one that has them.
+"""The first major version of PostgreSQL that has each feature.
 
-What a server reports itself needs no number: a missing column, a parameter that waits for a restart. Versions are
-server_version_num (150018), majors are plain (15). Source: release notes of PostgreSQL 13 to 19.
+A feature that the server reports itself, such as a column or a pending restart, needs no entry. A version is a
+server_version_num (150018); a major is its first part (15). Source: release notes of PostgreSQL 13 to 19.
 """
 
 from pgctl.errors import ServerError

@@ -1,7 +1,8 @@
-"""A directory with results of pg_basebackup, each in a directory of its own: plain, or as tar files.
+"""A directory of backups made by pg_basebackup, each in its own subdirectory, in plain or tar format.
 
-The manifest is written last, so a backup without one is not complete; its time is when the backup ended, or later where it
-was copied since. Source: PostgreSQL 15, 77 Backup Manifest Format; pg_basebackup.
+pg_basebackup writes the manifest last, so a backup without one is incomplete. The manifest's modification time counts as the
+end of the backup; it is later if the backup was copied since. Source: PostgreSQL 15, 77 Backup Manifest Format;
+pg_basebackup.
 """
 
 import re
@@ -23,12 +24,12 @@ _IDENTIFIER = re.compile(r'"System-Identifier": (\d+)')
 _RANGE = re.compile(r'"Timeline": (\d+), "Start-LSN": "[^"]*", "End-LSN": "([^"]*)"')
 """The WAL that the backup needs to be consistent."""
 _UNPACKED_BY = {".lz4": "lz4", ".zst": "zstd"}
-"""tar has to be told, or does not know either in older versions; the others it sees by itself."""
+"""Programs that must be named to tar, as older versions know neither. tar detects the other formats itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class Directory(Source):
-    """`path` is on this host, or mounted here; `program` finds one of PostgreSQL's."""
+    """`path` is local or mounted on this host. `program` returns the path of a PostgreSQL program."""
 
     path: Path
     program: Callable[[str], str] = str
@@ -50,7 +51,7 @@ class Directory(Source):
             raise ServerError(
                 f'the backup "{found}" has tablespaces',
                 detail=", ".join(path.name for path in spaces),
-                hint="Restore it by hand: only pgBackRest and Barman know where these are to lie.",
+                hint="Restore it by hand: only pgBackRest and Barman know where to put them.",
             )
         if archives:
             parts = {path.name.partition(".")[0]: path for path in archives}
@@ -78,14 +79,14 @@ def _unpack(archive: Path, goal: Path) -> Sequence[str]:
 
 
 def _installed(program: str, needed_by: Path) -> str:
-    """Raises ServerError where it is not: before anything is touched."""
+    """Returns `program`. Raises ServerError if it is not installed, so that the restore fails before it changes anything."""
     if shutil.which(program) is None:
         raise ServerError(f'"{needed_by}" needs {program}, which is not installed here', hint="Install it on this host.")
     return program
 
 
 def _read(place: Path) -> Iterator[Backup]:
-    """The backup in this directory, if it is one, and whole. Raises OSError, ServerError."""
+    """Yields the backup in this directory, if there is a complete one. Raises OSError, ServerError."""
     manifest = place / incremental.MANIFEST
     text = files.read_text(manifest) if place.is_dir() else None
     ranges = _RANGE.findall(text or "")
@@ -93,6 +94,6 @@ def _read(place: Path) -> Iterator[Backup]:
         return
     timeline, end = ranges[-1]
     size = sum(map(int, _SIZE.findall(text))) if links == (place,) else incremental.size(links)
-    # From PostgreSQL 17 on the manifest tells the cluster.
+    # From PostgreSQL 17 on the manifest has the system identifier.
     identifier = found[1] if (found := _IDENTIFIER.search(text)) else incremental.identifier(place)
     yield Backup(place.name, manifest.stat().st_mtime, int(timeline), lsns.parse(end), size, identifier)

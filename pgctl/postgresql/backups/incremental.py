@@ -1,4 +1,4 @@
-"""Incremental backups: one has only what changed since another, and pg_combinebackup makes a whole one of all of them.
+"""Incremental backups. Each holds the changes since an earlier backup; pg_combinebackup combines them into a full one.
 
 Source: PostgreSQL 17, 25.3.3 Making an Incremental Backup; pg_combinebackup.
 """
@@ -18,10 +18,10 @@ _SINCE = re.compile(r"^INCREMENTAL FROM LSN: (\S+)\nINCREMENTAL FROM TLI: (\d+)"
 
 
 def chain(place: Path, manifest: str) -> tuple[Path, ...]:
-    """What makes the backup in this directory whole: a full one, and each incremental one after it, this one last.
+    """The backups needed to restore the one in `place`: a full one, then each incremental one, ending with `place`.
 
-    All lie beside each other. Empty where one is missing, or where they are tar files, which pg_combinebackup does not read.
-    Raises OSError, ServerError.
+    All must be in the same parent directory. The result is empty if one is missing, or if they are tar files, which
+    pg_combinebackup cannot read. Raises OSError, ServerError.
     """
     if not _PART.search(manifest):
         return (place,)
@@ -29,7 +29,7 @@ def chain(place: Path, manifest: str) -> tuple[Path, ...]:
     by_start: dict[tuple[str, ...], Path] = {}
     for path in sorted(place.parent.iterdir()):
         text = _label(path) if (path / MANIFEST).is_file() else ""
-        # Of two that began at the same place the full one counts: it was made of the other.
+        # If two backups start at the same position, the full one wins: it was combined from the other.
         start = _START.search(text)
         if start and identifier(path) == cluster and (start.groups() not in by_start or not _SINCE.search(text)):
             by_start[start.groups()] = path
@@ -43,7 +43,7 @@ def chain(place: Path, manifest: str) -> tuple[Path, ...]:
 
 
 def size(links: tuple[Path, ...]) -> int:
-    """Bytes of the whole backup. A file of which the last one has only some blocks counts as in the one before."""
+    """The size of the combined backup in bytes. A partial file counts with at least its size in the previous backup."""
     sizes: dict[str, int] = {}
     for place in links:
         former, sizes = sizes, {}

@@ -20,9 +20,9 @@ _OURS = frozenset({"command", "no_params", "keep_data", "no_leader"})
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """The words of a replica method's command. `program` is the call up to the program itself, with a sudo or ssh before it.
+    """A replica method's command, split into words. `program` includes a sudo or ssh before the program's name.
 
-    `options`: each with its value, as `--name=value`. The first of `arguments` is the verb.
+    Each of `options` has the form `--name=value`. The first of `arguments` is the subcommand.
     """
 
     program: tuple[str, ...]
@@ -30,14 +30,14 @@ class Command:
     arguments: tuple[str, ...]
 
     def options_in(self, names: Collection[str], *, others: bool = False) -> list[str]:
-        """The options of these names, or all `others`."""
+        """The options with these names; with `others`, all the other options."""
         return [option for option in self.options if (option.lstrip("-").partition("=")[0] in names) is not others]
 
 
 def _split(section: Mapping[str, object], program: str, verbs: Collection[str], flags: Collection[str]) -> Command | None:
-    """None where the section's command does not call `program` with one of these verbs: a user or a host may have its name.
+    """Splits the section's command. Returns None unless it calls `program` with one of `verbs`.
 
-    `flags`: options of it that have no value.
+    The name alone is not enough, as a user or a host may have the same one. `flags` are the options that take no value.
     """
     words = run.split(str(section.get("command") or ""))
     for at in (place for place, word in enumerate(words, 1) if PurePath(word).name == program):
@@ -49,7 +49,7 @@ def _split(section: Mapping[str, object], program: str, verbs: Collection[str], 
 
 
 def _options(words: list[str], verbs: Collection[str], flags: Collection[str]) -> tuple[list[str], list[str]]:
-    """The options, and what else there is."""
+    """Separates the options from the arguments."""
     options: list[str] = []
     arguments: list[str] = []
     while words:
@@ -67,12 +67,12 @@ def _options(words: list[str], verbs: Collection[str], flags: Collection[str]) -
 
 _PGBACKREST_FLAGS = frozenset({"delta", "no-delta", "force", "link-all", "no-link-all", "archive-async", "no-online"})
 _PGBACKREST_GENERAL = ("stanza", "config", "repo", "log-path", "lock-path", "log-level")
-"""What names of options begin with that every command of pgBackRest takes."""
+"""Prefixes of the options that every pgBackRest command accepts."""
 _PGBACKREST_CHOSEN_HERE = frozenset({
     "set", "type", "target", "target-action", "target-exclusive", "target-timeline", "delta", "force", "pg1-path",
     "archive-mode", "link-all", "no-link-all", "link-map",
 })  # fmt: skip
-"""Links too: where they led, there lie the files of today."""
+"""Options that the agent drops or sets itself. Links are among them, as they would lead to the current data's files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,11 +87,11 @@ class PgBackRest(Source):
         lines = ask([*self.words.program, *general, "--output=json", "info"])
         found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
         if found is None:
-            raise ServerError("pgBackRest does not tell its backups", detail="; ".join(lines[-3:]))
+            raise ServerError("pgBackRest did not list its backups", detail="; ".join(lines[-3:]))
         return tuple(backup for stanza in json_values.rows(found) for backup in _of_stanza(stanza))
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
-        """`standby` has it write the restore_command that goes with this backup."""
+        """With --type=standby pgBackRest writes the restore_command that goes with this backup."""
         words = [*self.words.program, *self.words.options_in(_PGBACKREST_CHOSEN_HERE, others=True)]
         return ([*words, f"--set={backup.label}", "--type=standby", f"--pg1-path={place}", "restore"],)
 
@@ -109,7 +109,7 @@ def _of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
         end, ended = json_values.text(part["lsn"].get("stop")), json_values.integer(part["timestamp"].get("stop"))
         if label and segment and end and ended and not json_values.flag(row.get("error")):
             identifier, size = identifiers.get(part["database"].get("id")), json_values.number(part["info"].get("size"))
-            # It tells whole seconds.
+            # pgBackRest reports whole seconds.
             yield Backup(label, ended + 1, int(segment[:8], 16), lsns.parse(end), size, str(identifier or ""))
 
 
@@ -128,7 +128,7 @@ _BARMAN_CHOSEN_HERE = frozenset({
 
 @dataclass(frozen=True, slots=True)
 class Barman(Source):
-    """`server` is its name there."""
+    """`server` is the name under which Barman knows the cluster."""
 
     words: Command
     server: str
@@ -138,7 +138,7 @@ class Barman(Source):
 
     @property
     def restore_command(self) -> str:
-        """Differs from Barman's own command, which needs sudo, and its configuration in the usual place."""
+        """Replaces the command that Barman writes, which needs sudo and Barman's configuration in the default place."""
         return f"{shlex.join([*self._program, 'get-wal', self.server])} %f > %p"
 
     def backups(self, ask: Ask) -> tuple[Backup, ...]:
@@ -162,11 +162,11 @@ class Barman(Source):
         for found in map(json_values.fields, map(json_values.load, lines)):
             if self.server in found:
                 return found[self.server]
-        raise ServerError("Barman does not tell its backups", detail="; ".join(lines[-3:]))
+        raise ServerError("Barman did not list its backups", detail="; ".join(lines[-3:]))
 
 
 def barman(section: Mapping[str, object]) -> Barman | None:
-    """Its command ends with the server's name, a backup and a directory, of which only the first counts."""
+    """Reads a Barman command. It ends with a server name, a backup and a directory; only the server name is used."""
     words = _split(section, "barman", ("recover", "restore"), _BARMAN_FLAGS)
     return Barman(words, words.arguments[1]) if words is not None and len(words.arguments) > 1 else None
 
@@ -179,4 +179,4 @@ def _read(label: str, shown: object) -> Iterator[Backup]:
         sizes = (about.get("cluster_size_bytes"), base.get("disk_usage_bytes"), base.get("backup_size_bytes"))
         size = next(filter(None, map(json_values.integer, sizes)), 0)  # the first is there from 3.11 on, the second before
         timeline, identifier = json_values.number(base.get("timeline")), str(about.get("system_id") or "")
-        yield Backup(label, ended + 1, timeline, lsns.parse(end), size, identifier)  # it tells whole seconds
+        yield Backup(label, ended + 1, timeline, lsns.parse(end), size, identifier)  # Barman reports whole seconds

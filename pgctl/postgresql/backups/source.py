@@ -11,15 +11,15 @@ Ask = Callable[[Sequence[str]], tuple[str, ...]]
 
 
 class Source(Protocol):
-    """Where base backups are; `str` names it for people."""
+    """An archive of base backups. `str()` gives its name for messages."""
 
     @property
     def restore_command(self) -> str:
-        """The restore_command for the WAL of its backups; empty: the restore writes one, or the configured one counts."""
+        """The restore_command for these backups. If empty, the one written by the restore or the configured one applies."""
         return ""
 
     def backups(self, ask: Ask) -> tuple[Backup, ...]:
         """The complete backups. Raises ServerError."""
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
-        """The commands that fill the empty directory `place` with it. Raises ServerError where it cannot be done."""
+        """The commands that restore the backup into the empty directory `place`. Raises ServerError if it cannot."""

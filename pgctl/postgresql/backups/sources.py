@@ -12,9 +12,9 @@ _PROGRAMS: tuple[Callable[[Mapping[str, object]], Source | None], ...] = (progra
 
 
 def configured(options: Options, program: Callable[[str], str] = str) -> Source | None:
-    """The first one. A method counts also where `create_replica_methods` does not name it. `program` finds PostgreSQL's.
+    """The first configured archive, or None. A method counts even if `create_replica_methods` does not list it.
 
-    Raises ServerError.
+    `program` returns the path of a PostgreSQL program. Raises ServerError.
     """
     if directory := options.section.get("backup_directory"):
         return Directory(Path(str(directory)), program)

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""The server's configuration files: where they are, what they contain, and how they are written."""

@@ -1,6 +1,6 @@
 """Writes the files of a data directory for a `ServerConfig`: `text` makes the texts, `files` writes them.
 
-Order: first everything that a server reads only when told to; the signal file last, but before any start.
+Files that the server reads only on a reload are written first. The signal file is written last, before any start.
 """
 
 import logging
@@ -28,7 +28,7 @@ _UPSTREAM = ("primary_conninfo", "primary_slot_name")
 def write(
     instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None, *, own: str | None = None
 ) -> bool:
-    """True if any file changed. Raises ServerError.
+    """Writes all files, and returns True if any changed. Raises ServerError.
 
     `recovery` is for a data directory restored from a backup: its settings replace those made from `conf`, and signal files
     and postgresql.auto.conf stay as the restore made them.
@@ -61,7 +61,7 @@ def apart_from_upstream(instance: Instance) -> str:
 
 
 def signals(instance: Instance, *, standby: bool) -> bool:
-    """Creates standby.signal exactly for a standby, and removes recovery.signal."""
+    """Creates standby.signal for a standby and removes it otherwise. Always removes recovery.signal."""
     signal = instance.data_dir / "standby.signal"
     changed = files.remove_if_there(instance.data_dir / "recovery.signal")
     if standby:
@@ -71,7 +71,7 @@ def signals(instance: Instance, *, standby: bool) -> bool:
 
 
 def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None) -> dict[str, str]:
-    """All settings that postgresql.conf has after the operator's own file, which they override."""
+    """The settings that follow the operator's own file in postgresql.conf, and so override it."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
     wanted = parameters.wanted(instance, conf, major)
     wanted["hba_file"] = str(paths.lines(instance, "hba"))
@@ -90,13 +90,13 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
 
 
 def restore_command(instance: Instance) -> str:
-    """The configured one; empty without one. Raises ServerError."""
+    """The configured restore_command; empty if there is none. Raises ServerError."""
     major = files.known_major(instance.data_dir)
     return _restore_command(instance, config_text.recovery_settings(instance, ServerConfig(), major))
 
 
 def _restore_command(instance: Instance, recovery: Mapping[str, str]) -> str:
-    """The one in the settings, or else in the operator's own file."""
+    """The restore_command from `recovery`, or else from the operator's own file."""
     found = own_file.values(paths.main(instance).parent / paths.included(instance)) | dict(recovery)
     return found.get("restore_command", "")
 
@@ -133,7 +133,7 @@ def _lines(instance: Instance, conf: ServerConfig, kind: str) -> bool:
 
 
 def keep_hba(instance: Instance) -> None:
-    """Keeps the pg_hba.conf that the server has just taken, as the server itself does until it stops. Never raises."""
+    """Saves a copy of the pg_hba.conf that the server has just accepted, as a fallback for a later start. Never raises."""
     path = paths.lines(instance, "hba")
     try:
         if (text := files.read_text(path)) is not None and text.startswith(config_text.HEAD):
@@ -143,7 +143,7 @@ def keep_hba(instance: Instance) -> None:
 
 
 def restore_hba(instance: Instance) -> bool:
-    """Replaces our pg_hba.conf by the last one that the server took; False if there is no other."""
+    """Replaces our pg_hba.conf with the last one that the server accepted. Returns False if there is no other."""
     path = paths.lines(instance, "hba")
     last, text = files.read_text(path.with_name(_LAST_HBA)), files.read_text(path) or ""
     if last is None or not text.startswith(config_text.HEAD):
@@ -152,7 +152,7 @@ def restore_hba(instance: Instance) -> bool:
 
 
 def _auto_conf(instance: Instance, conf: ServerConfig) -> bool:
-    """Removes what ALTER SYSTEM wrote for parameters that the agent decides on."""
+    """Removes ALTER SYSTEM's lines for the parameters that the agent manages."""
     path = instance.data_dir / "postgresql.auto.conf"
     managed = parameters.RECOVERY if conf.sync_names is None else {*parameters.RECOVERY, "synchronous_standby_names"}
     kept, removed = config_text.without_settings(files.read_text(path) or "", managed)
@@ -163,7 +163,7 @@ def _auto_conf(instance: Instance, conf: ServerConfig) -> bool:
 
 
 def _pass_file(instance: Instance, conf: ServerConfig) -> bool:
-    """The walreceiver's password. A change needs no reload, as every new connection reads the file."""
+    """Writes the walreceiver's password file. Returns False, as a change needs no reload: each connection reads the file."""
     if conf.upstream is None or not conf.standby:
         return False
     role = instance.section.replication

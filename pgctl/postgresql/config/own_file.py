@@ -1,4 +1,4 @@
-"""The operator's own postgresql.conf, with all that it includes, as lines with their places. Changes nothing.
+"""Reads the operator's own postgresql.conf and the files that it includes, line by line. Changes nothing.
 
 Source: PostgreSQL 15, 20.1.5 Managing Configuration File Contents; guc-file.l.
 """
@@ -23,7 +23,7 @@ _ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
 
 class Line(NamedTuple):
-    """A line as written in its file, if it is in one; `fault`: why the file that it includes cannot be read."""
+    """One line of a configuration, with its file and number if it has them. `fault` says why an include failed."""
 
     text: str
     path: Path = Path()
@@ -33,7 +33,7 @@ class Line(NamedTuple):
     fault: str = ""
 
     def rejected(self, reason: str, used: str = "") -> RejectedParameter:
-        """The line as a rejected setting; a line without meaning is known by its first word."""
+        """The line as a rejected parameter. A line that cannot be parsed is named by its first word."""
         name, _, rest = self.text.strip().partition(" ")
         place = f', in "{self.path}" line {self.number}' if self.number else ""
         return RejectedParameter(self.name or name, self.value if self.name else rest.strip(), f"{reason}{place}", used)
@@ -53,7 +53,7 @@ def lines(path: Path, depth: int = 0) -> Iterator[Line]:
 
 
 def read_line(written: str, path: Path, number: int) -> Line:
-    """A line by itself, also one that holds no setting."""
+    """Parses one line. `name` is empty if it holds no setting."""
     match = _ASSIGNMENT.match(written)
     name, value = (match[1].lower(), _unquoted(match[2])) if match else ("", "")
     return Line(written, path, number, name, value)
@@ -97,7 +97,7 @@ def _unescaped(match: re.Match[str]) -> str:
 
 
 def replacement(rejected: RejectedParameter) -> str:
-    """The line that replaces one that the server cannot take."""
+    """The line to write instead of a rejected one; empty to leave it out."""
     return config_text.assignments({rejected.name: rejected.used}).strip() if rejected.used else ""
 
 
@@ -107,7 +107,7 @@ def text(of: Sequence[Line], instead: Mapping[int, str]) -> str:
 
 
 def faults(output: Sequence[str], of: Sequence[Line], left: Sequence[int]) -> dict[int, RejectedParameter]:
-    """Index of a line of `text` → the server's message about it. `left`: the lines that are still as written."""
+    """Matches the server's messages to the lines of `text`, by index. `left` lists the lines that are still in it."""
     found = {}
     for message in output:
         if (place := _PLACE.search(message)) and (index := int(place[1]) - 1) in left:

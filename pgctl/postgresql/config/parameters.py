@@ -20,15 +20,17 @@ RECOVERY = (
 )  # fmt: skip
 """Recovery settings. In `parameters` they count as if they were in `recovery_conf`."""
 _DEFAULTS = {"wal_retrieve_retry_interval": "1s"}
-"""Where PostgreSQL's own default does not suit: a standby whose attempt to stream fails, because its slot is busy or its
-new primary not ready, waits for so long before the next. Five seconds would hold up synchronous commits for as long.
+"""Overrides of PostgreSQL's defaults.
+
+A standby waits for wal_retrieve_retry_interval after a failed attempt to stream, as when its slot is busy or its new primary
+is not ready. The default of five seconds would delay synchronous commits by as much.
 """
 _ELSEWHERE = frozenset({"wal_keep_segments", "hba_file", "ident_file", "config_file", "data_directory"})
 NOT_FOR_STANDBYS = frozenset({"primary_conninfo", "primary_slot_name", "trigger_file", "standby_mode"})
 
 
 def managed(instance: Instance, major: int) -> dict[str, str]:
-    """The managed parameters of this server's command line; an unacceptable value gives the version's default."""
+    """The managed parameters for the server's command line. An invalid value is replaced by the version's default."""
     configured = instance.options.parameters
     command_line = {
         "listen_addresses": ",".join(instance.section.listen_hosts),
@@ -86,7 +88,7 @@ def as_text(value: object) -> str:
 
 
 def raised_to_control_data(command_line: Mapping[str, str], control: ControlData | None) -> dict[str, str]:
-    """`command_line` with each parameter that must not be below the primary's raised to the value in pg_control."""
+    """Raises each parameter that must not be lower than on the primary to its value in pg_control."""
     known = dict(control.settings) if control else {}
     result = dict(command_line)
     for name in managed_parameters.NOT_BELOW_PRIMARY:

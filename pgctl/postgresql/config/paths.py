@@ -1,7 +1,7 @@
 """Finds a server's configuration files, so that the agent writes the ones that the server uses. Changes nothing.
 
-An adopted server, such as Debian's, may have them outside its data directory. They stay there: a reload reads only the files
-of the last start, and other files of the operator are beside them. Source: PostgreSQL 15, 20.2 File Locations.
+An adopted server, such as Debian's, may have them outside its data directory. They stay there, because a reload reads only
+the files of the last start, and the operator may have other files beside them. Source: PostgreSQL 15, 20.2 File Locations.
 """
 
 import os
@@ -25,7 +25,7 @@ def main(instance: Instance) -> Path:
 
 
 def base(instance: Instance) -> Path:
-    """The operator's own postgresql.conf under its new name, when ours replaces it."""
+    """The path to which the operator's own postgresql.conf moves when ours replaces it."""
     return main(instance).with_name(f"{instance.options.config_base_name}.base.conf")
 
 
@@ -46,7 +46,7 @@ def lines(instance: Instance, kind: str) -> Path:
 
 
 def is_operators(instance: Instance, kind: str) -> bool:
-    """Whether the settings name a file of the operator's as hba_file or ident_file, and not ours."""
+    """Whether hba_file or ident_file in the settings names the operator's file instead of ours."""
     configured = instance.options.parameters.get(f"{kind}_file")
     directory = main(instance).parent
     return bool(configured) and os.path.realpath(directory / str(configured)) != os.path.realpath(

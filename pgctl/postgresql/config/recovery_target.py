@@ -1,7 +1,7 @@
-"""Marks data of an earlier moment by a file in the data directory.
+"""The file `recovery.target`, which marks data that were restored to an earlier moment.
 
-A standby's configuration depends on it: after every start of server, agent or host the server gets no WAL from anywhere, and
-stays at that moment. A promotion removes the mark.
+While it exists, a standby is configured without any source of WAL. So it stays at that moment after every restart of the
+server, the agent or the host. A promotion removes the file.
 """
 
 import json
@@ -19,7 +19,7 @@ ALONE = {
     "archive_cleanup_command": "",
     "recovery_min_apply_delay": "0",
 }
-"""The recovery settings of a standby that must not go further."""
+"""Recovery settings that cut a standby off from every source of WAL."""
 
 
 def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
@@ -29,7 +29,7 @@ def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
 
 
 def moment(data_dir: Path) -> str:
-    """The moment in ISO 8601; empty for today's data. Raises ServerError."""
+    """The moment in ISO 8601; empty if the data are not marked. Raises ServerError."""
     return json_values.text(_read(data_dir).get("to")) or ""
 
 

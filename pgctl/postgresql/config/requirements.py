@@ -1,4 +1,4 @@
-"""What the parameters must fit on this host: the slots in the data directory, and the installed libraries.
+"""Checks the parameters against this host: the slots in the data directory, and the installed libraries.
 
 A server does not start with fewer slots than it has, with a logical slot below wal_level `logical`, or without a library
 that it has to load. Source: PostgreSQL 15, slot.c (RestoreSlotFromDisk), dfmgr.c (expand_dynamic_library_name).
@@ -13,7 +13,7 @@ from pgctl.model.values import managed_parameters
 from pgctl.postgresql.options import Options
 
 _DATABASE = 16 + 64
-"""Where a slot's file has its database, 0 for a physical slot: after the file's head and the slot's name."""
+"""The offset of the database's OID in a slot's state file, after the header and the name. It is 0 for a physical slot."""
 PRELOADED = ("shared_preload_libraries", "session_preload_libraries")
 
 
@@ -33,7 +33,7 @@ def unmet_by_slots(data_dir: Path, options: Options) -> tuple[RejectedParameter,
 
 
 def _slots(data_dir: Path) -> list[tuple[str, bool]]:
-    """Name, and whether it is logical, of each slot whose file can be read."""
+    """The name of each slot with a readable state file, and whether the slot is logical."""
     found = []
     for path in sorted(data_dir.glob("pg_replslot/*/state")):
         try:
@@ -47,7 +47,7 @@ def _slots(data_dir: Path) -> list[tuple[str, bool]]:
 
 
 def missing_libraries(options: Options, search: Iterable[str], library_dir: str) -> tuple[RejectedParameter, ...]:
-    """Lists of libraries to load of which some are missing, without those. `search`: dynamic_library_path."""
+    """The preload parameters with a missing library; `used` lists the others. `search` is dynamic_library_path."""
     found = []
     for parameter in PRELOADED:
         value = str(options.parameters.get(parameter) or "")

@@ -1,7 +1,7 @@
-"""The copy of the cluster's settings beside the data: `/config` as last read, for a store that loses everything.
+"""A copy of the cluster's settings (`/config`) in the data directory, in case the store loses them.
 
-Patroni has the same file, so either program can take over from the other. Cloned or restored data bring the file of their
-source, maybe of another cluster: it is then removed.
+Patroni keeps the same file, so either program can take over from the other. Cloned or restored data contain the file of
+their source, which may be another cluster, so it is removed from them.
 """
 
 import logging
@@ -31,9 +31,9 @@ def read(data_dir: Path) -> Mapping[str, object] | None:
 
 
 def written_at(data_dir: Path) -> float | None:
-    """Since when the copy has been as it is, in seconds since 1970; None if unknown, or if another program wrote it.
+    """When the copy last changed, in seconds since 1970; None if unknown, or if another program wrote it.
 
-    It has a file of its own, as a backup restored by hand gives all files a new time.
+    The time is kept in a separate file, because restoring a backup by hand changes the time of all files.
     """
     try:
         text, record = files.read_text(data_dir / _NAME), files.read_text(data_dir / _TIME)
@@ -46,7 +46,7 @@ def written_at(data_dir: Path) -> float | None:
 def write(data_dir: Path, settings: Mapping[str, object]) -> None:
     """Replaces the file if it differs. A failed write is only logged.
 
-    An unusable value is replaced by the one before it, which so stays in force for the next agent too.
+    An invalid value is replaced by the previous one, so that this stays in force for the next agent too.
     """
     settings = settings_table.usable(settings, read(data_dir) or {})
     text = cluster_documents.write_config(settings)

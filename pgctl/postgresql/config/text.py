@@ -33,7 +33,7 @@ def assignments(settings: Mapping[str, str]) -> str:
 
 
 def main_file(include: str, own: str | None, wanted: Mapping[str, str]) -> str:
-    """postgresql.conf: the operator's own file, or `own` instead of it, and then what overrides it."""
+    """The text of postgresql.conf: the include, or the text `own` in its place, followed by the overriding settings."""
     first = f"include {quoted(include)}\n" if own is None else f"# {include}, without what the server cannot take:\n{own}"
     return f"{HEAD}{first}\n{assignments(wanted)}"
 
@@ -44,7 +44,7 @@ def lines_file(lines: Iterable[str]) -> str:
 
 
 def hba_for_roles(lines: Iterable[str], roles: Iterable[str]) -> tuple[str, ...]:
-    """The lines that let in only these roles."""
+    """The lines of pg_hba.conf, restricted to these roles."""
     known, found = set(roles), []
     for match in filter(None, map(_HBA_LINE.match, lines)):
         users = {user.strip('"') for user in match["users"].split(",")}
@@ -54,7 +54,7 @@ def hba_for_roles(lines: Iterable[str], roles: Iterable[str]) -> tuple[str, ...]
 
 
 def recovery_settings(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
-    """A standby's recovery settings, sorted; a primary keeps only the archive's commands, harmless there and ready."""
+    """The recovery settings, sorted. A primary gets no upstream, but keeps the archive's commands, which it ignores."""
     configured = {name: value for name, value in instance.options.parameters.items() if name in parameters.RECOVERY}
     configured |= {name.lower(): value for name, value in instance.options.recovery_conf.items()}
     result = {

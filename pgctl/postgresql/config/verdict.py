@@ -1,7 +1,7 @@
-"""What PostgreSQL says of a configuration, as values. Pure: `process.parameter_check` asks.
+"""Parses PostgreSQL's messages about a configuration. Pure; `process.parameter_check` runs the program.
 
-PostgreSQL's own answer needs no table of ours, and is right for every version, unit, enumeration and list. Source:
-PostgreSQL 15, guc-file.l (ProcessConfigFileInternal), guc.c (parse_and_validate_value).
+Asking PostgreSQL saves a table of parameters, and is right for every version, unit, enumeration and list. Source: PostgreSQL
+15, guc-file.l (ProcessConfigFileInternal), guc.c (parse_and_validate_value).
 """
 
 import re
@@ -29,7 +29,7 @@ _LIKENESS = 0.8
 
 
 def misread(section: Mapping[str, object], *, managed: bool) -> tuple[RejectedParameter, ...]:
-    """Faults that need no question: values that are no texts, and managed parameters below what a cluster needs."""
+    """Faults found without PostgreSQL: nested values, invalid names, and managed parameters below a cluster's minimum."""
     apart = [
         RejectedParameter(name, _flow(value), "YAML took it apart: write the value in quotes")
         for name, value in section.items()
@@ -60,7 +60,7 @@ def includes(options: Options) -> tuple[RejectedParameter, ...]:
 
 
 def sections(options: Options) -> dict[str, Mapping[str, object]]:
-    """Each set of parameters by itself, as one name may have different values in them."""
+    """The sets of parameters, kept apart because a parameter may have a different value in each."""
     return {"parameters": options.parameters, "recovery_conf": options.recovery_conf, **options.role_parameters}
 
 
@@ -97,7 +97,7 @@ def read(output: Iterable[str], asked: Mapping[str, str]) -> tuple[RejectedParam
 
 
 def _reason(text: str, name: str) -> str:
-    """The message without what a sentence about the parameter has said already."""
+    """The message without the parameter's name, which the caller shows already."""
     if text.startswith("unrecognized configuration parameter"):
         return UNKNOWN
     if text.startswith("invalid value for parameter"):
@@ -106,7 +106,7 @@ def _reason(text: str, name: str) -> str:
 
 
 def _bound(text: str) -> str:
-    """The end of the range that is nearest to the value; a bare number is in the parameter's own unit."""
+    """The limit of the valid range that is nearest to the value, in the parameter's base unit; empty for other messages."""
     found = _RANGE.search(text)
     if found is None:
         return ""
@@ -130,7 +130,7 @@ def with_suggestions(rejected: Iterable[RejectedParameter], known: Collection[st
 
 
 def corrected(section: Mapping[str, object], rejected: Iterable[RejectedParameter]) -> dict[str, object]:
-    """A section with replaced values, and without those that are left out."""
+    """The section with each rejected value replaced, or dropped if it has no replacement."""
     instead = {each.name: each.used for each in rejected}
     return {name: value for name, value in {**section, **instead}.items() if instead.get(name) != ""}
 
@@ -151,7 +151,7 @@ def _plain(value: object) -> bool:
 
 
 def _flow(value: object) -> str:
-    """A value that YAML took apart, about as it was written."""
+    """A value that YAML parsed as a mapping or a list, roughly as it was written."""
     if isinstance(value, Mapping):
         return ", ".join(f"{name}: {'' if inner is None else inner}".strip() for name, inner in value.items())
     return ", ".join(map(_flow, value)) if isinstance(value, (list, tuple)) else str(value)

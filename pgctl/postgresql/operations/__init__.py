@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""Long operations on the data directory: bootstrap, clone, rewind, promotion, restore and removal."""

@@ -1,4 +1,4 @@
-"""Makes a new cluster: initdb or the operator's method, roles, the operator's script, a start as configured.
+"""Makes a new cluster: runs initdb or the operator's method, creates the roles, runs post_bootstrap, and starts the server.
 
 The caller cleans up after a failure. Source: PostgreSQL 15, initdb.
 """
@@ -26,12 +26,12 @@ log = logging.getLogger(__name__)
 _FORBIDDEN = frozenset({"pgdata", "nosync", "no-sync", "pwfile", "sync-only", "version"})
 _NOT_PASSED = frozenset({"command", "no_params", "keep_existing_recovery_conf", "recovery_conf", "scope", "datadir"})
 _PASSWORDS = ("local all all md5", "host all all samehost md5")
-"""The lines of pg_hba.conf if a restored cluster has none: without any the server does not start."""
+"""The default pg_hba.conf for a restored cluster, as a server does not start with an empty one."""
 _ROLES = 60.0
 
 
 def method_of(section: BootstrapSection) -> Mapping[str, object] | None:
-    """The custom method's own keys; None for initdb, which an unknown method falls back to."""
+    """The section of the custom method; None for initdb. An unknown method falls back to initdb."""
     method = section.methods.get(section.method)
     return method if section.method != "initdb" and method is not None and method.get("command") else None
 
@@ -61,7 +61,7 @@ def _restore(instance: Instance, name: str, method: Mapping[str, object]) -> Non
 
 
 def _recovery(method: Mapping[str, object]) -> dict[str, str] | None:
-    """The method's settings for the recovery of what it restores; None: it has none, and the cluster's count."""
+    """The method's recovery settings; None if it has none, and the cluster's apply."""
     found = {name: parameters.as_text(value) for name, value in json_values.fields(method.get("recovery_conf")).items()}
     return found if found or pg_options.is_on(method, "keep_existing_recovery_conf") else None
 
@@ -132,7 +132,10 @@ def _append_hba(instance: Instance, section: BootstrapSection) -> None:
 
 
 def _set_up(instance: Instance, section: BootstrapSection, host: str) -> None:
-    """Roles, and the operator's script between them: it may create the one that replicates. Raises ServerError."""
+    """Creates the superuser, runs post_bootstrap, then creates the other roles. Raises ServerError.
+
+    The script runs in between because it may create the replication role.
+    """
     deadline = instance.after(_ROLES)
     with connection.local(instance, "bootstrap", deadline, host=host) as conn:
         conn.keep_unlogged(deadline)
@@ -158,7 +161,7 @@ def _script(instance: Instance, section: BootstrapSection, host: str) -> None:
 
 
 def set_aside(instance: Instance) -> None:
-    """Ends and renames what a failed bootstrap left. An error here is only logged: that of the bootstrap matters more."""
+    """Kills the server of a failed bootstrap and renames its data. Errors are only logged, as the first one matters more."""
     try:
         postmasters.kill_tree(instance, postmasters.find(instance))
         data_removal.set_aside(instance.data_dir)

@@ -1,6 +1,6 @@
 """Fills an empty data directory with a copy of another server: pg_basebackup, or the operator's methods in turn.
 
-Touches only a directory that was empty, or that is to be replaced; after a failure removes only what came since.
+The directory must be empty, or its data are to be replaced. After a failure only the new files are removed.
 
 Source: PostgreSQL 15, pg_basebackup.
 """
@@ -36,7 +36,7 @@ _NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
 
 
 def check_source(instance: Instance, source: Upstream | None, own: str) -> None:
-    """Raises NotBegun if that server cannot give a copy of our cluster now, or if the copy could not stream from it.
+    """Raises NotBegun if the source cannot be cloned now, or if the copy could not stream from it.
 
     `own`: see `timeline_history.identify`.
     """
@@ -61,9 +61,9 @@ def clone(
     *,
     in_haste: bool = False,
 ) -> None:
-    """See `Server.clone`; `methods` None: the section's own. Raises ServerError: the last one's, naming each that failed.
+    """See `Server.clone`. `methods` defaults to the configured ones. Raises ServerError with the failure of each method.
 
-    `in_haste`: when the copy is cancelled, its files are removed later, so that the caller need not wait.
+    With `in_haste` a cancelled clone leaves its files to be removed later, so that the caller need not wait.
     """
     failures: list[ServerError] = []
     instance = _with_programs_of(instance, source)
@@ -92,8 +92,9 @@ def clone(
 
 
 def _with_programs_of(instance: Instance, source: Upstream | None) -> Instance:
-    """The programs of the source's version, as the data here may have another one, or not exist yet. Raises NotBegun if
-    there are none.
+    """The instance with the programs of the source's version. Raises NotBegun if they are not installed.
+
+    The local data may have another version, or not exist yet.
     """
     if source is None:
         return instance
@@ -176,7 +177,7 @@ def _replication_role(instance: Instance, source: Upstream) -> Credentials:
 
 
 def _tablespaces(instance: Instance, source: Upstream) -> list[Path]:
-    """The places of the source's tablespaces, which the copy also uses; empty if the source does not say."""
+    """The locations of the source's tablespaces, which the copy uses too; empty if the query fails."""
     sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
     try:
         rows = connection.ask(instance, source, sql, None, instance.after(_SLOT_LIMIT))
@@ -191,7 +192,7 @@ def _escaped(path: Path) -> str:
 
 
 def basebackup_arguments(section: object, major: int) -> tuple[list[str], list[str]]:
-    """(arguments, names left out); a fast checkpoint unless configured otherwise: a spread one costs minutes."""
+    """The arguments, and the names left out. The checkpoint is fast by default, as a spread one takes minutes."""
     accepted, left_out = pg_options.arguments(section, _OURS)
     for argument in [one for one in accepted if one.startswith("--compress")]:
         if not (argument.startswith("--compress=server") and major >= version.SERVER_COMPRESSION):

@@ -1,4 +1,4 @@
-"""Temporary files with which PostgreSQL's programs log in, as every user can read a command line.
+"""Passes passwords to PostgreSQL's programs in temporary files, as every user can read a command line.
 
 Source: PostgreSQL 15, 34.16 The Password File and 34.17 The Connection Service File.
 """
@@ -12,9 +12,10 @@ from pgctl.postgresql import conninfo, files
 
 @contextmanager
 def files_for(hosts: Iterable[tuple[str, int]], role: Credentials) -> Iterator[dict[str, str]]:
-    """The variables that name a password file and a service file, both gone after the block. Raises ServerError.
+    """Yields environment variables that name a password file and a service file. Raises ServerError.
 
-    `conninfo.upstream_keywords` names the service where the role's key has a password: no variable of libpq holds that.
+    Both files exist only inside the block. The service file holds sslpassword, for which libpq has no variable;
+    `conninfo.upstream_keywords` refers to it.
     """
     with (
         files.memory_file(conninfo.passfile_text(hosts, role)) as passfile,

@@ -1,11 +1,11 @@
-"""Cleans up behind a data directory that is gone: the files in its tablespaces and its pg_wal elsewhere.
+"""Cleans up the tablespaces and the external pg_wal of a data directory that is gone.
 
-Only the data directory links there, so nothing else shows whose these files are; and a new copy needs the places empty. So
-the places are noted beside the data directory, and before a copy their files are moved away. They are not removed, as an
-operator may have moved the data directory by hand.
+Only the data directory's links show who owns these files, and a new copy needs the directories empty. So their locations are
+recorded beside the data directory, and the files are moved away before a copy. They are not deleted, as an operator may have
+moved the data directory by hand.
 
-Files that may be another server's are left alone. PostgreSQL gives a tablespace's directory of one version to one server,
-and a successor has made another directory; WAL names its cluster; and no running server may use the files.
+Files that may belong to another server are left alone. A tablespace's version directory belongs to one server, so it must
+still have the recorded inode. WAL must have the recorded system identifier. No running server may link to either.
 """
 
 import json
@@ -29,18 +29,18 @@ _SYSTEM_IDENTIFIER = slice(24, 32)
 
 
 class Places(NamedTuple):
-    """`tablespaces`: the directory of this server in each, with its inode."""
+    """`tablespaces` lists this server's directory in each tablespace, with its inode."""
 
     wal: str = ""
     cluster: str = ""
-    """The cluster whose WAL it is, by the WAL itself."""
+    """The system identifier found in the WAL."""
     tablespaces: tuple[tuple[str, int], ...] = ()
 
 
 def note(data_dir: Path) -> None:
-    """Writes down the places that the data directory links to, if they are new. A failure is only logged.
+    """Records the directories that the data directory links to, if they have changed. A failure is only logged.
 
-    Noted places whose files still exist stay in the note, as the data directory may be in the middle of its removal.
+    A recorded tablespace stays while its files exist, as the data directory may be half removed.
     """
     try:
         found, path = _places(data_dir), _record(data_dir)
@@ -50,13 +50,13 @@ def note(data_dir: Path) -> None:
         if found != before:
             files.write(path, json.dumps({**found._asdict(), "tablespaces": dict(found.tablespaces)}), 0o600)
     except (OSError, ServerError) as error:
-        log.debug("where tablespaces and pg_wal lie is not noted: %s", error)
+        log.debug("could not record the locations of tablespaces and pg_wal: %s", error)
 
 
 def clear(data_dir: Path, now: Wall) -> None:
-    """Moves away the files that the last data left outside, before new data. Raises ServerError.
+    """Moves away the external files of the previous data, before new data arrive. Raises ServerError.
 
-    The new WAL gets the place of the old, by a link.
+    A link makes the new data use the same WAL directory.
     """
     places = _read(_record(data_dir))
     with files.writing(data_dir):
@@ -107,15 +107,15 @@ def _cluster(wal: Path) -> str:
     for name in reversed(segments.names_in(wal)):
         with (wal / name).open("rb") as segment:
             found = int.from_bytes(segment.read(32)[_SYSTEM_IDENTIFIER], "little")
-        if found:  # one that is kept for later use may be empty
+        if found:  # a preallocated segment may be empty
             return str(found)
     return ""
 
 
 def _used(data_dir: Path) -> frozenset[Path]:
-    """Where the data directories of this host's running servers link to, and those that are kept beside this one.
+    """The directories that running servers on this host link to, or data directories that are kept beside this one.
 
-    A postmaster works in its data directory.
+    A postmaster's working directory is its data directory.
     """
     found: set[Path] = set()
     servers = (process for process in Path("/proc").glob("[0-9]*/cwd") if os.path.exists(process / "postmaster.pid"))
@@ -126,7 +126,7 @@ def _used(data_dir: Path) -> frozenset[Path]:
 
 
 def _move(path: Path, now: Wall) -> None:
-    """Moves it beside the tablespace's directory, or into that if it is a volume."""
+    """Moves the directory beside its tablespace, or renames it within the tablespace if that is a volume."""
     suffix = files.dated("left", now)
     beside = path.parent.with_name(f"{path.parent.name}.{suffix}")
     try:
@@ -136,4 +136,4 @@ def _move(path: Path, now: Wall) -> None:
         with suppress(OSError):
             beside.rmdir()
         goal = path.rename(path.with_name(f"{suffix}.{path.name}"))
-    log.warning('"%s" is left of data that is gone, and was moved to "%s": delete it if you do not need it', path, goal)
+    log.warning('"%s" belonged to data that is gone, and was moved to "%s": delete it if you do not need it', path, goal)

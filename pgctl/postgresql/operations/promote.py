@@ -1,17 +1,16 @@
-"""Promotes a standby, as fast as PostgreSQL can, and without a session: the server may have none left.
+"""Promotes a standby as fast as possible. It needs no session, as the server may have no connection left.
 
-The order is that of pg_ctl: a file, and a signal to the postmaster. It takes no time, yet a startup process that waits for
-WAL may sleep through it: it can have reset its latch before the order came, and then wakes only at
-wal_retrieve_retry_interval (5 s). A SIGHUP sets that latch, and costs a glance at its configuration files; so it is repeated
-until the server is out of recovery, which pg_control tells. Source: PostgreSQL 15, pg_ctl.c (do_promote), xlogrecovery.c
-(WaitForWALToBecomeAvailable, StartupRereadConfig).
+Like pg_ctl, it creates a file and signals the postmaster. A startup process that waits for WAL can miss that signal if it
+has just reset its latch, and then sleeps for wal_retrieve_retry_interval (5 s). A SIGHUP sets the latch and only makes it
+read its configuration. So SIGHUP is repeated until pg_control shows that recovery has ended. Source: PostgreSQL 15, pg_ctl.c
+(do_promote), xlogrecovery.c (WaitForWALToBecomeAvailable, StartupRereadConfig).
 
-The first checkpoint on the new timeline, without which no other server can be rewound with this one, PostgreSQL would
-spread over minutes; so it is ordered to hurry, and not waited for. Others may order it only from 15 on.
+pg_rewind cannot use this server before its first checkpoint on the new timeline, which PostgreSQL would spread over minutes.
+So an immediate checkpoint is requested, without waiting for it. The rewind role can request one only from version 15 on.
 
-With archiving, PostgreSQL renames the last file of the former timeline. If that timeline began in the same segment, a
-standby that lacks a part of what was before it cannot stream that any more. It gets it from the archive once the segment is
-complete, so we end the segment at once. Source: PostgreSQL 15, xlog.c (CleanupAfterArchiveRecovery), walsender.c
+With archiving, PostgreSQL renames the last segment of the previous timeline. If that timeline began in the same segment, a
+standby that lacks earlier WAL can no longer stream it. It gets that WAL from the archive once the segment is complete, so
+the segment is switched at once. Source: PostgreSQL 15, xlog.c (CleanupAfterArchiveRecovery), walsender.c
 (WalSndSegmentOpen).
 """
 

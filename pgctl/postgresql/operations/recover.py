@@ -1,9 +1,9 @@
-"""Replaces the data by that of an earlier moment: the last base backup before it, and the WAL up to it from the archive.
+"""Point-in-time recovery: replaces the data with the last base backup before a moment, and replays archived WAL up to it.
 
-The recovery is brought to its end, where no client can reach the server (`restored`); then it starts as a standby. If it
-paused at its target instead, it would hold the locks of transactions that were open at that moment, such as that of the DROP
-TABLE to be undone: the table could not be read. So the data gets a timeline of its own, of a number that the caller has
-claimed. It is archived only if this member is promoted some day.
+Recovery runs to its end while clients cannot connect (`restored`); then the server starts as a standby. If it paused at its
+target instead, it would hold the locks of the transactions open at that moment. The lock of a DROP TABLE to be undone would
+make that table unreadable. So the data get a new timeline, whose number the caller has claimed. That timeline is archived
+only if this member is promoted.
 
 Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive Backup; 27.4.2 Handling Query Conflicts.
 """
@@ -35,9 +35,10 @@ _COMMANDS = ("restore_command", "recovery_end_command")
 
 
 def restore(instance: Instance, wanted: Restore, reason: str) -> None:
-    """Replaces the data by the backup. Raises ServerError; the data is then as it was, or gone, and can be copied again.
+    """Replaces the data with the backup. Raises ServerError; the data are then unchanged, or gone and can be cloned again.
 
-    The old data is removed once the backup is here, or without room for both once its first files are.
+    The old data are removed when the backup is complete. If both do not fit on the disk, they are removed as soon as its
+    first files arrive.
     """
     data_dir = instance.data_dir
     with files.writing(data_dir), ExitStack() as at_the_end:
@@ -63,8 +64,9 @@ def restore(instance: Instance, wanted: Restore, reason: str) -> None:
 
 
 def settle_staged(data_dir: Path) -> None:
-    """Removes a backup that did not come to its end; if the data is still there, it has its tablespaces again. Raises
-    OSError.
+    """Removes an unfinished restore, and gives the old data their tablespaces back. Raises OSError.
+
+    If the restore has destroyed those, the old data are removed.
     """
     staging.discard(data_dir, [])
     if not tablespaces.take_back(data_dir):
@@ -84,7 +86,7 @@ def _remove_former(staged: Path, reason: str) -> None:
 
 
 def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:
-    """Completes the copy before it counts as data. Raises ServerError, OSError."""
+    """Prepares the restored files for recovery, before they become the data directory. Raises ServerError, OSError."""
     if not (staged / "global" / "pg_control").is_file():
         raise ServerError(f"the backup {wanted.backup.label} holds no data directory")
     data_dir = instance.data_dir
@@ -113,7 +115,7 @@ def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:
 
 
 def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[str, ...] = ()) -> None:
-    """Recovers restored data to its moment, on to `timeline`, and continues an interrupted attempt.
+    """Recovers restored data to their target, and begins `timeline`. Continues an interrupted attempt.
 
     Raises ServerError, for example if the archive lacks WAL.
     """
@@ -123,9 +125,9 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[s
 
 
 def archive_own_timeline(instance: Instance, control: ControlData | None, *, goes_on: bool = False) -> None:
-    """Archives what was written apart from the cluster, as this member now leads. Raises ServerError.
+    """Marks the WAL of the recovery's own timeline for archiving, now that this member leads. Raises ServerError.
 
-    `goes_on`: it stays on this timeline, so the server archives its last segment when that is full.
+    With `goes_on` the server stays on this timeline, and archives the last segment itself when it is full.
     """
     wal, last = instance.wal_dir, control.redo_wal_file if control else ""
     for path in wal.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
@@ -134,7 +136,10 @@ def archive_own_timeline(instance: Instance, control: ControlData | None, *, goe
 
 
 def _commands(staged: Path, data_dir: Path) -> dict[str, str]:
-    """The settings that the restore wrote, with the final place of the data. If they stayed, they would override ours."""
+    """Takes the restore's recovery settings out of postgresql.auto.conf, where they would override ours.
+
+    Returns the commands among them, with the final path of the data.
+    """
     path = staged / "postgresql.auto.conf"
     found = own_file.values(path)
     files.write(path, config_text.without_settings(files.read_text(path) or "", parameters.RECOVERY)[0])
@@ -142,7 +147,7 @@ def _commands(staged: Path, data_dir: Path) -> dict[str, str]:
 
 
 def _measuring(instance: Instance, place: Path, size: int) -> Callable[[], bool]:
-    """`instance.cancelled`, which also reports the size now and then. Measuring takes a twentieth of the time."""
+    """Wraps `instance.cancelled` so that it also reports the restored size. Measuring takes at most 5% of the time."""
     clock = instance.clock
     next_look = clock.now()
 

@@ -1,6 +1,6 @@
-"""Recovers an earlier moment beside the running server, whose data the recovered ones then replace.
+"""Point-in-time recovery in a second directory while the server runs. The recovered data then replace the current ones.
 
-The old data are kept, and come back if the agent ends before the new ones are in their place.
+The old data are kept. They are put back if the agent dies before the new ones are in place.
 """
 
 import logging
@@ -27,7 +27,7 @@ _REPLACED = "recovery.replaced"
 def check(data_dir: Path) -> None:
     """Raises NotBegun if a restore beside the running server would write over its files.
 
-    Tablespaces are restored to their old places, where today's are.
+    Tablespaces are restored to their original locations, which the running server uses.
     """
     if any((data_dir / "pg_tblspc").glob("*")):
         raise NotBegun(
@@ -50,16 +50,17 @@ def restore(instance: Instance, wanted: Restore, conf: ServerConfig, timeline: i
 
 
 def settle(instance: Instance) -> None:
-    """After a crash: ends the server that was left there, whose copy goes with the next attempt. Where the copy was about to
-    take the place of today's data, these come back, for they were kept whole. A backup that was on its way into the data
-    directory is removed. Raises ServerError.
+    """Cleans up after a crash. Raises ServerError.
+
+    It kills the second server, whose data the next attempt removes. If the crash interrupted the exchange, it puts the old
+    data back, which are still complete. It also removes an unfinished restore from the data directory.
     """
     _end(instance)
     data_dir = instance.data_dir
     replaced = [path for path in set_aside.kept(data_dir) if (path / _REPLACED).exists()]
     if replaced and not (data_dir / "global" / "pg_control").exists():
         set_aside.take_back(data_dir, replaced[-1])
-        log.warning("going back to an earlier moment was cut short: the server goes on with today's data")
+        log.warning("the restore of an earlier moment was interrupted: the server keeps its current data")
     unmark_replaced(data_dir)
     if (data_dir / "global" / "pg_control").exists():
         with files.writing(data_dir):
@@ -79,7 +80,7 @@ def _clear(instance: Instance) -> None:
 
 
 def mark_replaced(data_dir: Path) -> None:
-    """Marks the data before they are set aside for restored ones, for `settle`. Raises ServerError."""
+    """Marks the current data before they are set aside, so that `settle` can put them back. Raises ServerError."""
     files.write(data_dir / _REPLACED, "")
 
 
@@ -89,7 +90,7 @@ def unmark_replaced(data_dir: Path) -> None:
 
 
 def move_in(instance: Instance) -> None:
-    """Moves what was restored beside into the empty data directory, for a primary to start on. Raises ServerError."""
+    """Moves the recovered data into the empty data directory, ready to start as a primary. Raises ServerError."""
     staged = instance.data_dir / _STAGED
     with files.writing(instance.data_dir):
         _beside(instance).data_dir.rename(staged)

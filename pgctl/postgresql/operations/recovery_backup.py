@@ -1,7 +1,7 @@
-"""Chooses the base backup with which data go back to an earlier moment, and sees to it that the archive has the WAL.
+"""Chooses the base backup for a point-in-time recovery, and makes sure that the archive has the WAL.
 
-It finds out what is missing before anything is touched. The leader still has the newest WAL for itself,
-and recovery ends only at a commit after its target: so the leader makes one, and archives all that it has.
+This happens before anything is changed. The newest WAL is only on the leader, and recovery ends only at a commit after its
+target. So the leader commits a transaction and archives all its WAL.
 """
 
 import logging
@@ -35,7 +35,7 @@ FROM pg_stat_archiver
 
 
 class Restore(NamedTuple):
-    """What to restore, and up to which moment; `line` are the timelines that lead there."""
+    """What to restore, and up to which moment. `line` is the timeline history that leads there."""
 
     source: Source
     backup: Backup
@@ -61,7 +61,7 @@ def read_backups(instance: Instance) -> tuple[Source, tuple[Backup, ...]]:
         )
 
     def ask(command: Sequence[str]) -> tuple[str, ...]:
-        return instance.run_script(command, instance.after(_ASK_WITHIN)).require(f"{source} does not tell its backups")
+        return instance.run_script(command, instance.after(_ASK_WITHIN)).require(f"{source} did not list its backups")
 
     return source, source.backups(ask)
 

@@ -1,4 +1,4 @@
-"""Removes a data directory, or sets it aside, with what its symlinks lead to: pg_wal and tablespaces.
+"""Removes a data directory or sets it aside, together with its linked pg_wal and tablespaces.
 
 Only called if a rule allows it. The reason is logged before anything is touched.
 """
@@ -15,14 +15,14 @@ from pgctl.postgresql.process import rewinding
 log = logging.getLogger(__name__)
 
 WAL_LINK = ".pg_wal"
-"""A link in a data directory without data, to the place of pg_wal."""
+"""In an empty data directory, this link remembers the location of pg_wal."""
 
 
 KEPT = frozenset({"lost+found"})
 
 
 def linked_directories(data_dir: Path) -> list[tuple[Path, Path]]:
-    """(symlink, directory) for what belongs to this server and lies elsewhere: pg_wal first, then tablespaces."""
+    """Pairs of a symlink and its target directory: pg_wal first, then the tablespaces."""
     links = [data_dir / "pg_wal"]
     spaces = data_dir / "pg_tblspc"
     if spaces.is_dir():
@@ -58,11 +58,14 @@ def remove(data_dir: Path, reason: str, keep: str = "") -> None:
             place = data_dir.resolve()
             place.mkdir(mode=0o700)
             (files.beside(place, "failed") / keep).rename(place / keep)
-    rewinding.unmark(data_dir)  # the next data may get the same number for their pg_control
+    rewinding.unmark(data_dir)  # the next pg_control may get the same inode
 
 
 def remove_new(data_dir: Path, before: frozenset[str] | None) -> None:
-    """Removes what came into `data_dir` since `before` (None: it did not exist), outside too. Raises ServerError."""
+    """Removes the entries of `data_dir` that are not in `before`, and its linked files. Raises ServerError.
+
+    If `before` is None the directory did not exist, and is removed too.
+    """
     if not data_dir.is_dir():
         return
     with explained(f'could not clean up "{data_dir}"'):
@@ -98,9 +101,7 @@ def remove_outside(data_dir: Path) -> None:
 
 
 def empty(directory: Path, *, keep: frozenset[str] = KEPT) -> None:
-    """Removes the content of a directory, and keeps the directory: it may be a mount, and so may pg_wal in it. Raises
-    OSError.
-    """
+    """Empties a directory but keeps it, as it may be a mount point. The same holds for pg_wal in it. Raises OSError."""
     with os.scandir(directory) as entries:
         for entry in entries:
             if entry.name in keep:
@@ -115,7 +116,7 @@ def empty(directory: Path, *, keep: frozenset[str] = KEPT) -> None:
 
 
 def set_aside(data_dir: Path) -> None:
-    """Renames the data directory, with its files elsewhere, to `.failed`, and replaces an older one of that name.
+    """Renames the data directory and its tablespaces to `.failed`, replacing older data of that name.
 
     Raises ServerError.
     """
@@ -135,7 +136,7 @@ def set_aside(data_dir: Path) -> None:
 def take_along(data_dir: Path, suffix: str) -> None:
     """Moves this server's files out of the directories that it links to, before the data directory is renamed.
 
-    Its WAL moves into the data directory, and its part of each tablespace beside that one. Raises OSError.
+    The WAL moves into the data directory. The files of each tablespace move to `<tablespace>.<suffix>`. Raises OSError.
     """
     for link, path in reversed(linked_directories(data_dir)):
         if link.name == "pg_wal":
@@ -166,7 +167,7 @@ def copy_wal(wal: Path, goal: Path) -> None:
 
 
 def link_or_copy(source: str, target: str) -> None:
-    """Raises OSError."""
+    """Makes a hard link, or a copy if that fails. Raises OSError."""
     try:
         os.link(source, target)
     except OSError:  # another file system

@@ -1,12 +1,12 @@
-"""Brings a restored server out of recovery, closed to clients, and lends it for the remaining work.
+"""Runs the recovery of a restored server while it is closed to clients, and lets the caller finish the setup.
 
-The roles and pg_hba.conf of a restored cluster need not let this agent in. So the server first listens only on a socket in a
-directory of our own, and trusts all who can enter that. Only the script that fills a new cluster may come over TCP, with a
-password. The files of the restored cluster stay as they are, and count from the next start on.
+The roles and pg_hba.conf of a restored cluster may not admit this agent. So the server first listens only on a socket in a
+private directory, with trust authentication. Only the post_bootstrap script may connect over TCP, with a password. The
+restored cluster's own files stay unchanged, and apply from the next start on.
 
-Recovery has no limit of time. It runs with hot_standby off: so it neither ends nor pauses where the backup's primary had
-more connections than are configured here, and the postmaster says `ready` only when recovery is over. Only where it is to
-pause at its target the server takes queries, until the operator ends the pause.
+Recovery has no time limit. It runs with hot_standby off, so it neither ends nor pauses if the backup's primary allowed more
+connections than are configured here. The postmaster then reports `ready` only when recovery is over. The exception is a
+recovery that pauses at its target: that server accepts queries until the operator ends the pause.
 
 Source: PostgreSQL 15, 20.5.5 Recovery Target; 27.4.3 Administrator's Overview.
 """
@@ -51,8 +51,8 @@ def running_apart(
 ) -> Iterator[str]:
     """Recovers the restored data, and yields the directory of the server's socket; stops the server at the end.
 
-    `recovery`: the settings for it; None: the cluster's. `extra`: further arguments for the server. `tcp`: it also listens
-    at its later address, for this host. Raises ServerError.
+    `recovery` replaces the cluster's recovery settings. `extra` are further arguments for the server. With `tcp` it also
+    listens on its configured address, for clients on this host. Raises ServerError.
     """
     parameter_check.write_files(instance, conf, recovery)
     pauses = (recovery or {}).get("recovery_target_action", "").strip().lower() == "pause"
@@ -77,7 +77,7 @@ def running_apart(
 def replay(
     instance: Instance, recovery: Mapping[str, str], conf: ServerConfig, timeline: int, extra: tuple[str, ...] = ()
 ) -> None:
-    """Recovers the data by these settings, on to `timeline`, and stops the server again. Raises ServerError."""
+    """Recovers the data with these settings, begins `timeline`, and stops the server. Raises ServerError."""
     line = recovery["recovery_target_timeline"]
     if timeline and line.isdigit():
         reserved_timelines.write_files(instance, reserved_timelines.missing_files(instance, int(line), timeline), ())
@@ -122,9 +122,9 @@ def arguments(instance: Instance, directory: Path, *, pauses: bool = False, tcp:
 
 
 def _private_directory(instance: Instance) -> Path:
-    """A directory below the system's temporary one, as a socket's path has at most 107 bytes.
+    """Makes a directory for the socket. It is a temporary one, as a socket's path is limited to 107 bytes.
 
-    The mark of the unfinished cluster names it, so that the next agent can remove it after a crash.
+    Its path is written into bootstrap.unfinished, so that the next agent can remove it after a crash.
     """
     _remove_former(instance)
     with explained(
@@ -143,7 +143,7 @@ def _remove_former(instance: Instance) -> None:
 
 
 def give_up(instance: Instance) -> None:
-    """Gives up a cluster that an agent began to make here, as another member has made it. Raises ServerError."""
+    """Removes the mark of an unfinished bootstrap or recovery, and its socket directory. Raises ServerError."""
     _remove_former(instance)
     files.remove_if_there(files.unfinished(instance.data_dir))
 

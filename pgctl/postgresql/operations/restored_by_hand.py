@@ -1,9 +1,9 @@
 """Recovers a backup that an operator restored into the data directory.
 
-recovery.signal marks it. The target is in the configuration files: pgBackRest writes postgresql.auto.conf, others the main
-file. The recovery runs closed to clients (`restored`), to its end, on a new timeline whose number the caller has claimed.
-That is archived at once, as the caller holds the lead. Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive
-Backup.
+recovery.signal marks such a backup. Its target is in the configuration: pgBackRest writes postgresql.auto.conf, other tools
+write the main file. Recovery runs to its end while clients cannot connect (`restored`). It begins a new timeline, whose
+number the caller has claimed. That timeline is archived at once, as the caller holds the lead. Source: PostgreSQL 15, 26.3.4
+Recovering Using a Continuous Archive Backup.
 """
 
 from pathlib import Path
@@ -33,7 +33,7 @@ def goal(instance: Instance) -> str:
 
 
 def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
-    """Carries out the recovery, on to `timeline`, and continues an interrupted attempt. Does not start the server.
+    """Runs the recovery and begins `timeline`. Continues an interrupted attempt, and leaves the server stopped.
 
     Raises ServerError, for example if the archive lacks WAL.
     """

@@ -1,8 +1,8 @@
 """Brings a diverged data directory back to the fork point with another server, by pg_rewind.
 
-pg_rewind does crash recovery of its target itself. A single-user server refuses a standby's signal file, so the file is
-away meanwhile, and back at the end, also after a failure: nothing may open this directory as a primary. Source: PostgreSQL
-15, pg_rewind.
+pg_rewind runs crash recovery on its target in single-user mode, which refuses standby.signal. So that file is removed first.
+It is always put back, also after a failure, so that nothing starts these data as a primary. Source: PostgreSQL 15,
+pg_rewind.
 """
 
 import logging
@@ -47,7 +47,7 @@ _CAUSES = (
 def prepare_source(instance: Instance, source: Upstream) -> int:
     """The source's timeline. Makes it write a checkpoint if its last one is from before its promotion. Raises NotBegun.
 
-    Also finds missing rights of the rewind role before pg_rewind fails on them, in any language.
+    It also checks the rewind role's privileges, as pg_rewind's own message about them may be in any language.
     """
     deadline = instance.after(_PREPARE)
     try:
@@ -60,7 +60,7 @@ def prepare_source(instance: Instance, source: Upstream) -> int:
 
 
 def hint_for(text: str) -> str:
-    """What to do about a message of a program or a server; empty if unknown."""
+    """The hint for an error message of pg_rewind or the server; empty if there is none."""
     return next((hint for pattern, hint in _CAUSES if re.search(pattern, text)), "")
 
 
@@ -93,14 +93,14 @@ def _finish_recovery(instance: Instance) -> None:
     pg_rewind compares the timelines of the last checkpoints, and no WAL beyond them. If a server was promoted and stopped
     before its first checkpoint, pg_rewind would find nothing to do, again and again.
     """
-    log.info("the last checkpoint does not tell how far the WAL here goes: having one made, so that pg_rewind sees it")
+    log.info("the WAL continues beyond the last checkpoint: writing a new checkpoint, so that pg_rewind sees all of it")
     words = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}", "template1"]
     instance.run(words, None, cancelled=instance.cancelled).require("could not finish the recovery before the rewind")
 
 
 @contextmanager
 def _own_log_kept(instance: Instance) -> Iterator[None]:
-    """Moves the server log away while pg_rewind would replace it by the source's: it explains what happened."""
+    """Protects the server log, which explains what happened, from being replaced by the source's."""
     aside = instance.pgpass.parent / f".{instance.name}.server.log"
     with suppress(OSError):
         shutil.move(instance.start_log, aside)
@@ -116,7 +116,7 @@ def _own_log_kept(instance: Instance) -> Iterator[None]:
 def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig) -> None:
     changed = False
 
-    def told(line: str) -> None:
+    def on_line(line: str) -> None:
         nonlocal changed
         if rewinding.BEGINS in line:
             rewinding.mark(instance.data_dir, timeline)
@@ -129,7 +129,7 @@ def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig
         environment |= {"PGOPTIONS": "-c statement_timeout=0"}
         environment |= postmasters.stale_lock_environment(instance, ())
         done = instance.run(
-            command(instance, source, conf), None, variables=environment, on_line=told, cancelled=instance.cancelled
+            command(instance, source, conf), None, variables=environment, on_line=on_line, cancelled=instance.cancelled
         )
     if not done.ok:
         raise ServerError(f'pg_rewind from "{source.name}" failed', detail=done.tail, hint=hint_for(done.tail))

@@ -32,4 +32,4 @@ def run_command(instance: Instance, what: str, command: Sequence[str], environme
 
         done = instance.run_script(command, None, variables=environment, on_line=keep)
     if not done.ok:
-        raise ServerError(f"{what} ended with status {done.status}", detail=f'what it said is in "{path}" on its host')
+        raise ServerError(f"{what} ended with status {done.status}", detail=f'its output is in "{path}" on its host')

@@ -1,7 +1,7 @@
-"""Sets aside a data directory that may hold what no other member has: renames it, with the date.
+"""Renames a data directory that may hold data which no other member has. The new name contains the date.
 
-Its pg_wal and its tablespaces elsewhere are moved along. After each step a server can start on the directory, so a crash
-loses nothing. The number is limited, as each takes the space of a whole copy: an operator has to look at them sometime.
+An external pg_wal and the tablespaces move with it. A server can start on the directory after each step, so a crash loses
+nothing. The number of kept directories is limited, as each is a full copy; an operator has to review them.
 """
 
 import logging
@@ -26,10 +26,10 @@ def kept(data_dir: Path) -> list[Path]:
 
 
 def mark(data_dir: Path) -> Path:
-    """Marks data of a leader that hands over to a member with earlier data: they are set aside, and not rewound.
+    """The file that makes diverged data be set aside instead of rewound.
 
-    If the handover fails, a member that follows keeps the mark until it leads: should it diverge, it is copied and not
-    rewound.
+    A leader writes it before it hands over to a member with earlier data. If the handover fails, the file stays until this
+    member leads again. Should the member diverge before that, it is cloned instead of rewound.
     """
     return data_dir / "keep.diverged"
 
@@ -74,13 +74,13 @@ def rename(data_dir: Path, reason: str, now: Wall, name: str = DIVERGED) -> Path
         place.mkdir(mode=mode)
         remove_data.remember_wal(place, wal)
         files.sync_directory(place.parent)
-    only = ", for it may hold what no other member has" if name == DIVERGED else ""
+    only = ", as it may hold what no other member has" if name == DIVERGED else ""
     log.warning('the data directory is kept as "%s"%s: %s', goal, only, reason)
     return goal
 
 
 def take_back(data_dir: Path, kept_at: Path) -> None:
-    """Moves a directory back to its place, and replaces what is there. Raises ServerError."""
+    """Moves a kept directory back, replacing the data directory. Raises ServerError."""
     place = data_dir.resolve()
     with files.writing(place):
         if place.exists():
@@ -90,7 +90,7 @@ def take_back(data_dir: Path, kept_at: Path) -> None:
 
 
 def keep_wal(data_dir: Path, wal: Path, now: Wall) -> None:
-    """Moves WAL that was found without its data directory to one of its own. Raises ServerError."""
+    """Moves WAL whose data directory is gone to `<data_dir>.diverged-<date>`. Raises ServerError."""
     if not [name for name in os.listdir(wal) if name not in remove_data.KEPT]:
         return
     _check_number(data_dir)

@@ -1,11 +1,10 @@
-"""Puts a base backup, or what initdb makes, into a directory of its own inside the data directory, and moves it to its place
-once it is complete.
+"""Builds a base backup or a new cluster in a subdirectory of the data directory, and moves it into place when complete.
 
-So an interrupted copy is known by its name, and the next one removes it. Each name is different, as the program of a killed
-agent may go on for a moment.
+The next copy recognizes an interrupted one by its name, and removes it. Each name is unique, as the program of a killed
+agent may still write for a moment.
 
-pg_basebackup needs every directory empty, but pg_wal may be a volume with a lost+found, and a tablespace's directory may
-hold another major version's files. If pg_wal lies elsewhere, a hidden link remembers the place while there is no data.
+pg_basebackup needs empty directories. But pg_wal may be a volume with a lost+found, and a tablespace may hold the files of
+another major version. While there are no data, a hidden link remembers the location of an external pg_wal.
 """
 
 import os
@@ -75,7 +74,7 @@ def put_in_place(staged: Path) -> None:
 
 
 def wal_place(data_dir: Path) -> Path | None:
-    """The place for pg_wal, if not in the data directory: the volume that is mounted there, or the place that it had."""
+    """The location of an external pg_wal: the volume that is mounted there, or the remembered directory."""
     if os.path.ismount(data_dir / "pg_wal"):
         return data_dir / "pg_wal"
     remembered = data_dir / remove_data.WAL_LINK
@@ -84,8 +83,9 @@ def wal_place(data_dir: Path) -> Path | None:
 
 @contextmanager
 def emptied(data_dir: Path) -> Iterator[None]:
-    """Empties the directory of hidden files for programs that need that; pg_wal gets to its place afterwards. Raises
-    ServerError.
+    """Removes our hidden files for a program that needs an empty directory. Raises ServerError.
+
+    After the block, the new pg_wal is moved to its external location.
     """
     place = wal_place(data_dir)
     with files.writing(data_dir):
@@ -96,7 +96,7 @@ def emptied(data_dir: Path) -> Iterator[None]:
 
 
 def put_wal(copy: Path, place: Path | None, data_dir: Path) -> None:
-    """Moves the WAL of a new copy to its place, and links to it from there. Raises OSError."""
+    """Moves the WAL of a new copy to `place`, and leaves a link in the copy. Raises OSError."""
     wal = copy / "pg_wal"
     if place is None or wal.is_symlink() or place == wal:
         return

@@ -1,7 +1,7 @@
-"""Today's tablespaces make room for those of a backup, which are to lie in the same places, and come back if none comes.
+"""Moves the current tablespaces out of the way of a restore, which uses the same locations, and back if it fails.
 
-Their files are renamed within the tablespace's directory, which may be a volume. A file in the data directory lists them: a
-program that restores may empty these directories first, and then today's data are not whole any more.
+Their files are renamed within the tablespace's directory, which may be a volume. A file in the data directory lists them,
+because a restore program may empty these directories first. The list shows whether the current data are still complete.
 """
 
 import json
@@ -16,7 +16,7 @@ _FORMER, _LIST = "former.", "pgctl.tablespaces.json"
 
 
 def put_aside(data_dir: Path) -> None:
-    """Raises OSError, and ServerError."""
+    """Renames this server's directory in each tablespace, and lists the new names. Raises OSError, ServerError."""
     kept = [
         own.rename(own.with_name(_FORMER + own.name))
         for _, space in _linked(data_dir)
@@ -27,7 +27,7 @@ def put_aside(data_dir: Path) -> None:
 
 
 def remove(data_dir: Path) -> None:
-    """Removes the tablespaces that were put aside, before today's data is removed. Raises OSError."""
+    """Removes the tablespaces that were put aside, before the current data are removed. Raises OSError."""
     if kept := _listed(data_dir):
         (data_dir / "global" / "pg_control").unlink(missing_ok=True)  # without them it is no data directory
         for link, _ in list(_linked(data_dir)):
@@ -37,10 +37,10 @@ def remove(data_dir: Path) -> None:
 
 
 def take_back(data_dir: Path) -> bool:
-    """Over what came meanwhile. Whether all are there that were put aside. Raises OSError."""
+    """Renames the tablespaces back, replacing what was restored. Returns whether none was lost. Raises OSError."""
     whole = all(map(Path.exists, _listed(data_dir)))
     if whole:
-        (data_dir / _LIST).unlink(missing_ok=True)  # first, for one that is back already is not missing
+        (data_dir / _LIST).unlink(missing_ok=True)  # first, or after a crash a renamed one would count as lost
     for _, space in _linked(data_dir):
         for kept in space.glob(f"{_FORMER}PG_*"):
             place = kept.with_name(kept.name.removeprefix(_FORMER))

@@ -1,6 +1,6 @@
 """The operator's scripts. Callbacks run in the background; the agent waits for pre_promote and before_stop.
 
-The command is split as a shell would split it, but no shell runs it. A new callback ends the one that runs, with its
+A command is split like a shell would split it, but runs without a shell. A new callback kills the running one and its
 children; only on_reload leaves other callbacks alone.
 """
 
@@ -15,11 +15,11 @@ from pgctl.units import Instant, Seconds
 log = logging.getLogger(__name__)
 
 _LONGEST = 60.0
-"""Seconds for a script that delays a stop without a deadline."""
+"""The longest time in seconds that pre_promote or before_stop may take."""
 
 
 class Callbacks:
-    """The callbacks that run, at most one in each place."""
+    """The running callbacks: at most one on_reload, and one other."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -36,7 +36,7 @@ class Callbacks:
         place = "reload" if action == "on_reload" else "other"
         old = self._running.pop(place, None)
         if old is not None:
-            ended = "it was killed" if run.kill(old[1]) else "it could not be killed, and goes on"
+            ended = "it was killed" if run.kill(old[1]) else "it could not be killed, and keeps running"
             log.warning("callback %s was still running when callback %s began: %s", old[0], action, ended)
         try:
             words = [*run.split(command), action, role, self._instance.scope]
@@ -45,7 +45,7 @@ class Callbacks:
             log.error("could not run callback %s: %s", action, error)
 
     def reloaded(self, options: Options) -> None:
-        """Calls on_reload for a server whose role a callback has heard before."""
+        """Runs on_reload, if an earlier callback has set the server's role."""
         if self._role:
             self.run(options, "on_reload", self._role)
 
@@ -57,11 +57,11 @@ class Callbacks:
         """Waits for the end of the callback that runs."""
         action = self._running["other"][0] if "other" in self._running else ""
         if not self.ended(longest):
-            log.warning("callback %s still runs after %.1f s: it is not waited for any longer", action, longest)
+            log.warning("callback %s still runs after %.1f s: no longer waiting for it", action, longest)
         self.reap()
 
     def reap(self) -> None:
-        """Notes the end of callbacks that ended."""
+        """Collects the callbacks that have ended, and logs failures."""
         for place, (action, child) in list(self._running.items()):
             status = child.poll()
             if status is not None:

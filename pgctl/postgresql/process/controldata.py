@@ -1,5 +1,6 @@
-"""The content of pg_control, by pg_controldata. The program runs again only when the file changes. Source: PostgreSQL 15,
-pg_controldata.
+"""Reads pg_control with pg_controldata. The program runs again only when the file has changed.
+
+Source: PostgreSQL 15, pg_controldata.
 """
 
 from contextlib import suppress
@@ -20,7 +21,7 @@ _PRINTED_AS = {"max_prepared_transactions": "max_prepared_xacts", "max_locks_per
 
 _REMEMBERED = 4
 _parsed: dict[bytes, ControlData] = {}
-"""The content of pg_control → what pg_controldata said of it."""
+"""The parsed output of pg_controldata, by the content of pg_control."""
 
 
 def parse(lines: tuple[str, ...]) -> ControlData:

@@ -1,7 +1,7 @@
-"""Tries a configuration while the server runs, to find what would prevent its next start before the server is stopped.
+"""Checks whether a running server could start again with its configuration, before it is stopped.
 
-After a reload with a fault PostgreSQL only writes to its log, and goes on with the old values; the fault then waits for the
-next start. Changes nothing. Source: PostgreSQL 15, postgres, option -C; 54.12 pg_hba_file_rules.
+When a reload finds an error, PostgreSQL only logs it and keeps the old values; the next start then fails. This module
+changes nothing. Source: PostgreSQL 15, postgres, option -C; 54.12 pg_hba_file_rules.
 """
 
 import logging
@@ -25,8 +25,9 @@ _FAILURE = "the server could not start again"
 
 
 def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
-    """Lets the program read postgresql.conf, and the running server read pg_hba.conf, and tries the certificate. Raises
-    ServerError for a fault. If the server cannot be queried, the latter two pass.
+    """Checks postgresql.conf, pg_hba.conf and the certificate. Raises ServerError for a fault.
+
+    The last two need a query to the running server, and pass if that fails.
     """
     done = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
     text = "" if done.ok else "\n".join(done.lines)
@@ -59,7 +60,7 @@ def _file_faults(instance: Instance, deadline: Instant) -> str:
 
 
 def _tls_fault(data_dir: Path, tls: str, cert: str, key: str, authorities: str, passphrase: str) -> str:
-    """A running server keeps its old certificate, and says only in its own log that it could not load the new one."""
+    """Tries to load the certificate. A running server keeps its old one, and reports a failure only in its own log."""
     if tls != "on" or passphrase:
         return ""
     try:

@@ -1,12 +1,12 @@
-"""Whether a standby waits for WAL that is nowhere any more: not here, not in the archive, not on the leader.
+"""Detects a standby that waits for WAL which neither pg_wal, nor the archive, nor the leader has.
 
-The server says the first two itself. Its startup process tries the archive, pg_wal and the upstream in turn, and sleeps when
-none of them had the next record. That the leader answers, and has no such segment, is asked of the leader. Neither needs a
-message to be read, which come in the server's language. Source: PostgreSQL 15, 28.2.3 (RecoveryRetrieveRetryInterval).
+The startup process tries the archive, pg_wal and the upstream in turn, and sleeps if none has the next record. Its wait
+event shows that. A query to the leader confirms that it is reachable and lacks the segment. No log message is parsed, as it
+may be in any language. Source: PostgreSQL 15, 28.2.3 (RecoveryRetrieveRetryInterval).
 
-A standby that was never consistent takes no session. The title of its startup process names the segment that it asked the
-archive for, until some source has it. While one is asked there is a WAL receiver, or a restore_command as a child of that
-process. Source: XLogFileRead.
+A standby that has not reached consistency accepts no session. The title of its startup process names the segment that it
+requested from the archive, until a source delivers it. While it tries a source, there is a WAL receiver, or a
+restore_command as its child. Source: XLogFileRead.
 """
 
 import re
@@ -43,8 +43,9 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
 
 
 def _unstreamable(instance: Instance, newest: str, name: str, found: set[str]) -> bool:
-    """Whether the leader has this part of the log only in files of later timelines, as `operations.promote` tells, and there
-    is no archive to get it from.
+    """Whether the leader has this WAL only in segments of later timelines, and no archive is configured.
+
+    `operations.promote` explains how that happens.
     """
     between = segments.timelines_within(instance, int(newest[:8], 16), name)
     return not {f"{timeline:08X}{name}" for timeline in between} <= found and not config_files.restore_command(instance)

@@ -1,12 +1,12 @@
-"""Asks PostgreSQL which parameters it cannot take, before it starts with them.
+"""Asks PostgreSQL which parameters it would reject, before it starts with them.
 
 One bad value prevents a start, and makes a running server reject the whole reload, with its primary_conninfo. `postgres -C`
-reads a configuration as a start would, names each fault, needs no data directory, and takes 20 ms. Source:
-PostgreSQL 15, postgres, option -C.
+reads a configuration as a start would, names each fault, needs no data directory, and takes 20 ms. Source: PostgreSQL 15,
+postgres, option -C.
 
-A misspelt name in the operator's own file prevents a start as well. The file itself stays as it is: it is included while the
-server can take it, and otherwise its good lines are written instead. Lines of ALTER SYSTEM can only be changed in their own
-file.
+A misspelt name in the operator's own file prevents a start as well. That file is never changed: it is included while the
+server accepts it, and otherwise its valid lines are copied instead. Lines of ALTER SYSTEM can only be changed in
+postgresql.auto.conf itself.
 """
 
 import logging
@@ -37,11 +37,11 @@ _PLAIN_MESSAGES = (
 )  # fmt: skip
 """Keeps the parameters in question from changing how faults are reported."""
 _taken: deque[int] = deque(maxlen=8)
-"""Hashes of texts that programs took whole. They are asked again after an update, and when a start has failed."""
+"""Hashes of the accepted texts. A text is checked again after the program was replaced, or a start has failed."""
 
 
 def accepted(instance: Instance) -> tuple[Options, tuple[RejectedParameter, ...]]:
-    """`options` without what the server cannot take, and what that is. Raises ServerError if it cannot be asked."""
+    """Returns the options without the rejected parameters, and those parameters. Raises ServerError if the check fails."""
     until = instance.after(_WITHIN)
     found = {
         name: rejected(instance, section, until, managed=name == "parameters")
@@ -62,7 +62,7 @@ def missing_libraries(instance: Instance, until: Instant) -> tuple[RejectedParam
         return ()
     library_dir = _printed(instance, until, "pg_config", "--pkglibdir")
     configured = str(instance.options.parameters.get("dynamic_library_path") or "$libdir")
-    # Where PostgreSQL was moved, the server finds them beside its programs, and an old pg_config tells the former place.
+    # A relocated server finds libraries beside its programs, while an old pg_config reports the former directory.
     beside = {str(Path(instance.bin_dir).parent / "lib")} if instance.bin_dir else set()
     near = {*configured.split(":"), *beside}
     if not library_dir or not requirements.missing_libraries(instance.options, near, library_dir):
@@ -93,9 +93,7 @@ def in_force(instance: Instance, name: str, until: Instant) -> str | None:
 def rejected(
     instance: Instance, section: Mapping[str, object], until: Instant, *, managed: bool = False
 ) -> tuple[RejectedParameter, ...]:
-    """Which of these parameters the server could not take. `managed`: check the limits of a cluster, too. Raises
-    ServerError.
-    """
+    """The parameters of the section that the server rejects. `managed` adds a cluster's limits. Raises ServerError."""
     misread = verdict.misread(section, managed=managed)
     asked = verdict.texts(section, {each.name for each in misread})
     lines = [Line(config_text.assignments({name: value}).strip(), name=name, value=value) for name, value in asked.items()]
@@ -103,7 +101,7 @@ def rejected(
 
 
 def faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
-    """What the server cannot take of these lines, by index. Raises ServerError."""
+    """The lines that the server rejects, by index. Raises ServerError."""
     found = {index: line.rejected(line.fault) for index, line in enumerate(lines) if line.fault}
     instead = dict.fromkeys(found, "")
     while output := read(instance, own_file.text(lines, instead), until):
@@ -112,7 +110,7 @@ def faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[in
         if not new:
             break
         for index, each in new.items():
-            again = index in found  # what was to be used instead
+            again = index in found  # the replacement was rejected too
             found[index] = found[index]._replace(used="") if again else each
             instead[index] = own_file.replacement(found[index])
     return found
@@ -121,7 +119,7 @@ def faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[in
 def _one_by_one(
     instance: Instance, lines: Sequence[Line], left: Sequence[int], until: Instant
 ) -> dict[int, RejectedParameter]:
-    """Tries each parameter alone, for a message that names none."""
+    """Checks each line alone, for an error message that names no parameter."""
     return {
         index: lines[index].rejected("not a valid value; " + output[0].partition(":")[2].strip())
         for index in left
@@ -130,7 +128,7 @@ def _one_by_one(
 
 
 def read(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
-    """The program's messages about a configuration file with this text; empty if it takes all of it. Raises ServerError."""
+    """PostgreSQL's messages about a configuration file with this text; empty if it is valid. Raises ServerError."""
     program = instance.program("postgres")
     question = hash((program, programs.stamp(program), text))
     if question in _taken:
@@ -147,7 +145,7 @@ def read(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
 
 
 def forget() -> None:
-    """Checks everything again: a locale, for example, may have been removed meanwhile."""
+    """Clears the cache of accepted texts: a locale, for example, may have been removed meanwhile."""
     _taken.clear()
 
 
@@ -170,8 +168,9 @@ def _names(instance: Instance, until: Instant) -> tuple[str, ...]:
 def write_files(
     instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None
 ) -> tuple[bool, tuple[RejectedParameter, ...]]:
-    """As `config.files.write`, with only those lines of the operator's own file that the server can take; also returns the
-    others. Raises ServerError.
+    """As `config.files.write`, but leaves out the operator's lines that the server rejects. Raises ServerError.
+
+    Returns whether a file changed, and the rejected lines.
     """
     config_files.keep_own_file(instance)
     wanted = config_files.settings(instance, conf, recovery)
@@ -186,7 +185,7 @@ def write_files(
 
 
 def _check_auto_conf(instance: Instance, until: Instant) -> tuple[bool, tuple[RejectedParameter, ...]]:
-    """Comments out the lines in postgresql.auto.conf that the server cannot take, and restores those that it can take again.
+    """Comments out the lines of postgresql.auto.conf that the server rejects, and restores those that it accepts again.
 
     ALTER SYSTEM does not check whether a library exists, and a server always reads this file.
     """
@@ -221,7 +220,7 @@ def _accepted_lines(
 
 
 def _line_faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
-    """What the server cannot take of these lines, by index, with libraries that are missing. Raises ServerError."""
+    """As `faults`, and also the lines that name a missing library. Raises ServerError."""
     found = faults(instance, lines, until)
     in_force = {line.name: index for index, line in enumerate(lines) if line.name and index not in found}
     values = Options(parameters={name: lines[index].value for name, index in in_force.items()})

@@ -1,7 +1,7 @@
-"""Which of the parameters that wait for a restart, by PostgreSQL's own mark, a restart would really change.
+"""Finds the parameters marked pending_restart that a restart would really change.
 
-PostgreSQL compares the running value only with the files. A managed parameter comes from the command line, so one that ALTER
-SYSTEM has set would wait forever, and cause a restart every night.
+PostgreSQL compares the running value only with the files. A managed parameter comes from the command line. If ALTER SYSTEM
+sets one, it would stay pending forever, and cause a restart every night.
 """
 
 import functools
@@ -24,8 +24,8 @@ def parameters(
 ) -> tuple[PendingParameter, ...]:
     """The parameters that a restart would change; one that was removed from the files has no new value to show.
 
-    `limits` are the running values of a standby whose replay waits for a restart, as the primary now has more of one. No
-    file here says so, and a start takes it from pg_control.
+    `limits` are the running values of a standby whose replay has paused because the primary raised one of them. No
+    configuration file shows that; the next start takes the value from pg_control.
     """
     if not rows and not limits:
         return ()
@@ -34,7 +34,7 @@ def parameters(
     for name, shown, written, running in rows:
         if managed.get(str(name)) == running:
             _warn_no_effect(str(name))
-        elif standby or not str(name).startswith("recovery_target"):  # of a primary the recovery is over
+        elif standby or not str(name).startswith("recovery_target"):  # a primary has finished recovery
             found[str(name)] = PendingParameter(str(name), str(shown), written or "?")
     for name, needed in control.settings if control else ():
         if name in limits and int(needed) > int(limits[name]):

@@ -1,8 +1,7 @@
-"""The postmaster: found, signalled, stopped. Chooses no mode.
+"""Finds, signals and stops the postmaster. The caller chooses the stop mode.
 
-The postmaster is found through postmaster.pid and confirmed by the kernel: a recycled pid is not taken for it. Its end is
-waited for with a pidfd, which cannot be fooled either. Signals go to it directly. Source: PostgreSQL 15, 19.5 Shutting
-Down the Server; pidfd_open(2); proc(5).
+The pid in postmaster.pid is checked against /proc, so a reused pid is not mistaken for the postmaster. Signals and waits use
+a pidfd for the same reason. Source: PostgreSQL 15, 19.5 Shutting Down the Server; pidfd_open(2); proc(5).
 """
 
 import logging
@@ -29,7 +28,7 @@ _AFTER_IMMEDIATE = 5.0
 """Seconds that an immediate stop is given before SIGKILL. Source: postmaster's own SIGKILL_CHILDREN_AFTER_SECS."""
 _AFTER_KILL = 5.0
 _SLICE_MS = 5
-"""How often, while the postmaster is on its way out, pg_control's time and `cancelled` are looked at."""
+"""Milliseconds between two checks of pg_control and `cancelled` during a stop."""
 _START_SLACK = 3.0
 _LATELY = 0.01
 
@@ -46,7 +45,7 @@ class PidFile:
 
 
 def _text(path: str | Path) -> str:
-    """A small file, by three system calls: a health check reads two, and at each call another thread goes first."""
+    """Reads a small file with only three system calls. A health check reads two files, and each call releases the GIL."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return os.read(file, 4096).decode("utf-8", "replace")
@@ -55,8 +54,9 @@ def _text(path: str | Path) -> str:
 
 
 def read_pid_file(path: Path, sign: int = 1) -> PidFile | None:
-    """None when absent, half written, or of the other kind of server: of a single-user server it has the pid with the `sign`
-    -1. Source: PostgreSQL, pidfile.h.
+    """Returns None if the file is absent or half written, or if its pid has the other sign.
+
+    A single-user server writes a negative pid; pass `sign=-1` to read that. Source: PostgreSQL, pidfile.h.
     """
     try:
         rows = _text(path).split("\n")
@@ -94,7 +94,7 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
     with suppress(OSError):
         if not os.path.samefile(f"/proc/{pid_file.pid}/cwd", instance.data_dir):
             return None
-    called = instance.section.bin_names.get("postgres", "postgres")  # where it is makes no difference, and takes a search
+    called = instance.section.bin_names.get("postgres", "postgres")  # only the name matters; the path would need a search
     names = {"postgres", "postmaster", os.path.basename(called)[:15]}
     boot = instance.clock.wall() - instance.clock.now()
     if name not in names and abs(boot + started - pid_file.start_time) > _START_SLACK:
@@ -103,10 +103,10 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
 
 
 def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path]) -> dict[str, str]:
-    """The environment that makes a new server ignore lock files of a dead one of this data directory.
+    """Environment variables that make a new server ignore the lock files of a dead server of this data directory.
 
-    Their pid may be another program's by now, or still the dead postmaster's if no parent reaps it (a container without an
-    init). The server ignores a file that names its own grandparent. Source: PostgreSQL, miscinit.c.
+    Their pid may belong to another program by now, or to a zombie in a container without an init. The server ignores a lock
+    file that names its grandparent. Source: PostgreSQL, miscinit.c.
     """
     data_dir = os.path.realpath(instance.data_dir)
     locks = [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
@@ -157,19 +157,19 @@ def titles(postmaster: Postmaster | None) -> dict[int, str]:
 
 
 def is_alive(postmaster: Postmaster) -> bool:
-    """Whether this very process still lives."""
+    """Whether this process still runs, and its pid has not been reused."""
     process = _stat(postmaster.pid)
     return process is not None and process[1] == postmaster.started
 
 
 def serves(pid_file: Path, postmaster: Postmaster) -> bool:
-    """Whether this very process still lives, and says that it accepts connections. Costs microseconds."""
+    """Whether this postmaster still runs and accepts connections, by postmaster.pid. Takes microseconds."""
     said = read_pid_file(pid_file)
     return said is not None and (said.pid, said.status) == (postmaster.pid, "ready") and is_alive(postmaster)
 
 
 class ServesLately:
-    """`serves`, by a look that began 10 ms ago or so: load balancers may ask a thousand times a second."""
+    """Caches `serves` for 10 ms, as load balancers may ask a thousand times a second."""
 
     def __init__(self, pid_file: Path, clock: Clock) -> None:
         self._pid_file, self._clock = pid_file, clock
@@ -245,8 +245,8 @@ def stop(
 def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> bool:
     """Whether a primary replays its WAL after a crash.
 
-    If only a child has crashed, a fast stop may never end then: since version 15 the postmaster waits for a checkpointer
-    that it has not told to stop.
+    After the crash of a child, a fast stop may then never end: since version 15 the postmaster waits for a checkpointer that
+    it has not told to stop.
     """
     data = controldata.read_if_possible(instance)
     if data is None or data.state not in ("in production", "in crash recovery"):
@@ -257,7 +257,7 @@ def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> b
 def _wait_for_exit(
     instance: Instance, fd: int, deadline: Instant | None, on_safe: Callable[[ControlData], None] | None
 ) -> bool:
-    """Waits for the exit; False when the deadline passed. Tells `on_safe` once. Raises ServerError when cancelled."""
+    """Waits for the exit; False if the deadline passes. Calls `on_safe` at most once. Raises ServerError if cancelled."""
     last = controldata.content(instance)
     while not exited(fd, _SLICE_MS):
         if instance.cancelled():
@@ -314,7 +314,7 @@ def end_all_in(instance: Instance, directory: Path) -> None:
 
 
 def _works_in(pid: int, directory: Path, *, or_below: bool = False) -> bool:
-    """Whether a process works in a directory, by the directories themselves, not by their names."""
+    """Whether this is the process's working directory. Compares inodes, not names."""
     place = f"/proc/{pid}/cwd"
     with suppress(OSError):
         while not os.path.samefile(place, directory):
@@ -343,7 +343,7 @@ def _kill_all(instance: Instance, fds: list[int]) -> None:
 
 
 def _pidfds(pids: Iterable[int]) -> list[int]:
-    """Of those that still live."""
+    """Opens a pidfd for each process that still exists."""
     fds = []
     for pid in pids:
         with suppress(OSError):

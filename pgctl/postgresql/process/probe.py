@@ -1,7 +1,7 @@
 """Reads the state of the local server: `ServerState`. Changes nothing, and never raises for a sick server.
 
-Up: one query on a connection that is kept. Down: pg_controldata. What the postmaster says of itself in
-postmaster.pid comes first, so that a starting or stopping server is not queried. For the cycle thread alone.
+A running server gets one query on a persistent connection. For a stopped one pg_controldata is read. The status in
+postmaster.pid is checked first, so a starting or stopping server is not queried. Only the cycle thread uses this.
 """
 
 import os
@@ -33,7 +33,7 @@ _NOT_UP = (Phase.DOWN, Phase.STARTING, Phase.STOPPING)
 
 
 def phase_from_files(instance: Instance) -> Phase:
-    """The phase without asking the server: a running one that says `ready` is a standby if its signal file is there.
+    """The phase, without a query. A server that is `ready` counts as a standby if it has a signal file.
 
     A new cluster counts as starting until it has its roles, as it could refuse the agent's login before.
     """
@@ -124,7 +124,7 @@ class Probe:
         return waldump.read_end(self._instance, self._instance.after(_WAL_END_WITHIN))
 
     def _missing_wal(self) -> str:
-        """The WAL that a standby which does not come up has been waiting for, in words."""
+        """A message if a starting standby has long been waiting for the same segment; otherwise empty."""
         (name, _), now = missing_wal.awaited_at_start(self._instance), self._instance.clock.now()
         if name != self._awaited[0]:
             self._awaited = name, now
@@ -156,7 +156,7 @@ class Probe:
         return self._unanswered(again, postmaster, failure.with_hint)
 
     def _unanswered(self, by_signal: Phase, postmaster: Postmaster, problem: str) -> ServerState:
-        """A server that is up and did not answer the query."""
+        """The state of a server that is up but did not answer the query."""
         control, last = controldata.read_if_possible(self._instance), self._last
         phase = without_session.role(control, by_signal)
         if last is None or last.postmaster is None or (last.postmaster.pid, last.phase) != (postmaster.pid, phase):

@@ -1,11 +1,10 @@
-"""Marks data while pg_rewind changes it. After an interruption it is neither the old data nor the source's, and must not be
-started.
+"""Marks data while pg_rewind changes them. After an interruption they are inconsistent, and must not be started.
 
 pg_control does not show that, as pg_rewind writes it last, and pg_rewind would remove a mark in the data directory. So the
-mark is beside it, and counts only for this pg_control: other data have another one. Source: pg_rewind.c.
+mark lies beside it. It holds the inode of pg_control, so that it does not apply to other data. Source: pg_rewind.c.
 
-A second pg_rewind with the same server on the same timeline changes the same blocks, or more. With another server, which may
-share more of the log, it may change fewer, and some of the first one's changes would stay.
+A second pg_rewind from the same server on the same timeline changes the same blocks, or more. Another server may share more
+WAL with these data. A rewind from it may change fewer blocks, and leave some changes of the first rewind.
 """
 
 from pathlib import Path
@@ -19,7 +18,7 @@ BEGINS = "need to copy"
 
 
 def mark(data_dir: Path, timeline: int) -> None:
-    """`timeline`: the source's. Raises ServerError."""
+    """Writes the mark with the source's `timeline`. Raises ServerError."""
     files.write(_path(data_dir), f"{_identity(data_dir)} {timeline}", 0o600)
 
 
@@ -33,7 +32,7 @@ def cut_short(data_dir: Path) -> bool:
 
 
 def parting(data_dir: Path, timeline: int) -> Parting:
-    """How interrupted data parted from a server on that timeline: whether a rewind with it would repair them."""
+    """Whether a rewind from a server on `timeline` would repair the half-rewound data."""
     return Parting.SEEN_BY_REWIND if _marked(data_dir)[1:] == [str(timeline)] else Parting.HALF_REWOUND
 
 

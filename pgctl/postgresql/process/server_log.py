@@ -1,7 +1,6 @@
-"""Limits the log in the data directory, which a server writes until its logging collector takes over, or if there is none.
+"""Limits the size of the log in the data directory, which the server writes unless its logging collector runs.
 
-The server has opened the file to append, so it can be emptied while the server runs. Only what is written in that moment is
-lost.
+The server appends to the file, so it can be truncated while the server runs. Only lines written at that moment are lost.
 """
 
 import os
@@ -13,7 +12,7 @@ LARGEST = 16 * 1024**2
 
 
 def bound(log: Path) -> int:
-    """Moves the end of a large log to `<name>.old`, in place of what is there; returns the size that the log has now."""
+    """If the log is too large, saves its end as `<name>.old` and truncates it. Returns its size afterwards."""
     try:
         size = os.stat(log).st_size
         if size < LARGEST:

@@ -1,6 +1,6 @@
 """Starts the postmaster and waits until postmaster.pid says that it accepts connections.
 
-The server is not asked while it starts, so its log has no refused connections. The wait ends when the process does. Source:
+No connection is tried during the start, so the server logs no refused ones. The wait also ends if the process exits. Source:
 PostgreSQL 15, pg_ctl (which waits for the same line of the same file).
 """
 
@@ -26,7 +26,7 @@ _PROGRESS = Seconds(1.0)
 _TO_FORK = Seconds(10.0)
 _QUOTED_BYTES = 16384
 _STILL_ENDING = "pre-existing shared memory block"
-"""PostgreSQL says so while a process of the last server uses its memory."""
+"""PostgreSQL's message while a process of the previous server is still attached to its shared memory."""
 
 Recovering = Callable[[], object] | None
 
@@ -53,8 +53,8 @@ def start(
 ) -> None:
     """Starts, and waits; see `Server.start`. Raises ServerError.
 
-    `extra` arguments override those of the configuration. With `recovering` the wait ends only with the recovery, and calls
-    it every second. A server that fails in another language than English is tried once more in English, to learn why.
+    `extra` arguments override the configuration. If `recovering` is given, the wait lasts until recovery ends, and calls it
+    every second. If the server fails in a language other than English, it is started once more in English to learn why.
     """
     rewinding.check(instance.data_dir)
     environment, words = server_environment(instance), [*command(instance, conf), *extra]
@@ -68,7 +68,7 @@ def start(
 
 
 def server_environment(instance: Instance) -> dict[str, str]:
-    """Without PGPASSWORD, which a standby would prefer to the password file that primary_conninfo names."""
+    """The server's environment. It lacks PGPASSWORD, which a standby would prefer to its password file."""
     found = child_environment(instance.environment)
     return {
         name: value for name, value in found.items() if name != "PGPASSWORD" or not instance.section.replication.password
@@ -104,7 +104,7 @@ def _start(
 
 
 def _make_directories(instance: Instance) -> None:
-    """The log's directory, and those that parameters name, made if absent. Raises ServerError."""
+    """Creates the directories for the log and the sockets, if absent. Raises ServerError."""
     for path in (instance.start_log.parent, *instance.socket_directories):
         with files.writing(path):
             path.mkdir(mode=0o700 if path == instance.start_log.parent else 0o755, parents=True, exist_ok=True)
@@ -113,9 +113,10 @@ def _make_directories(instance: Instance) -> None:
 def ready(
     instance: Instance, pid: int, stale: postmasters.PidFile | None, deadline: Instant, recovering: Recovering
 ) -> bool:
-    """True when the server says so, False when its process ended. Raises ServerError.
+    """Returns True when the server is ready, False when its process has exited. Raises ServerError.
 
-    `stale`: what lay there before. After the restart of a container a new server often has the pid of the one before.
+    `stale` is the previous postmaster.pid, which is ignored: after a container's restart the new server often has the same
+    pid.
     """
     try:
         fd = os.pidfd_open(pid)

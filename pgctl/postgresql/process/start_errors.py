@@ -1,4 +1,4 @@
-"""Why a start failed, from what the server wrote: text into an error. Reads no file.
+"""Turns the log of a failed start into an error with a hint. Reads no file.
 
 Source: PostgreSQL 15, 19.3.1 Server Start-up Failures.
 """
@@ -94,7 +94,7 @@ START_FAILURES = (
 
 
 def explain(text: str, *, port: int, data_dir: str, failure: str = "could not start the server") -> ServerError:
-    """The error for a start, or a dry run of one, that ended with this text in the log; it begins with `failure`."""
+    """The error for a start or dry run that logged `text`. Its message begins with `failure`."""
     messages = _relevant_messages(text)
     for failure_cause in START_FAILURES:
         if re.search(failure_cause.pattern, text):

@@ -1,8 +1,8 @@
-"""The state of a server that runs and opens no session for the agent: by its files, its processes and the last look.
+"""The state of a running server that refuses the agent a session, from its files, its processes and its last known state.
 
-Any answer of the server is an answer. A wrong password, a missing line in pg_hba.conf or too many clients say nothing about
-its health, and stopping it would mend none of them. It counts as starting only while it serves no client at all: it says so
-itself, or every session ends at its own damaged files.
+A refusal shows that the server is alive. A wrong password, a missing line in pg_hba.conf or too many clients say nothing
+about its health, and stopping it would not help. It counts as starting only while it serves no client at all: either it says
+so, or every session fails on damaged files.
 """
 
 import re
@@ -23,7 +23,7 @@ from pgctl.units import Instant
 _NOT_YET = "57P03"
 """cannot_connect_now: it starts, recovers after a crash, or shuts down."""
 _DAMAGED = ("42501", "58", "XX")
-"""SQLSTATEs of a session that ended at the server's own files: may not be read, are missing, are damaged."""
+"""SQLSTATEs for server files that are unreadable, missing or damaged."""
 _ELSEWHERE = "template1"
 _ACCEPTS, _REJECTS = 0, 1
 """Exit statuses of pg_isready."""
@@ -54,7 +54,7 @@ def _serves_elsewhere(instance: Instance, deadline: Instant) -> bool:
 
 
 def _ask(instance: Instance, deadline: Instant) -> int | None:
-    """What pg_isready says, over any way that leads to the server: a socket may be gone, a certificate out of date."""
+    """The status of pg_isready, trying every address: a socket may be gone, or a certificate expired."""
     addresses = {connection.local_host(instance, socket=False), *map(str, instance.socket_directories)}
     said = None
     for address in sorted(addresses):
@@ -76,7 +76,7 @@ def role(control: ControlData | None, by_signal: Phase) -> Phase:
 def bring_up_to_date(
     instance: Instance, last: ServerState, phase: Phase, control: ControlData | None, postmaster: Postmaster
 ) -> ServerState:
-    """`last`, from the same run of the server, with the present content of its files and process titles."""
+    """Updates `last`, a state of the same postmaster, from the server's files and process titles."""
     streamed, timeline = _streamed(postmaster), segments.newest_timeline(instance) or last.timeline
     if phase is Phase.PRIMARY:
         return replace(

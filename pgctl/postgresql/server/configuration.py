@@ -1,6 +1,6 @@
-"""`Configuration`: the options in force for the local server, its files, and what it could not take of either.
+"""`Configuration` holds the options in force, writes the server's files, and remembers what the server rejects.
 
-Before the agent stops a running server it finds out whether that could start again with the new files.
+Before the agent stops a running server, it checks that the server could start again with the new files.
 """
 
 import logging
@@ -21,28 +21,28 @@ from pgctl.units import Seconds
 log = logging.getLogger(__name__)
 
 _PATIENCE = Seconds(30.0)
-"""Seconds for all questions to PostgreSQL about a configuration: no cycle waits longer."""
+"""The time limit for a dry run of a configuration. No cycle waits longer."""
 
 
 class Configuration:
-    """The configuration of one data directory. Any thread may ask for the options; one at a time writes."""
+    """The configuration of one data directory. Any thread may read the options; only one at a time may write."""
 
     def __init__(self, instance: Instance) -> None:
         self.bare = instance
-        """Without its options."""
+        """The instance without options."""
         self.dynamic: Mapping[str, object] = nothing()
         """The cluster's `postgresql` section that is now in force."""
         self._accepted = (Options(), Options())
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
-        self._start_fault: str | None = None  # None: to be tried
+        self._start_fault: str | None = None  # None: not checked yet
         self._tried = ""
-        """The files that the last trial start was made with, without the upstream."""
+        """The content of the files at the last dry run, without the upstream."""
 
     def options(self, conf: ServerConfig | None = None) -> Options:
-        """The options of `conf`, or without it those of the last document, which another thread may replace.
+        """The options of `conf`, or by default those of `dynamic`, which another thread may replace.
 
-        Without what the server cannot take, if it was asked.
+        Rejected parameters are left out, if these options have been checked.
         """
         configured = pg_options.merge(self.bare.section.local, self.dynamic if conf is None else conf.postgresql)
         checked, accepted = self._accepted
@@ -56,7 +56,7 @@ class Configuration:
 
     @property
     def rejected(self) -> tuple[RejectedParameter, ...]:
-        """What the server could not take of the parameters and of the operator's own file."""
+        """The parameters and the lines of the operator's own file that the server rejects."""
         return self._rejected + self._rejected_in_file
 
     @property
@@ -66,13 +66,14 @@ class Configuration:
 
     @property
     def overrides(self) -> tuple[str, ...]:
-        """Keys of the cluster's section for which the host's own has another value."""
+        """The cluster-wide keys for which the local section has another value."""
         return pg_options.overrides(self.bare.section.local, self.dynamic)
 
     def rejected_of(self, document: Mapping[str, object], *, with_own: bool = False) -> tuple[RejectedParameter, ...]:
-        """What the server could not take of a dynamic `postgresql` section, `with_own`: and of the host's own.
+        """The parameters of a cluster-wide `postgresql` section that the server would reject.
 
-        Changes nothing. Any thread may ask. Raises ServerError where PostgreSQL cannot be asked.
+        `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
+        fails.
         """
         local = self.bare.section.local if with_own else nothing()
         options = pg_options.merge(local, document)
@@ -83,10 +84,10 @@ class Configuration:
         return (*named, *(each for each in rejected if each.name in asked))
 
     def check_parameters(self, conf: ServerConfig, *, again: bool) -> None:
-        """Asks PostgreSQL which parameters of `conf` it cannot take; each is logged once.
+        """Asks PostgreSQL which parameters of `conf` it rejects, and logs each once.
 
-        A running server that takes them all is not asked again for the same ones, unless `again`: programs, libraries and
-        slots may have changed by its next start.
+        Accepted parameters are checked again only with `again`, which a start needs: programs, libraries and slots may have
+        changed.
         """
         configured = pg_options.merge(self.bare.section.local, conf.postgresql)
         if self._accepted == (configured, configured) and not again:
@@ -108,9 +109,9 @@ class Configuration:
         return self._write_files(conf)
 
     def look_for_start_fault(self, conf: ServerConfig) -> None:
-        """After a reload: whether the server could start again, asked until it could, and when its files have changed.
+        """After a reload, checks whether the server could start again: when its files have changed, and until it passes.
 
-        That it follows another primary is no such change, and no moment to keep it busy.
+        A new upstream does not count as a change, as the server should not be kept busy then.
         """
         instance = self.instance(conf)
         if (written := config_files.apart_from_upstream(instance)) != self._tried:
@@ -122,7 +123,7 @@ class Configuration:
             config_files.keep_hba(instance)
 
     def started(self, conf: ServerConfig, fault: str = "") -> None:
-        """The server has started with its files; or, for `fault`, with others than those."""
+        """Notes that the server has started. `fault` says why it had to use other files than the current ones."""
         instance = self.instance(conf)
         self._tried, self._start_fault = config_files.apart_from_upstream(instance), fault
         if not fault:
@@ -137,9 +138,7 @@ class Configuration:
         self._dry_run(conf)
 
     def check_files(self, conf: ServerConfig) -> None:
-        """Raises ServerError if the running server could not start again with its present files, without those lines of the
-        operator's own file that it cannot take.
-        """
+        """Raises ServerError if the running server could not start again. Rejected lines of the operator are left out."""
         self._write_files(conf)
         self._dry_run(conf)
 

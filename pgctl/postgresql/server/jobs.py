@@ -37,11 +37,12 @@ class Server(DataReplacement):
     """All that the agent does with the local PostgreSQL server."""
 
     def start(self, conf: ServerConfig, *, deadline: Instant, archive_first: bool = False) -> None:
-        """Writes the configuration and starts the server; returns when it accepts connections. `archive_first`: the last
-        segment of a primary that becomes a standby of another cluster.
+        """Writes the configuration and starts the server. Returns when it accepts connections.
 
-        Raises ServerError: `message` names what is wrong, `detail` quotes the server log, `hint` says what to do. When the
-        deadline passes or the job is cancelled the postmaster is left starting.
+        `archive_first` archives the last segment of a primary that becomes a standby of another cluster.
+
+        Raises ServerError: `message` names what is wrong, `detail` quotes the server log, `hint` says what to do. If the
+        deadline passes or the job is cancelled, the postmaster is left starting.
         """
         self._require(Operation.START)
         self._state.problem = ""
@@ -62,7 +63,7 @@ class Server(DataReplacement):
             raise
 
     def _start_with_usable_hba(self, conf: ServerConfig, deadline: Instant) -> None:
-        """Starts with the last pg_hba.conf that the server took, if it cannot take the present one. Raises ServerError."""
+        """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""
         instance = self._configured(conf)
         try:
             start.start(instance, conf, deadline)
@@ -72,11 +73,11 @@ class Server(DataReplacement):
                 raise
             log.error("%s; the server starts with the last pg_hba.conf that it took", error)
             start.start(instance, conf, deadline)
-            fault = f"the last pg_hba.conf is in force, for the present one has an error: {error.detail}"
+            fault = f"the last pg_hba.conf is in force, as the current one has an error: {error.detail}"
             self._configuration.started(conf, fault)
 
     def checkpoint(self, *, deadline: Instant) -> None:
-        """Makes the checkpoint of the following stop short. Writes go on meanwhile. A failure is only logged."""
+        """Runs a checkpoint while writes continue, so that the shutdown checkpoint is short. A failure is only logged."""
         if self.is_running():
             queries.checkpoint_before_stop(self._configured(), deadline)
 
@@ -88,11 +89,13 @@ class Server(DataReplacement):
         on_safe: Callable[[ControlData], None] | None = None,
         on_signal: Callable[[], None] = run.ignore,
     ) -> ControlData | None:
-        """Stops the server and returns what pg_control then says; a stopped one is left so.
+        """Stops the server, if it runs, and returns the content of pg_control. Raises ServerError.
 
-        With a deadline: when it passes, an immediate stop, five seconds later SIGKILL of the whole process tree. Without:
-        waits until it is gone or the job is cancelled. `on_signal`: from now on it takes no connections. `on_safe`: the
-        shutdown checkpoint is written, even if archiver and walsenders still work. Raises ServerError.
+        When the deadline passes an immediate stop follows, and five seconds later SIGKILL for all its processes. Without a
+        deadline it waits until the server is gone or the job is cancelled.
+
+        `on_signal` is called just before the server stops accepting connections. `on_safe` is called once the shutdown
+        checkpoint is written, even if the archiver and walsenders still run.
         """
         if not self.is_running():
             return controldata.read(self._instance)
@@ -110,8 +113,9 @@ class Server(DataReplacement):
         return self._configuration.options().poolers
 
     def pause_poolers(self, paused: tuple[Pooler, ...], longest: Seconds) -> str:
-        """Returns once the poolers' transactions have ended, or after `longest`: the result for each, and whose transactions
-        took longer.
+        """Pauses the poolers, and waits up to `longest` for their transactions.
+
+        Returns a line with the result for each pooler, and the transactions that took longer.
         """
         problems, busy = poolers.pause(self._instance, paused, longest)
         lines = [f"{pooler} {f'not paused ({why})' if why else 'paused'}" for pooler, why in problems.items()]
@@ -124,15 +128,16 @@ class Server(DataReplacement):
         try:
             return queries.describe_transactions(self._configured(), self._instance.after(Seconds(1.0)))
         except ServerError as error:
-            return f"unknown, for {error}"
+            return f"unknown ({error})"
 
     def resume_pooler(self, pooler: Pooler) -> str:
-        """Why the pooler's clients may still wait; empty if they do not. Any thread may ask."""
+        """Resumes the pooler. Returns why that failed, or an empty text. Any thread may call it."""
         return poolers.resume(self._instance, pooler)
 
     def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
-        """Before a stop: raises ServerError when the running server could not start again with `conf`, which is written;
-        `copying`: or when the start would bring none of the logical slots that are missing.
+        """Writes `conf` before a stop. Raises ServerError if the running server could not start again with it.
+
+        With `copying` it also raises if the start could copy none of the missing logical slots.
         """
         if copying:
             slot_copy.check(self._configured(conf), conf)
@@ -141,16 +146,15 @@ class Server(DataReplacement):
             self._configuration.check_restart(conf)
 
     def check_files(self, conf: ServerConfig) -> None:
-        """Raises ServerError if the running server could not start again with its present files, without those lines of the
-        operator's own file that it cannot take.
-        """
+        """Raises ServerError if the running server could not start again. Rejected lines of the operator are left out."""
         if self.is_running():
             self._configuration.check_files(conf)
 
     def promote(self, *, timeline: int = 0, deadline: Instant, point_of_no_return: Callable[[], bool]) -> int:
         """Runs pre_promote, asks `point_of_no_return` once, promotes, and returns the new timeline: at least `timeline`.
 
-        Raises ServerError; nothing was promoted if the script failed or the point was refused, else see its `detail`.
+        Raises ServerError. Nothing was promoted if the script failed or `point_of_no_return` returned False; otherwise
+        `detail` says what happened.
         """
         self._require(Operation.PROMOTE)
         if not self._callbacks.run_and_wait(self._configuration.options(), "pre_promote", deadline):
@@ -170,8 +174,10 @@ class Server(DataReplacement):
     def bootstrap(
         self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = run.ignore
     ) -> None:
-        """Makes a new cluster in an empty data directory and leaves it running as a primary; or ends what an earlier agent
-        began (`ServerState.unfinished`). `on_state` hears how far a method of the operator's is.
+        """Makes a new cluster in an empty data directory, and leaves it running as a primary.
+
+        It also finishes an earlier agent's bootstrap (`ServerState.unfinished`). `on_state` receives the stages of a custom
+        method.
 
         Raises ServerError; the data directory is then stopped and renamed to `<data_dir>.failed`.
         """
@@ -195,10 +201,11 @@ class Server(DataReplacement):
             raise
 
     def clone(self, source: Upstream | None, conf: ServerConfig, *, replacing: str = "") -> None:
-        """Fills the empty data directory from `source` (None: only methods that need no leader). Does not start.
+        """Fills the empty data directory from `source`; without one, by the methods that need no leader. Does not start.
 
-        `replacing`: why what is in the directory may be removed first, which a method with `keep_data` goes without. Raises
-        ServerError; only what this clone made is then removed."""
+        `replacing` is the reason to remove the existing data first; a method with `keep_data` keeps them. Raises
+        ServerError; only the files of this clone are then removed.
+        """
         self._require(Operation.REMOVE if replacing else Operation.CLONE)
         if replacing:
             postmasters.end_orphans(self._instance)
@@ -206,9 +213,9 @@ class Server(DataReplacement):
         self._state.problem = ""
 
     def check_source(self, source: Upstream | None, conf: ServerConfig, identifier: str = "") -> None:
-        """Asked before data is removed to be cloned again. `identifier`: of the source's data, if not that of the data here.
+        """Checks that `source` can be cloned, before the local data are removed. Raises NotBegun.
 
-        Raises NotBegun.
+        `identifier` is the system identifier that the source must have; the default is that of the local data.
         """
         clone.check_source(self._configured(conf), source, identifier or controldata.identifier(self._instance))
 
@@ -216,7 +223,8 @@ class Server(DataReplacement):
         """Stops the server if it runs, and brings its data back to the fork point with `source`. Does not start.
 
         `before` is called once the source has answered, and nothing here is changed yet.
-        Raises NotBegun, and nothing was done; ServerError: the data is as pg_rewind left it, which `detail` tells."""
+        Raises NotBegun if nothing was done. After another ServerError the data are as pg_rewind left them; see `detail`.
+        """
         timeline = rewind.prepare_source(self._configured(conf), source)
         before()
         if self.is_running():

@@ -1,8 +1,8 @@
-"""PgBouncer's admin console: clients wait while the primary moves.
+"""Pauses and resumes PgBouncer through its admin console, so that clients wait while the primary moves.
 
-PAUSE lets transactions end, closes the connections to the server, and has the next ones wait; RESUME goes on, with
-new connections. A pause outlives the connection that asked for it. Several poolers are paused at once: connecting, which may
-take long, comes before, while no client waits yet. Source: pgbouncer(1), "Process controlling commands".
+PAUSE lets running transactions end, closes the server connections, and makes new transactions wait. RESUME continues with
+new connections. A pause outlives the console connection. Connecting may take long, so the agent connects to all poolers
+before it pauses any. Source: pgbouncer(1), "Process controlling commands".
 """
 
 import logging
@@ -25,7 +25,7 @@ _ANSWER_WITHIN = 1.0
 
 
 def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tuple[dict[Pooler, str], bool]:
-    """Why each pooler could not be paused, empty if it was; and whether a transaction still runs after `longest`."""
+    """Pauses the poolers. Returns each one's failure (empty for none), and whether a transaction outlasted `longest`."""
     problems: dict[Pooler, str] = {}
     busy = False
     with ExitStack() as stack:
@@ -54,7 +54,7 @@ def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tu
 
 
 def resume(instance: Instance, pooler: Pooler) -> str:
-    """Why the pooler could not be resumed; empty if it was, or was not paused."""
+    """Resumes the pooler. Returns why that failed; empty if it succeeded, or if the pooler was not paused."""
     try:
         with _connect(instance, pooler) as console:
             console.rows(_command("RESUME", pooler), None, _soon(instance))

@@ -1,4 +1,4 @@
-"""`DataReplacement`: replaces the data here, and keeps what no other member may have.
+"""`DataReplacement` replaces the local data, and keeps those that no other member may have.
 
 The new data are a copy of another member (`clone`), or of an earlier moment from an archive, restored in place of the
 stopped server's data or beside a running server. For the job thread.
@@ -43,11 +43,11 @@ class DataReplacement(RunningServer):
         files.write(set_aside.mark(self._instance.data_dir), "")
 
     def set_data_aside(self, reason: str, *, required: bool, former: bool = False) -> str:
-        """Renames the data directory, which may hold what no other member has; returns its new path.
+        """Renames the data directory, which may hold data that no other member has. Returns its new path.
 
-        `former`: it is a former major version's, and `data_upgrade.remove_former` will remove it.
+        `former` names it as a former major version's, which `data_upgrade.remove_former` will remove.
 
-        Empty, and nothing was done, where that is not possible and not `required`; else raises ServerError.
+        If renaming is impossible it raises ServerError with `required`, and otherwise returns an empty text.
         """
         self._require(Operation.REMOVE)
         postmasters.end_orphans(self._instance)
@@ -63,7 +63,7 @@ class DataReplacement(RunningServer):
         return str(kept)
 
     def prepare_restore(self, to: datetime, line: TimelineHistory, leader: Upstream | None) -> Restore:
-        """Chooses the backup for that moment on this line of timelines, and changes nothing here. Raises NotBegun."""
+        """Chooses the backup for that moment in this timeline history. Changes nothing locally. Raises NotBegun."""
         instance = self._configured()
         return recovery_backup.prepare(instance, to, line, leader, controldata.identifier(self._instance))
 
@@ -77,17 +77,17 @@ class DataReplacement(RunningServer):
         self._state.problem = ""
 
     def replay(self, conf: ServerConfig, timeline: int, *, by_hand: bool = False) -> None:
-        """Recovers restored data to its moment, on to a timeline of that number. Does not start the server.
+        """Recovers restored data to their target, and begins `timeline`. Leaves the server stopped.
 
-        `by_hand`: an operator restored them, and configured the recovery. May be repeated after an interruption, or after
-        WAL was missing. Raises ServerError.
+        `by_hand` means that an operator restored them and configured the recovery. It may be repeated after an interruption,
+        or after WAL was missing. Raises ServerError.
         """
         instance = self._configured(conf)
         postmasters.stop(instance)
         (restored_by_hand.recover if by_hand else recover.replay)(instance, conf, timeline)
 
     def settle(self) -> None:
-        """At the start of an agent: cleans up after an interrupted upgrade or restore. Raises ServerError for the former."""
+        """Cleans up after an interrupted upgrade or restore when an agent starts. Raises ServerError only for an upgrade."""
         place.settle(self._instance, keep_copy=True)
         try:
             recover_beside.settle(self._instance)
@@ -99,12 +99,13 @@ class DataReplacement(RunningServer):
         recover_beside.check(self._instance.data_dir)
 
     def restore_beside(self, wanted: Restore, conf: ServerConfig, timeline: int) -> None:
-        """Restores and recovers into a directory beside the data, while the server goes on. Raises ServerError."""
+        """Restores and recovers into a directory beside the data, while the server runs. Raises ServerError."""
         recover_beside.restore(self._configured(conf), wanted, conf, timeline)
 
     def change_over(self, reason: str) -> str:
-        """Replaces the stopped server's data by those restored beside them; returns where the old ones are kept. Raises
-        ServerError; the data is then as it was, or beside.
+        """Replaces the stopped server's data with those restored beside them. Returns where the old data are kept.
+
+        Raises ServerError; the old data are then unchanged, or set aside.
         """
         self._require(Operation.REMOVE)
         recover_beside.mark_replaced(self._instance.data_dir)

@@ -38,7 +38,7 @@ from pgctl.postgresql.wal import timeline_history as timeline_histories
 from pgctl.units import Seconds
 
 _ANSWER = 5.0
-"""Seconds for a query on the cycles' session. After them the query is ended, and a new session may not be available."""
+"""Seconds for a query on the cycle's session. A timeout closes that session, and a new one may not be available."""
 
 
 class RunningServer:
@@ -55,7 +55,7 @@ class RunningServer:
         self._callbacks = Callbacks(self._instance)
 
     def for_job(self, progress: Progress, cancelled: Cancelled) -> Self:
-        """This server for a job: `progress` hears how far it is, and `cancelled` may end it."""
+        """A copy of this object for one job, which reports to `progress` and can be ended by `cancelled`."""
         own = copy(self)
         own._instance = replace(self._instance, progress=progress, cancelled=cancelled)
         return own
@@ -84,9 +84,9 @@ class RunningServer:
         return postmasters.find(self._instance) is not None
 
     def upstream_history(self, upstream: Upstream, budget: Seconds, *, replayed: Lsn | None = None) -> TimelineHistory:
-        """The current timeline and history of another server, and whether the log here is the same. Raises ServerError.
+        """Another server's timeline and history, and whether the local WAL has diverged from it. Raises ServerError.
 
-        `replayed`: how far a standby here has got, if it receives nothing.
+        `replayed` is the replay position of a local standby that receives nothing.
         """
         instance, deadline = self._configured(), self._instance.after(budget)
         found = timeline_histories.remote(instance, upstream, controldata.identifier(self._instance), deadline)
@@ -96,7 +96,7 @@ class RunningServer:
         return found._replace(parted=same_log.parting(instance, upstream, found, control, replayed, deadline))
 
     def own_wal(self, source: Upstream, budget: Seconds) -> LostWal | None:
-        """What was written here and is not in `source`'s history; None if nothing was. Raises ServerError."""
+        """The local WAL that is not in `source`'s history; None if there is none. Raises ServerError."""
         control, deadline = controldata.read(self._instance), self._instance.after(budget)
         if control is None:
             return None
@@ -112,7 +112,7 @@ class RunningServer:
         return missing_wal.find(self._configured(), leader, lsn, self._instance.after(budget))
 
     def upgrade_report(self, major: int | None, budget: Seconds, cancelled: Cancelled) -> HostReport:
-        """What this host has for an upgrade to `major`, or with None to other programs of the running version.
+        """Reports whether this host is ready for an upgrade to `major`, or with None for a minor upgrade.
 
         Takes seconds: call it in a thread of its own. Raises ServerError, also if the server is down.
         """
@@ -152,9 +152,10 @@ class RunningServer:
     def rejected_parameters(
         self, document: Mapping[str, object], *, with_own: bool = False
     ) -> tuple[RejectedParameter, ...]:
-        """What the server could not take of a dynamic `postgresql` section, `with_own`: and of the host's own.
+        """The parameters of a cluster-wide `postgresql` section that the server would reject.
 
-        Changes nothing. Any thread may ask. Raises ServerError where PostgreSQL cannot be asked.
+        `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
+        fails.
         """
         return self._configuration.rejected_of(document, with_own=with_own)
 
@@ -188,15 +189,17 @@ class RunningServer:
         physical_slots.apply(partial(self._state.probe.connection, self._configured(), deadline), plan, deadline)
 
     def maintain_logical_slots(self, plan: LogicalPlan, stopped: Cancelled) -> tuple[LogicalResult, tuple[str, ...]]:
-        """The state of logical slots, and a line for each step that failed. For a thread of its own, with its own
-        connections.
+        """Carries out the plan. Returns the state of the logical slots, and a line for each failed step.
+
+        It opens its own connections; call it in a thread of its own.
         """
         return logical_slots.maintain(self._configured(), plan, stopped)
 
     def positions(self, budget: Seconds) -> Positions:
-        """The server's positions. Any thread may ask: this uses the cycles' session, or opens it.
+        """The server's WAL positions. Any thread may call it: it uses the cycle's session, or else a temporary one.
 
-        Only cycles close that session, so a silent server may take longer than `budget`. Raises ServerError.
+        A silent server may take longer than `budget`, so that a short budget does not close the cycle's session. Raises
+        ServerError.
         """
         session = self._state.probe.session
         if session is not None:
@@ -238,10 +241,10 @@ class RunningServer:
         self._state.probe.close()
         self._callbacks.reap()
 
-    # --- within -------------------------------------------------------------------------------------------------------
+    # --- helpers ------------------------------------------------------------------------------------------------------
 
     def _configured(self, conf: ServerConfig | None = None) -> Instance:
-        """The instance with the options in force; those of `conf` are from now on."""
+        """The instance with the options in force. If `conf` is given, its options come into force."""
         if conf is not None:
             self._configuration.dynamic = conf.postgresql
         return replace(self._instance, options=self._configuration.options(conf))

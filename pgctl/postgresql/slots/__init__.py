@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""Physical and logical replication slots."""

@@ -1,10 +1,10 @@
-"""Copies logical slots of the leader into a standby that is down, the only way up to PostgreSQL 15.
+"""Copies the leader's logical slots to a stopped standby. Up to PostgreSQL 15 a standby cannot get them otherwise.
 
 A slot is one file, pg_replslot/NAME/state, with a checksum, which the server reads when it starts. It is written into
 NAME.tmp, which a starting server removes, and renamed when it is whole: so a crash leaves a whole slot or none.
 
-A slot whose WAL this standby no longer has would be useless, and is copied later: its consumer moves on, and then the
-leader's slot begins where the standby still has WAL. Source: PostgreSQL 15, slot.c (SaveSlotToPath).
+A slot is useless if this standby no longer has its WAL. It is copied later, when its consumer has advanced to WAL that the
+standby has. Source: PostgreSQL 15, slot.c (SaveSlotToPath).
 """
 
 import logging
@@ -33,7 +33,7 @@ _HINT = "Grant the rewind role EXECUTE on pg_read_binary_file(text, bigint, bigi
 
 
 class SlotFile(NamedTuple):
-    """One slot's file, and where the WAL begins that it needs."""
+    """A slot's state file and its restart_lsn."""
 
     name: str
     restart_lsn: str
@@ -41,7 +41,7 @@ class SlotFile(NamedTuple):
 
 
 def missing(instance: Instance, conf: ServerConfig) -> tuple[str, ...]:
-    """Names of `conf.copy_slots` that this data directory lacks and only a copy can bring."""
+    """The slots of `conf.copy_slots` that this data directory lacks, if copying is the only way to get them."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
     method = logical_slot_method(major * 10000, synchronized=False)
     if not conf.standby or conf.leader is None or method is not LogicalSlotMethod.COPIED:

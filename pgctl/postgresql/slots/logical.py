@@ -1,10 +1,10 @@
 """Creates, advances and marks logical slots of the local server; reads the catalog_xmin of the leader's.
 
-Each can take long: a slot is created once all transactions of the moment have ended, and advanced by decoding what lies
-between. So this runs in a thread of its own, and every statement has a limit. Each step is harmless when repeated.
+Each step can take long: creating a slot waits for all running transactions, and advancing one decodes WAL. So this runs in a
+thread of its own, and every statement has a time limit. Each step may be repeated.
 
-On a standby a slot waits for the leader to say which transactions run, which it does every 15 s, and only if it wrote
-anything: it is asked to say so at once. Source: PostgreSQL 16, 49.2.2 Replication Slots; PostgreSQL 17, 9.28.6.
+On a standby a new slot waits until the leader logs its running transactions. The leader does so every 15 s, and only after a
+write, so it is asked to do it at once. Source: PostgreSQL 16, 49.2.2 Replication Slots; PostgreSQL 17, 9.28.6.
 """
 
 import logging
@@ -95,7 +95,7 @@ def _here(instance: Instance, database: str | None, within: float) -> tuple[Conn
 def _advance(
     instance: Instance, slot: WantedSlot, goal: Lsn, broken: list[tuple[str, Lsn | None]], stopped: Stopped
 ) -> None:
-    """Advances the slot in steps, as an interrupted statement has done nothing, and a slot far behind would never arrive.
+    """Advances the slot in steps. An interrupted statement achieves nothing, so a slot far behind would never catch up.
 
     Adds to `broken` a slot that can never be advanced again: its WAL is gone, or the server has invalidated it.
     """

@@ -20,7 +20,7 @@ from pgctl.units import Instant
 log = logging.getLogger(__name__)
 
 Step = tuple[str, Callable[[], object]]
-"""What it is, in words, and how it is done."""
+"""A description, and the function that carries it out."""
 
 _DROP = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s AND NOT active"
 _CREATE = (
@@ -49,7 +49,7 @@ def apply(session: Callable[[], Connection], plan: SlotPlan, deadline: Instant) 
 
 
 def try_each(steps: Iterable[Step], level: int, stopped: run.Cancelled = run.never) -> list[str]:
-    """Takes every step that succeeds, until told to stop; returns why the others failed."""
+    """Tries every step until `stopped` returns True. Returns a line for each failure."""
     failures = []
     for what, step in steps:
         if stopped():

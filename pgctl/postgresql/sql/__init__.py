@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""Connections to servers, and the SQL that the agent runs."""

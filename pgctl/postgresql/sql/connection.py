@@ -1,7 +1,7 @@
 """Connections over psycopg2, with a deadline for connecting and for every statement.
 
-They are polled with a time limit, because the server's own statement_timeout does not help when the server is
-frozen. A connection that failed once is closed. Threads that share one take turns, a statement each.
+The connections are asynchronous and polled, because statement_timeout does not help when the server is frozen. A connection
+is closed after any failure but an SQL error. Threads that share one take turns, one statement at a time.
 """
 
 import ctypes
@@ -50,7 +50,7 @@ _DEFAULT, _VERBOSE = 1, 2
 _WAITS_FOR = {ext.POLL_OK: 0, ext.POLL_READ: select.POLLIN, ext.POLL_WRITE: select.POLLOUT}
 
 DUPLICATE = "42710"
-"""There is one of that name already."""
+"""The SQLSTATE duplicate_object."""
 _QUIET = (
     "SET synchronous_commit = 'local'",
     "SET log_statement = 'none'",
@@ -83,7 +83,7 @@ class NoAnswer(ServerError):
 
 @contextmanager
 def accepting(*sqlstates: str) -> Iterator[None]:
-    """Lets a query fail with one of these errors."""
+    """Suppresses a QueryFailed with one of these SQLSTATEs."""
     try:
         yield
     except QueryFailed as error:
@@ -203,9 +203,7 @@ def _open(
 
 
 def _log_in(instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant) -> "Connection":
-    """Logs in with the role's password, or if that is refused with the previous one, which counts until the server has the
-    new one.
-    """
+    """Logs in with the role's password. If that is refused, tries the previous one, which the server may still have."""
 
     def connect(password: str) -> Connection:
         return Connection({**keywords, "user": role.username, "password": password}, instance.clock, deadline)
@@ -265,7 +263,7 @@ class Connection:
         every: Seconds | None = None,
         meanwhile: Callable[[], object] = run.ignore,
     ) -> list[Row]:
-        """Runs one statement; its rows, or none when it returns none. `meanwhile` is called `every` so often, if given.
+        """Runs one statement and returns its rows, if any. While it waits, it calls `meanwhile` at intervals of `every`.
 
         Raises QueryFailed, NoAnswer; after anything but a QueryFailed the connection is closed.
         """
@@ -323,8 +321,9 @@ class Connection:
         self._cursor.execute(sql, parameters)
 
     def _set_verbosity(self, verbosity: int) -> None:
-        """Sets the detail of libpq's messages: a verbose one has the SQLSTATE, which psycopg2 does not give for a failed
-        connect, and which is the same in every language.
+        """Sets the verbosity of libpq's messages.
+
+        psycopg2 gives no SQLSTATE for a failed connection attempt. A verbose message contains it, in every language.
         """
         with suppress(OSError, AttributeError):
             libpq = ctypes.PyDLL(psycopg2._psycopg.__file__)
@@ -348,7 +347,7 @@ class Connection:
 
 
 def _not_connected(error: psycopg2.Error, keywords: Mapping[str, str]) -> ServerError:
-    """Names the server, which libpq does not always do."""
+    """The error for a failed connection attempt. It names the server, which libpq does not always do."""
     failure, host = _failure(error, "could not connect to the server"), keywords.get("host", "")
     if not isinstance(failure, SessionRefused) and host not in failure.detail:
         failure.detail = f'connection to server at "{host}", port {keywords.get("port")} failed: {failure.detail}'

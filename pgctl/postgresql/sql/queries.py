@@ -18,7 +18,7 @@ from pgctl.units import Instant, Seconds
 log = logging.getLogger(__name__)
 
 IDLE_CHECKPOINTER = (None, "CheckpointerMain", "CheckpointWriteDelay")
-"""What a checkpointer waits for when it reads its configuration; None: this role may not see it.
+"""The wait events of a checkpointer that can read its configuration. None means that this role may not see them.
 
 Before PostgreSQL 14 the delay is not shown, and a spread checkpoint counts as busy from its beginning to its end.
 """
@@ -88,7 +88,7 @@ ORDER BY xact_start LIMIT 3"""
 
 
 def describe_transactions(instance: Instance, deadline: Instant) -> str:
-    """The three that have run for longest, without their statements, which may hold secrets. Raises ServerError."""
+    """Describes the three oldest transactions, without their statements, which may hold secrets. Raises ServerError."""
     with connection.local(instance, "transactions", deadline) as conn:
         found = [str(line) for (line,) in conn.rows(_TRANSACTIONS, None, deadline)]
     return ", ".join(found) or "no transaction, but a client that keeps its connection (pool_mode = session)"
@@ -100,7 +100,7 @@ def read_positions(conn: connection.Connection, deadline: Instant) -> Positions:
 
 
 def positions(state: Mapping[str, Any]) -> Positions:
-    """The positions among the names in `_LOOK`."""
+    """The WAL positions in a result of `_LOOK`."""
     replayed, received = position(state["replayed"]), position(state["received"])
     furthest = max(filter(None, (received, replayed)), default=None)
     return Positions(
@@ -150,9 +150,9 @@ def slots(rows: list[Mapping[str, Any]] | None) -> tuple[Slot, ...]:
 def nudge_standbys(instance: Instance, deadline: Instant) -> None:
     """Commits an empty message, without waiting for a standby. Raises ServerError.
 
-    A commit that waits is let go by a walsender that hears from its standby, and by nothing else: after a change of
-    synchronous_standby_names an idle standby, which has all of the log already, would say nothing for
-    wal_receiver_status_interval, ten seconds. Source: PostgreSQL 15, src/backend/replication/syncrep.c.
+    A waiting commit is released only when a walsender hears from its standby. After a change of synchronous_standby_names,
+    an idle standby with all WAL would stay silent for wal_receiver_status_interval (10 s). Source: PostgreSQL 15,
+    src/backend/replication/syncrep.c.
     """
     with connection.local(instance, "stir", deadline) as conn:
         conn.rows("SET synchronous_commit = 'local'", None, deadline)
@@ -162,8 +162,8 @@ def nudge_standbys(instance: Instance, deadline: Instant) -> None:
 def read_activity(instance: Instance, deadline: Instant) -> str:
     """A backup, or a transaction that is older than some seconds, in words; empty when there is neither.
 
-    A backup by the replication protocol is a walsender's state. One by pg_backup_start is known to its session alone, whose
-    last statement that was, or whose name says so. Source: PostgreSQL 15, 26.3.3 and 28.2.3.
+    A backup over the replication protocol shows in the walsender's state. One begun by pg_backup_start is recognized only by
+    its session's last statement or application name. Source: PostgreSQL 15, 26.3.3 and 28.2.3.
     """
     with connection.local(instance, "activity", deadline) as conn:
         return "".join(str(line) for (line,) in conn.rows(_ACTIVITY, None, deadline))
@@ -172,7 +172,7 @@ def read_activity(instance: Instance, deadline: Instant) -> str:
 def checkpoint_before_stop(instance: Instance, deadline: Instant) -> None:
     """Checkpoints while the server still works, so that the one at shutdown is short. A failure is only logged.
 
-    During a long one much is written again, so another one follows it.
+    Clients write much during a long checkpoint, so another one follows it.
     """
 
     def look() -> None:
@@ -191,10 +191,10 @@ def checkpoint_before_stop(instance: Instance, deadline: Instant) -> None:
 
 
 def checkpoint_of_source(conn: connection.Connection, clock: Clock, deadline: Instant) -> int:
-    """Makes another server fit as a source of pg_rewind: out of recovery, its last checkpoint on its present timeline, which
-    is returned.
+    """Prepares another server as the source of pg_rewind, and returns its timeline. Raises ServerError.
 
-    Runs CHECKPOINT there if it must and may, and else waits for the one that its own agent ordered. Raises ServerError.
+    It must be out of recovery, with a checkpoint on its current timeline. If that is missing, this runs CHECKPOINT if the
+    role may, and otherwise waits for the one that the server's own agent requested.
     """
     if conn.row("SELECT pg_is_in_recovery()", None, deadline)[0]:
         raise ServerError("the server to rewind from is in recovery", hint="Wait until it is promoted.")
@@ -234,6 +234,6 @@ SELECT 'a transaction of process ' || pid || ' runs since ' || date_trunc('secon
 LIMIT 1"""
 _LOOK_AGAIN = Seconds(0.1)
 _CHECKPOINTS, _SHORT = 3, 2.0
-"""How many at most, until one takes fewer seconds than that."""
+"""Checkpoints are repeated up to this many times, until one takes less than this many seconds."""
 STATEMENT_TIMEOUT = Seconds(2.0)
 """The limit for statements on the connection that `probe` keeps."""

@@ -44,7 +44,7 @@ def create_others(conn: Connection, section: PostgresSection, deadline: Instant)
         # So that clients that take all other connections do not keep a member from being rewound.
         conn.rows(f"GRANT pg_use_reserved_connections TO {name}", None, deadline)
     if major >= version.LOG_STANDBY_SNAPSHOT:
-        # So that a standby that makes a logical slot need not wait for what the primary says of its own accord.
+        # So that a standby can create a logical slot without waiting for the primary's next snapshot record.
         conn.rows(f"GRANT EXECUTE ON FUNCTION pg_catalog.pg_log_standby_snapshot() TO {name}", None, deadline)
 
 

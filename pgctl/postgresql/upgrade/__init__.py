@@ -1,4 +1,4 @@
 """The steps of an upgrade on the server of this host: `in_place` by pg_upgrade, `live` by logical replication.
 
-`host` says what stands in the way here.
+`host` reports what prevents an upgrade on this host.
 """

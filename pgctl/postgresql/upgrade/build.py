@@ -1,8 +1,7 @@
-"""Turns a standby into the first server of a later major version, with all data up to the position where its subscriptions
-begin.
+"""Turns a standby into the first server of a later major version. It has all data up to where its subscriptions begin.
 
-What later steps have to know is in files of the data directory, which go to the new version. Source: PostgreSQL 17, 19.5.6
-Recovery Target, and pg_createsubscriber.
+Files in the data directory hold what later steps need to know, and are carried over to the new version. Source: PostgreSQL
+17, 19.5.6 Recovery Target, and pg_createsubscriber.
 """
 
 import json
@@ -30,7 +29,7 @@ DEFINITIONS = "pgctl.definitions.json"
 
 
 def build(instance: Instance, conf: ServerConfig, serving: Open, major: int, until: Instant) -> None:
-    """Takes a stopped standby with its configuration `conf`, and leaves the new version's data, stopped.
+    """Upgrades the data of a stopped standby whose configuration is `conf`. Leaves the server stopped.
 
     May be repeated, also after a crash of the agent. Raises ServerError; then the data are still the old version's.
     """
@@ -46,11 +45,11 @@ def build(instance: Instance, conf: ServerConfig, serving: Open, major: int, unt
         if not column_marks.known_to(programs.with_major(instance, major)):
             column_marks.remove(own, until)
         upgrade.prepare(major, until)
-    place.remove(upgrade.upgrade(0, until))  # the leader has all that was in them
+    place.remove(upgrade.upgrade(0, until))  # the leader still has the old data
 
 
 def remember_beginning(instance: Instance, begins: Published, former: str) -> None:
-    """Writes down where the data here end, and the identifier of those that are followed from there. Raises ServerError."""
+    """Records where the local data end, and the system identifier of the server to follow. Raises ServerError."""
     files.write(instance.data_dir / place.BEGINNING, json.dumps((*begins, former)), 0o600)
 
 
@@ -76,12 +75,11 @@ def known_definitions(instance: Instance) -> dict[str, Definitions]:
 
 @contextmanager
 def _separated(instance: Instance, conf: ServerConfig, position: Lsn, until: Instant) -> Iterator[Open]:
-    """Starts the stopped standby as a server of its own, with all that was committed before the position and nothing after.
-    Yields sessions on it once its recovery has ended, and stops it at the end.
+    """Recovers the stopped standby up to `position`, and promotes it. Yields a way to open sessions, then stops it.
 
-    It runs closed to clients, keeps its log to itself, and follows none of the publishers in its data. Transactions that are
-    open at the position are missing, and come later as a whole by logical replication. Raises ServerError, also if the
-    standby is beyond the position.
+    The server is closed to clients, archives no WAL, and runs no subscription. Transactions that are open at the position
+    are missing; logical replication delivers them later. Raises ServerError, also if the standby is already beyond the
+    position.
     """
     postmasters.stop(instance, deadline=until)
     with trial.short_directory() as directory:
@@ -99,7 +97,7 @@ def _parameters(directory: str, position: Lsn) -> dict[str, str]:
     return {
         **dict.fromkeys(others, ""),
         "recovery_target_lsn": lsns.show(position),
-        "recovery_target_inclusive": "off",  # what begins there is the first that the slots give
+        "recovery_target_inclusive": "off",  # the slots deliver the record at this position
         "recovery_target_timeline": "latest",
         "recovery_target_action": "promote",
         "hot_standby": "off",

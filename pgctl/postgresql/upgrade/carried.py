@@ -1,7 +1,7 @@
-"""What logical replication does not carry over, to the new version as well as back: passwords, transaction ids, sequences,
-and the content of materialized views.
+"""Copies what logical replication does not: passwords, transaction ids, sequences, and the content of materialized views.
 
-`serving` and `first` are sessions by database: on the serving server, and on the following one that will lead.
+It serves both the upgrade and the way back. `serving` holds a session for each database of the serving server, and `first`
+the same for the subscriber that will lead.
 """
 
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ Sessions = Mapping[str, Connection]
 
 
 class Stamp(NamedTuple):
-    """Changes with each refresh of a view: that makes a new file, or with CONCURRENTLY changes rows."""
+    """A value that changes with each refresh of a view, which makes a new file or, with CONCURRENTLY, changes rows."""
 
     populated: bool
     file: int
@@ -32,7 +32,7 @@ Views = Mapping[str, Mapping[str, Stamp]]
 
 
 def early(serving: Sessions, first: Sessions, until: Instant) -> Views:
-    """Carries over what can be while clients write, for as long as it takes. `late` gets its result. Raises ServerError."""
+    """Does the slow part while clients still write. Pass its result to `late`. Raises ServerError."""
     _carry_passwords(serving, first, until)
     views = _refresh_differing(serving, first, until)
     _use_up_transaction_ids(serving, first, until)
@@ -72,9 +72,7 @@ _USE_UP = "DO $$ BEGIN FOR i IN 1..{} LOOP PERFORM pg_current_xact_id(); COMMIT;
 
 
 def _use_up_transaction_ids(serving: Sessions, first: Sessions, until: Instant) -> None:
-    """Moves transaction ids beyond the serving server's. Programs that read changes by their `xid8` would otherwise miss new
-    ones.
-    """
+    """Advances transaction ids past the serving server's, or programs that track changes by `xid8` would miss new ones."""
     (one, *_), (other, *_) = serving.values(), first.values()
     goal = int(one.row(_NEXT, None, until)[0]) + _SPARE
     other.rows("SET synchronous_commit = off", None, until)
@@ -92,7 +90,7 @@ _SEQUENCES_AT_ONCE = 500
 
 
 def sequence_values(session: Connection, until: Instant) -> list[tuple[object, ...]]:
-    """Of each sequence of a database its name, its last value, and whether the next one is another."""
+    """The name, last_value and is_called of each sequence in the database."""
     names, found = session.rows(_SEQUENCES, None, until), list[tuple[object, ...]]()
     for begin in range(0, len(names), _SEQUENCES_AT_ONCE):
         some = names[begin : begin + _SEQUENCES_AT_ONCE]
@@ -115,8 +113,9 @@ FROM pg_class WHERE relkind = 'm' ORDER BY oid"""
 
 
 def _refresh_differing(serving: Sessions, first: Sessions, until: Instant) -> Views:
-    """Refreshes the views with other content, after reading all of them. Returns the state of the serving ones before
-    that.
+    """Compares all materialized views in full, and refreshes those that differ.
+
+    Returns the stamps that the serving server's views had before the comparison.
     """
     known = {name: _stamps(serving[name], until) for name in first}
     for database, session in first.items():

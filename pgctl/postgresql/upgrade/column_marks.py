@@ -1,8 +1,8 @@
-"""A mark on the columns of row types, which pg_upgrade carries over to versions that know it, and which others refuse.
+"""The column option `pg_attver`, which pg_upgrade can only carry over to versions that know it.
 
-From 15.20, 17.12 and their contemporaries on PostgreSQL gives each new column the option `pg_attver`. Composite values are
-read by it, so it is never removed from a server that serves. A later major version that does not know it ends pg_upgrade
-halfway; for that one it is removed from a copy, which is not read before it is upgraded.
+PostgreSQL sets it on each new column from 15.20, 17.12 and the minor releases of the same date on. Reading composite values
+depends on it, so it is never removed from a serving server. If the later major version does not know it, pg_upgrade fails
+halfway. In that case it is removed from a copy, which is not read before it is upgraded.
 """
 
 from pathlib import Path
@@ -25,7 +25,7 @@ WHERE {_MARKED}"""
 
 
 def known_to(new: Instance) -> bool:
-    """Whether these programs take the mark: its name is in the server's. Raises ServerError."""
+    """Whether these programs know the option, judged by its name in the postgres binary. Raises ServerError."""
     path = Path(programs.directory(new), new.program("postgres"))
     with explained(f'could not read "{path}"'):
         return _MARK.encode() in path.read_bytes()

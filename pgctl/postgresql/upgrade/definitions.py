@@ -1,9 +1,9 @@
-"""Whether definitions have changed since the copy was made that became the new version: none of them is replicated.
+"""Detects schema changes since the copy for the new version was made. Logical replication does not carry them over.
 
-The copy, before it is upgraded, and the serving server have the same version, so their catalogs are compared as they are,
-row by row, without what maintenance changes, such as statistics and file numbers, and without what `objects` carries over. A
-row counts for the object that it belongs to, such as a column for its table. Temporary objects do not count, and of what
-comes with PostgreSQL only those that can be granted, or altered.
+Before its upgrade the copy has the serving server's version, so their catalogs are compared row by row. The comparison skips
+what maintenance changes, such as statistics and file numbers, and what `carried` copies. Each row counts for the object that
+owns it, such as a column for its table. Temporary objects are ignored. So are built-in objects, except those that can be
+granted or altered.
 
 Source: PostgreSQL 17, 53 System Catalogs, and 9.27.5 Object Information and Addressing Functions.
 """
@@ -19,21 +19,21 @@ from pgctl.units import Instant
 _NAMED = 5
 ORDER_AGAIN = "Order the upgrade again, and change none meanwhile."
 _FIRST_OF_USERS = 16384
-"""The first number that PostgreSQL gives to objects of users."""
+"""The first OID of user objects."""
 
 Definitions = Mapping[str, str]
 """Object, such as `table public.t`, → a digest of its whole definition."""
 
 
 class _Part(NamedTuple):
-    """A catalog `x`, the class and the number of the object that its rows belong to, and columns to ignore."""
+    """A catalog `x`. `owner` and `key` give the class and OID of a row's object; `without` lists ignored columns."""
 
     catalog: str
     owner: str = ""
     key: str = "oid"
     without: str = ""
     where: str = ""
-    """The rows that count, except those of objects that come with PostgreSQL."""
+    """The condition under which a row of a built-in object counts too."""
     only: str = "true"
 
 

@@ -23,10 +23,10 @@ _CHECKSUMS_BY_DEFAULT = _COUNTS_ORIGINS = 18
 def make(
     new: Instance, major: int, settings: Mapping[str, str], conn: Connection, until: Instant, more: Sequence[str] = ()
 ) -> str:
-    """Makes it at the place in `new`, with its programs. Returns the role that owns the cluster.
+    """Creates the data directory of `new`, with its programs. Returns the bootstrap superuser. Raises ServerError.
 
-    `conn`: a session on the present server. `settings`: what the new server needs to take the data, such as libraries.
-    `more`: options of initdb. Raises ServerError.
+    `conn` is a session on the current server. `settings` are those that the new server needs for the data, such as
+    libraries. `more` are options of initdb.
     """
     owner, *words = _words(conn, major, until)
     new.run(
@@ -44,7 +44,7 @@ def make(
 
 
 def _words(conn: Connection, major: int, until: Instant) -> tuple[str, ...]:
-    """The role that owns the cluster, and the options of initdb for an equal one."""
+    """The bootstrap superuser, and the options of initdb for a compatible cluster."""
     ((owner, encoding, collate, ctype, segment, checksums),) = conn.rows(_LIKE_THE_OLD, None, until)
     words = (f"--encoding={encoding}", f"--lc-collate={collate}", f"--lc-ctype={ctype}", f"--wal-segsize={segment}")
     if checksums:

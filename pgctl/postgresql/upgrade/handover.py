@@ -1,7 +1,8 @@
-"""Hands the cluster over to the server of the new version: compares all while clients write, and the rest after that.
+"""Compares the serving server with the other version's, and hands the cluster over to that.
 
-Long steps come first: definitions of all databases, rows of all tables. Once writes have stopped, it waits for the last
-change, and `carried` has the rest. Only tables that have changed since, or change all the time, are compared again.
+The long steps run while clients write: comparing the definitions of all databases and the rows of all tables. Once writes
+have stopped, it waits for the last change, and `carried` copies the rest. Only the tables that kept differing are then
+compared again.
 """
 
 import json
@@ -28,20 +29,20 @@ _LOST = "which would be lost"
 _SHORT = 60
 """Seconds for which a prepared transaction may be open while clients write."""
 _COUNTS = 3
-"""How often rows are counted: a transaction that empties a table spoils one count."""
+"""Attempts to count a table's rows. A transaction that empties the table spoils one attempt."""
 _TAKE_BACK = "Take that back, and order it again; or stay with the version that runs."
 _END = "SELECT pg_current_wal_insert_lsn(), (SELECT system_identifier::text FROM pg_control_system())"
 
 
 @dataclass
 class Handover:
-    """`serving`: a session in each database; `first`: in each published one, on the server of the new version."""
+    """`serving` has a session in each database. `first` has one in each published database of the other version."""
 
     clock: Clock
     serving: Mapping[str, Connection]
     first: Mapping[str, Connection]
     returns: bool = False
-    """Whether the following version is the former one."""
+    """Whether this is the way back to the former version."""
     cancelled: Cancelled = never
     _loaded: object = None
     """When the serving server last read its configuration."""
@@ -79,9 +80,9 @@ class Handover:
         self._compare_definitions(until)
 
     def complete(self, until: Instant) -> None:
-        """Returns once the new version has all; the server has been told to refuse writes. Raises ServerError.
+        """Waits until the other version has all changes. The serving server must have been told to refuse writes.
 
-        What a session still writes by force arrives when the server is shut down.
+        Writes of a session that overrides this arrive when the server shuts down. Raises ServerError.
         """
         (one, *_) = self.serving.values()
         while _loaded_at(one, until) == self._loaded:

@@ -1,4 +1,4 @@
-"""What this host says of an upgrade to a major version, or of a restart with the programs as they are. Changes nothing."""
+"""Reports whether this host is ready for a major upgrade, or for a restart with the installed programs. Changes nothing."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -25,7 +25,7 @@ _DEFAULT_VERSION = re.compile(r"^\s*default_version\s*=\s*'([^']*)'", re.MULTILI
 
 
 def report(instance: Instance, pid: int, major: int | None, until: Instant) -> HostReport:
-    """`major` None: that of the running server, whose postmaster is `pid`. Raises ServerError."""
+    """`major` defaults to the version of the running server, whose postmaster is `pid`. Raises ServerError."""
     old = instance.with_programs(programs.directory(instance))
     with connection.local(instance, "upgrade", until) as conn:
         ((running, standby, size),) = conn.rows(_STATE, None, until)
@@ -53,7 +53,7 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
 
 
 def _of_restart(instance: Instance, running: int, pid: int, here: HostReport, until: Instant) -> HostReport:
-    """The programs that a restart would take, wherever the agent's file has them."""
+    """The report on the programs that a restart would use."""
     bin_dir, version = instance.section.bin_dir, programs.version_of(instance, until)
     if version // 10000 != running // 10000:
         return replace(here, looked_in=(bin_dir,) if bin_dir else ())
@@ -62,13 +62,13 @@ def _of_restart(instance: Instance, running: int, pid: int, here: HostReport, un
 
 
 def _rejected(new: Instance, settings: Mapping[str, str], until: Instant) -> tuple[RejectedParameter, ...]:
-    """What the new version could not take of the parameters that the running server has from its files."""
+    """The parameters in the running server's files that the new version would reject."""
     libraries = parameter_check.missing_libraries(replace(new, options=Options(parameters=settings)), until)
     return (*parameter_check.rejected(new, settings, until), *libraries)
 
 
 def _plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
-    """The plugins of the slots here that these programs would not load, as the reason."""
+    """Rejects the plugin setting if these programs would not load a local slot's plugin. The reason lists those plugins."""
     used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS, None, until)]
     trusted = parameter_check.in_force(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
     missing = [plugin for plugin in used if trusted is not None and plugin not in re.split(r'[\s,"]+', trusted)]
@@ -82,7 +82,7 @@ def _preloaded(settings: Mapping[str, str], rejected: Iterable[RejectedParameter
 
 
 def _extensions(new: Instance, until: Instant) -> Mapping[str, str]:
-    """Of each extension that can be created there the default version. Raises ServerError."""
+    """The default version of each extension that the new version has. Raises ServerError."""
     done = new.run(["pg_config", "--sharedir"], until)
     if not done.ok or not done.lines:
         raise ServerError("pg_config does not say where extensions are", detail=done.tail)

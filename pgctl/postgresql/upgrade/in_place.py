@@ -1,7 +1,7 @@
 """Upgrades the data of the server on this host by pg_upgrade, with hard links in place of copies.
 
-`prepare` while the server serves; then it is stopped in order, `upgrade`, and started with the new version's programs, which
-`Instance.program` finds by itself. Nothing here knows of other members. `place` says what a crash leaves.
+Call `prepare` while the server runs. Then shut it down cleanly, call `upgrade`, and start it; `Instance.program` finds the
+new version's programs. This module knows nothing of other members. `place` describes what a crash leaves.
 
 Source: PostgreSQL 17, pg_upgrade and pg_resetwal.
 """
@@ -35,7 +35,7 @@ _PRELOAD, _LOCKS = "shared_preload_libraries", "max_locks_per_transaction"
 _PLAIN = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
 """For the old server while pg_upgrade reads it: nothing may delay it."""
 _LIKE = "like.json"
-"""In the upgrade's directory: what `upgrade` has to know of the server, which does not run any more."""
+"""A file in the upgrade's directory with what `upgrade` needs to know about the stopped server."""
 _RENEWED_WITHIN = 60.0
 _SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replication_slots WHERE slot_type = 'logical'"
 _DROP = "SELECT pg_drop_replication_slot(%s)"
@@ -54,7 +54,7 @@ class DataUpgrade:
         """Makes an empty data directory of that version beside the present one, and lets pg_upgrade check both. Returns its
         system identifier.
 
-        The server goes on running. Raises NotBegun if the upgrade is impossible; then nothing has changed.
+        The server keeps running. Raises NotBegun if the upgrade is impossible; then nothing has changed.
         """
         instance = self.instance
         place.check(instance.data_dir, major)
@@ -101,10 +101,9 @@ class DataUpgrade:
         return control.system_identifier
 
     def upgrade(self, timeline: int, until: Instant | None) -> Path:
-        """Replaces the data of a server that was shut down by those of the prepared version, on the new timeline `timeline`.
-        Returns where the old ones are kept.
+        """Upgrades the data of a cleanly stopped server to the prepared version, on the new `timeline`.
 
-        Raises ServerError; then the old ones are in place, and whole.
+        Returns where the old data are kept. Raises ServerError; the old data are then in place and complete.
         """
         instance = self.instance
         if not place.prepared(instance.data_dir):
@@ -150,17 +149,17 @@ class DataUpgrade:
         return new
 
     def begin_timeline(self, timeline: int, until: Instant) -> None:
-        """Begins that timeline in the data here, which were shut down. Raises ServerError."""
+        """Moves the cleanly stopped local data to a new timeline. Raises ServerError."""
         control = controldata.read(self.instance)
         if control is None or control.state != "shut down":
-            raise ServerError("only data that were shut down in order can begin another timeline")
+            raise ServerError("only data that were shut down cleanly can begin another timeline")
         new = self.instance.with_programs(programs.directory(self.instance))
         self._continue_timeline(new, control, timeline, until)
 
     def _continue_timeline(self, new: Instance, control: ControlData, timeline: int, until: Instant | None) -> None:
         """Gives the new data a later timeline than the old ones.
 
-        pg_upgrade begins with timeline 1 again, and an archive would take its WAL for the old version's.
+        pg_upgrade starts at timeline 1 again, so the new WAL would collide with the old version's in the archive.
         """
         wal = new.wal_dir
         last = max(segments.names_in(wal))
@@ -174,7 +173,7 @@ class DataUpgrade:
     def remove_former(self) -> list[Path]:
         """Removes the former versions' data, and what was prepared for an upgrade that was given up. Raises ServerError.
 
-        The cluster could not go back to them since the new version has taken writes.
+        The cluster cannot return to them once the new version has accepted writes.
         """
         place.settle(self.instance)
         found = place.kept(self.instance.data_dir)
@@ -184,11 +183,11 @@ class DataUpgrade:
 
 
 def _renew_slots(instance: Instance) -> None:
-    """Makes the logical slots in the stopped data of the new version again, at the end of their log. Raises ServerError.
+    """Recreates the logical slots of the stopped new version at the end of its WAL. Raises ServerError.
 
-    pg_upgrade carries them over from 17 on, if their consumers have confirmed all changes. Then the data get a new timeline,
-    which removes the log in which the slots begin. So each is made again, before any client writes: it begins where its
-    consumer has ended. Source: PostgreSQL 18, pg_upgrade.c, create_logical_replication_slots.
+    From version 17 on pg_upgrade carries them over, if their consumers have confirmed all changes. But the new timeline
+    removes the WAL in which they begin. So each is recreated before any client writes, and begins where its consumer
+    stopped. Source: PostgreSQL 18, pg_upgrade.c, create_logical_replication_slots.
     """
     if not os.listdir(instance.data_dir / "pg_replslot"):
         return

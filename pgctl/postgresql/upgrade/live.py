@@ -1,7 +1,7 @@
-"""`LiveUpgrade`: the steps of a live upgrade on the servers that take part, as jobs of their agents call them.
+"""`LiveUpgrade` has the steps of a live upgrade, which the agents call as jobs. Each step can be repeated.
 
-The serving one publishes, and hands over; the first of the new version is built, and follows; the others copy that one, and
-change over to it. Each step can be repeated.
+The serving server publishes its changes, and later hands over. One standby becomes the first server of the new version, and
+subscribes. The other standbys copy that one, and switch to their copies.
 """
 
 from collections.abc import Iterator
@@ -33,11 +33,11 @@ class LiveUpgrade:
     instance: Instance
 
     def publish(self, until: Instant) -> None:
-        """Keeps all changes from now on for the new version. Raises ServerError."""
+        """Creates the publications and slots for the new version. Raises ServerError."""
         publisher.publish(self._here(until), until)
 
     def unpublish(self, until: Instant) -> None:
-        """Removes what was kept for the new version. Raises ServerError."""
+        """Drops those publications and slots. Raises ServerError."""
         publisher.unpublish(self._here(until), until)
 
     def build(self, conf: ServerConfig, source: Upstream, major: int, until: Instant) -> None:
@@ -45,7 +45,7 @@ class LiveUpgrade:
         build.build(self.instance, conf, self._there(source, until), major, until)
 
     def follow(self, source: Upstream, until: Instant) -> None:
-        """Makes the running new version follow the serving one, and gives it statistics. Raises ServerError."""
+        """Subscribes the running new version to the serving server, and runs ANALYZE. Raises ServerError."""
         begins, here = build.beginning(self.instance), self._here(until)
         serving = sessions.each(self._there(source, until), until)
         definitions.require_same(build.known_definitions(self.instance), definitions.of_all(serving, until))
@@ -56,19 +56,20 @@ class LiveUpgrade:
                 conn.rows("ANALYZE", None, until)
 
     def prepare_way_back(self, first: Upstream, until: Instant) -> None:
-        """Makes the new version keep its changes, and writes down its definitions here. Raises ServerError."""
+        """Publishes the new version's changes, and records its definitions locally. Raises ServerError."""
         there = self._there(first, until)
         publisher.publish(there, until)
         build.remember_definitions(self.instance, definitions.of_all(sessions.each(there, until), until))
 
     def begin_way_back(self, handover: Handover, until: Instant) -> None:
-        """Writes down where the way back begins, once the new version has all, and before it takes writes. Raises
-        ServerError.
+        """Records where the way back begins. Raises ServerError.
+
+        Call it once the new version has all changes, and before it accepts writes.
         """
         build.remember_beginning(self.instance, *handover.end(until))
 
     def follow_back(self, source: Upstream, until: Instant) -> None:
-        """Makes the running former version follow the new one, and keep nothing for others. Raises ServerError."""
+        """Subscribes the running former version to the new one, and drops its own slots. Raises ServerError."""
         begins, here = build.beginning(self.instance), self._here(until)
         publisher.unpublish(here, until)
         with here("") as conn:
@@ -83,7 +84,7 @@ class LiveUpgrade:
 
     @contextmanager
     def handover(self, first: Upstream, until: Instant, *, returns: bool = False) -> Iterator[Handover]:
-        """Sessions on both servers, for as long as it takes. Raises ServerError."""
+        """Yields a `Handover` with sessions on both servers. Raises ServerError."""
         here, there = self._here(until), self._there(first, until)
         with ExitStack() as stack:
             serving = {name: stack.enter_context(here(name)) for name in sessions.databases(here, until)}
@@ -96,11 +97,11 @@ class LiveUpgrade:
     # --- on the other standbys ----------------------------------------------------------------------------------------
 
     def copy(self, source: Upstream, major: int, until: Instant) -> str:
-        """Copies the server of the new version beside the data here, whose server goes on. Returns the system identifier.
+        """Clones the new version's server beside the local data, while the local server runs. Returns the system identifier.
 
-        So the new version has a standby as soon as it leads: what is written after the copy comes by streaming, as its slot
-        exists from the beginning. Raises ServerError, and leaves nothing then. After a cancellation `drop_copy` removes the
-        rest, as this server may have to lead at once.
+        This gives the new version a standby as soon as it leads. The slot exists from the beginning, so later changes arrive
+        by streaming. Raises ServerError, and then leaves nothing. After a cancellation the files stay for `drop_copy`, as
+        this server may have to lead at once.
         """
         instance, place_of = self.instance, self.instance.data_dir
         place.check(place_of, major)
@@ -140,10 +141,10 @@ class LiveUpgrade:
         if place.copied(self.instance.data_dir):
             place.settle(self.instance)
 
-    # --- within -------------------------------------------------------------------------------------------------------
+    # --- helpers ------------------------------------------------------------------------------------------------------
 
     def _wait_for_workers(self, wanted: int, until: Instant) -> None:
-        """Waits until the same workers run for a while, as one that fails is started again and again."""
+        """Waits until the same apply workers have run for a while, as a failing one is restarted again and again."""
         clock, known = self.instance.clock, frozenset[int]()
         since = clock.now()
         patience = min(until, since + _WORKERS_WITHIN)

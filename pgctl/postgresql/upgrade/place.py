@@ -1,13 +1,12 @@
-"""The directories of an upgrade, and what a crash has left of it.
+"""The directories of an upgrade, and their repair after a crash.
 
 LAW. At every instant the data directory, or what `settle` makes of it, holds all of the old version or all of the new one.
 
-Proof. The new version's data are made in `<data_dir>.upgrade`, on the same file system. pg_upgrade renames the old ones'
-pg_control and links their files; no server writes to those before one of the new version takes connections, and none does
-before it is in place. So until then the old version is whole again as soon as pg_control has its name back. Two renames put
-the new one in place: the old directory gets another name, which is the point of no return, and the new one gets its name.
-Between them there is no data directory, and a mark, written when all of the new one was on the disk, says that the second
-rename is to be made up for.
+Proof. The new data are made in `<data_dir>.upgrade`, on the same file system. pg_upgrade renames the old pg_control and
+links the old files. No server writes to those files before the new version accepts connections, which happens only after it
+is in place. Until then, renaming pg_control back restores the old version. Two renames put the new version in place: first
+the old directory is renamed, which is the point of no return, and then the new one. Between them there is no data directory.
+A mark, written once all new data are on disk, tells `settle` to do the second rename.
 """
 
 import json
@@ -28,13 +27,13 @@ from pgctl.units import Wall
 log = logging.getLogger(__name__)
 
 IDENTIFIER, BEGUN, _COMPLETE = "identifier", "begun", "complete"
-"""Marks: an empty new version is ready; pg_upgrade may have changed something, which `settle` has to repair; all of the new
-version is on the disk.
+"""Marks. IDENTIFIER: an empty cluster of the new version is ready. BEGUN: pg_upgrade may have changed something, which
+`settle` has to repair. _COMPLETE: all new data are on disk.
 """
 COPY, _UNFINISHED = "copy", "unfinished"
-"""Mark: what lies there is copied from a server of the new version, which the cluster is yet to take up."""
+"""The mark of a copy of the new version's server, which this member has not switched to yet."""
 BEGINNING = "pgctl.upgrade.json"
-"""In data that a live upgrade made: where they begin to follow, and the identifier of those before."""
+"""A file in data made by a live upgrade: where their subscriptions begin, and the previous system identifier."""
 
 
 def work_of(data_dir: Path) -> Path:
@@ -47,7 +46,7 @@ def new_data(data_dir: Path) -> Path:
 
 
 def mark(data_dir: Path, name: str, text: str = "") -> None:
-    """Raises ServerError."""
+    """Writes a mark into the upgrade's directory. Raises ServerError."""
     files.write(work_of(data_dir) / name, text)
 
 
@@ -70,7 +69,7 @@ def check(data_dir: Path, major: int) -> None:
 
 
 def why_fixed(data_dir: Path, major: int | None) -> str:
-    """Why data of that version could not replace the present ones, None: of any version; empty if they could."""
+    """Why data of version `major` (None: of any version) could not replace the current data; empty if they could."""
     place = data_dir.resolve()
     wal = place / "pg_wal"
     for path in dict.fromkeys((place, wal, wal.resolve())):
@@ -82,7 +81,7 @@ def why_fixed(data_dir: Path, major: int | None) -> str:
         if path.is_relative_to(place):
             return f'the tablespace "{path}" lies in the data directory'
         if major is None:
-            return "it has tablespaces"  # where that version may have left files
+            return "it has tablespaces"  # any version may have left files there
         if found := sorted(path.glob(f"PG_{major}_*")):
             return f'there are files of PostgreSQL {major} already: "{found[0]}"'
     return ""
@@ -117,12 +116,12 @@ def begin_copy(data_dir: Path) -> None:
 
 
 def copied(data_dir: Path) -> str:
-    """The system identifier of the copy there, or that it is unfinished; empty without one."""
+    """The system identifier of the copy, or "unfinished"; empty if there is no copy."""
     return _marked(data_dir, COPY)
 
 
 def former_identifier(data_dir: Path) -> str:
-    """The identifier of the data of which these were made; empty if no live upgrade made them, or if it is unknown."""
+    """The system identifier before a live upgrade; empty if no live upgrade made these data, or if it is unknown."""
     try:
         return str(json.loads((data_dir / BEGINNING).read_text("utf-8"))[-1])
     except (OSError, ValueError, LookupError, TypeError):
@@ -164,10 +163,9 @@ def _take_place(place: Path, work: Path) -> None:
 
 
 def settle(instance: Instance, *, keep_copy: bool = False) -> str:
-    """Cleans up after an interrupted upgrade. Returns the version of the data then, or an empty text if there was nothing to
-    do.
+    """Cleans up after an interrupted upgrade. Returns the data's major version if pg_upgrade had begun, else an empty text.
 
-    Only while no upgrade is under way, or with `keep_copy` only a live one. Raises ServerError.
+    Call it only while no upgrade is under way. With `keep_copy` a live upgrade may be. Raises ServerError.
     """
     place, work = instance.data_dir.resolve(), work_of(instance.data_dir)
     if not work.is_dir() or (keep_copy and copied(instance.data_dir) and not (work / _COMPLETE).exists()):

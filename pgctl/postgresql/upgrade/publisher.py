@@ -1,9 +1,9 @@
-"""What the serving server offers to one of another version that follows: a publication and a slot in each database.
+"""The publisher's side of a live upgrade: a publication and a logical slot in each database.
 
-Every change reaches the other one once. It starts from a physical copy with all before a position (`beginning`), where its
-subscriptions begin. The slots are older than that position, so they have all later changes, and the publications are older
-than the slots, as decoding reads the catalogs of that time. Source: PostgreSQL 17, pg_createsubscriber, and 47.2 Logical
-Decoding Concepts.
+Every change reaches the subscriber exactly once. The subscriber starts from a physical copy that ends at a position
+(`beginning`), and its subscriptions begin there. The slots are older than that position, so they have all later changes. The
+publications are older than the slots, as decoding reads the catalogs of that time. Source: PostgreSQL 17,
+pg_createsubscriber, and 47.2 Logical Decoding Concepts.
 """
 
 import hashlib
@@ -44,16 +44,15 @@ class Published(NamedTuple):
 
 
 def slot_of(database: str) -> str:
-    """A slot's name for any database, as few database names may be part of one."""
+    """The name of a database's slot. It uses a hash, as slot names allow few characters."""
     return f"{SLOTS}{hashlib.sha256(database.encode()).hexdigest()[:16]}"
 
 
 def publish(open_: Open, until: Instant) -> None:
-    """Publishes each database with something to carry over; may be repeated. Raises ServerError; `unpublish` then removes
-    what was made.
+    """Publishes each database that has data. May be repeated. Raises ServerError; `unpublish` then cleans up.
 
-    At least one is published, as its slot shows whether the other server has all. A slot waits until the open transactions
-    have ended.
+    At least one database is published, as its slot shows whether the subscriber has caught up. Creating a slot waits for the
+    open transactions.
     """
     unpublish(open_, until)
     published = False
@@ -81,7 +80,7 @@ def is_published(conn: Connection, database: str, until: Instant) -> bool:
 
 
 def end_of_log(conn: Connection, until: Instant) -> Lsn:
-    """The end of the log, after all present commits are on the disk. Raises ServerError."""
+    """Flushes all commits so far, and returns the end of the WAL. Raises ServerError."""
     _do_not_wait_for_standbys(conn, until)
     conn.rows(_RECORD, None, until)
     return lsns.parse(conn.row("SELECT pg_current_wal_flush_lsn()", None, until)[0])

@@ -1,7 +1,7 @@
-"""Whether two servers have the same rows in a table: a small one as a whole, a large one by its latest rows and by number.
+"""Compares a table on two servers: a small one in full, a large one by its latest rows and its row count.
 
-While clients write, the server that follows is behind. Counting a large table takes long, and clients would have to wait:
-so it is counted before, and as many rows may differ as were written meanwhile.
+Counting a large table takes long, and clients would have to wait. So it is counted while they still write. The subscriber
+lags then, so the counts may differ by the number of rows written meanwhile.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ _SMALL = 1024**2
 """Bytes up to which a table is compared as a whole."""
 _SAMPLE = 1000
 _TOLD_WITHIN = 2.0
-"""Seconds until the statistics have all writes: each session reports them once in a while."""
+"""Seconds until the statistics include all writes, as sessions report them with a delay."""
 _LOOK_AGAIN = Seconds(0.1)
 DIGEST = "SELECT count(*), sum(hashtextextended(ROW(t.*)::text, 0)) FROM {} t"
 """A bare `t` would mean the column, in a table that has one of that name."""
@@ -36,7 +36,7 @@ SELECT CASE WHEN current_setting('track_counts')::bool
 
 
 class Table(NamedTuple):
-    """`latest`: the order of the rows for a sample; empty without a primary key."""
+    """`latest` is the ORDER BY list for a sample of the latest rows; empty without a primary key."""
 
     name: str
     bytes: int
@@ -66,7 +66,7 @@ def digest(conn: Connection, table: Table, until: Instant) -> tuple[object, ...]
 def same_number(
     one: Connection, other: Connection, table: Table, clock: Clock, caught_up: Callable[[], None], until: Instant
 ) -> bool:
-    """Whether both have as many rows, except those that clients write to `one` meanwhile. Reads the whole table.
+    """Whether both have the same row count, apart from rows that clients write to `one` meanwhile. Reads the whole table.
 
     `caught_up` returns once `other` has all that is committed by then. Raises ServerError.
     """

@@ -1,4 +1,4 @@
-"""Sessions of a superuser in each database of a server that gets, or has, another major version."""
+"""Superuser sessions in each database of a server that takes part in an upgrade."""
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
@@ -12,18 +12,18 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.units import Instant
 
 Open = Callable[[str], Connection]
-"""Opens one in the database of that name; empty: in any."""
+"""Opens a session in the named database; an empty name means the default one."""
 
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY oid"
 
 
 def here(instance: Instance, until: Instant, host: str = "") -> Open:
-    """On the server of this host; `host`: the directory of its socket, if that is not the configured one."""
+    """Opens sessions on the local server. `host` overrides the configured socket directory."""
     return lambda database: _writing(connection.local(instance, "upgrade", until, database=database, host=host), until)
 
 
 def there(instance: Instance, of: Upstream, until: Instant) -> Open:
-    """On another member's server."""
+    """Opens sessions on another member's server."""
     role = instance.section.superuser
     return lambda database: _writing(
         connection.remote(instance, replace(of, database=database or of.database), role, until), until
@@ -37,7 +37,7 @@ def databases(open_: Open, until: Instant) -> tuple[str, ...]:
 
 
 def each(open_: Open, until: Instant) -> Iterator[tuple[str, Connection]]:
-    """The name of each database, and a session in it for as long as it is the present one. Raises ServerError."""
+    """Yields each database's name and a session in it, which stays open until the next one. Raises ServerError."""
     for name in databases(open_, until):
         with open_(name) as conn:
             yield name, conn
@@ -46,7 +46,7 @@ def each(open_: Open, until: Instant) -> Iterator[tuple[str, Connection]]:
 def refuse(
     kinds: Iterable[Kind], among: Iterable[tuple[str, Connection]], until: Instant, why: str, *, seconds: int = 0
 ) -> None:
-    """Raises ServerError for the first kind of object that a database has; a short one may last so many seconds."""
+    """Raises ServerError if a database has an object of one of these kinds. Short-lived objects may last `seconds`."""
     for database, session in among:
         for kind in kinds:
             if found := [str(name) for name, _ in session.rows(kind.query(seconds), None, until)]:
@@ -56,6 +56,6 @@ def refuse(
 
 
 def _writing(session: Connection, until: Instant) -> Connection:
-    """On a server closed to clients sessions begin read-only."""
+    """Makes the session writable: on a server that is closed to clients, sessions begin read-only."""
     session.rows("SET default_transaction_read_only = off", None, until)
     return session

@@ -1,4 +1,4 @@
-"""The steps on the server that follows: it forgets the publishers of its data, and subscribes to the serving server.
+"""The subscriber's side of a live upgrade: it drops the copied subscriptions, and subscribes to the serving server.
 
 Source: PostgreSQL 17, 29.2 Subscription, 9.28.6 Replication Management Functions, and pg_createsubscriber.
 """
@@ -27,10 +27,10 @@ _WORKERS = "SELECT pid FROM pg_stat_subscription WHERE subname = %s AND pid IS N
 
 
 def forget(open_: Open, until: Instant) -> None:
-    """Removes the slots and subscriptions that came with the copied data, which others use, and leaves those others alone.
+    """Drops the slots and subscriptions that came with the copied data, without affecting the servers that use them.
 
-    A transaction that was prepared is rolled back: all of it comes from the serving server, once it is committed there.
-    Until then the server must run without workers for logical replication. Raises ServerError.
+    Prepared transactions are rolled back; each arrives from the serving server once it commits there. Until this has run,
+    the server must have no logical replication workers. Raises ServerError.
     """
     for _, conn in sessions.each(open_, until):
         for (subscription,) in conn.rows(_ALL, None, until):
@@ -44,7 +44,7 @@ def forget(open_: Open, until: Instant) -> None:
 def subscribe(open_: Open, conninfo: Callable[[str], str], published: Published, until: Instant) -> None:
     """Follows each published database from the position on.
 
-    May be repeated: a subscription then goes on, with the present connection string, whose password may be new. `conninfo`
+    May be repeated: a subscription then continues with the current connection string, whose password may be new. `conninfo`
     gives the connection string for a database. Raises ServerError.
     """
     for name in published.databases:
@@ -66,19 +66,16 @@ def subscribe(open_: Open, conninfo: Callable[[str], str], published: Published,
 
 
 def confirm_at_once(sessions: Iterable[Connection], until: Instant) -> None:
-    """Writes each transaction to disk and confirms it as it is applied, so that the wait for the last one is short. Raises
-    ServerError.
+    """Makes the subscriptions flush and confirm each transaction at once, so that the wait for the last one is short.
 
-    Not before the end, as it costs more than the usual delay of up to wal_writer_delay.
+    Call it only near the end, as it costs more than the usual delay of up to wal_writer_delay. Raises ServerError.
     """
     for conn in sessions:
         conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} SET (synchronous_commit = 'on')", None, until)
 
 
 def workers(conn: Connection, until: Instant) -> frozenset[int]:
-    """The processes that apply changes now, one for each database. One that fails is started again every few seconds. Raises
-    ServerError.
-    """
+    """The pids of the apply workers, one for each database. A failing one restarts every few seconds. Raises ServerError."""
     return frozenset(pid for (pid,) in conn.rows(_WORKERS, [SUBSCRIPTION], until))
 
 

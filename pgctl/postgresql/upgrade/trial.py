@@ -1,8 +1,8 @@
-"""Tries an upgrade while the primary serves: `pg_upgrade --check`, and the definitions, at which it would fail halfway.
+"""Tests an upgrade while the primary serves: runs `pg_upgrade --check`, and restores the schema into the new version.
 
-Both only read the running server. The definitions are dumped from it and restored as pg_upgrade does that, but for
-tablespaces and passwords, into an empty one, which listens on a socket that other users cannot reach. Source: PostgreSQL 18,
-pg_upgrade (dump.c, server.c).
+The second test finds definitions at which pg_upgrade would fail halfway. Both only read from the running server. The schema
+is dumped and restored as pg_upgrade does it, except for tablespaces and passwords. The target is an empty server on a socket
+that other users cannot reach. Source: PostgreSQL 18, pg_upgrade (dump.c, server.c).
 """
 
 import logging
@@ -28,17 +28,17 @@ log = logging.getLogger(__name__)
 
 _ERROR = re.compile(r"\b(error|ERROR|FATAL|PANIC): ")
 _REST = 15.0
-"""Seconds for what comes after it."""
+"""Seconds reserved for the rest of the report."""
 _KEPT_ERRORS = 3
 _KEPT = 20
-"""Lines of each list that pg_upgrade writes into a file, and definitions."""
+"""The most lines shown of each list that pg_upgrade writes, and the most refused definitions."""
 _OPTIONS = "-b -c fsync=off -c listen_addresses='' -c unix_socket_directories='{0}' -c unix_socket_permissions=0700"
 _TOLD = 600
-"""Letters of its log that a fault shows."""
+"""Characters of the server log that an error shows."""
 _TOO_MANY = """
 SELECT count(*) > current_setting('max_locks_per_transaction')::int * current_setting('max_connections')::int / 4
 FROM pg_class WHERE relkind IN ('r', 'p')"""
-"""pg_dump locks all tables of a database at once, and clients must not be without locks for it."""
+"""pg_dump locks all tables of a database at once, which must leave enough locks for clients."""
 _IN_EVERY_CLUSTER = ("postgres", "template1")
 _ENTRY = re.compile(r"from TOC entry \d+; \d+ \d+ (.*) \S+$")
 _FAULT = re.compile(r"(?:could not execute query: |^psql:.*)ERROR:  (.*)")
@@ -57,7 +57,7 @@ def objections(
             settings = {"shared_preload_libraries": preload} if preload else {}
             owner = empty_data.make(empty, major, settings, conn, until)
             found = replace(found, pg_upgrade=check(old, empty, owner, until))
-            in_time = Instant(until - _REST)  # with very many tables it is better left out than all else
+            in_time = Instant(until - _REST)  # with very many tables, give up this test and keep the rest
             return replace(found, refused=refused(old, empty, owner, conn, in_time))
     except ServerError as error:
         return replace(found, not_run=error.with_hint)
@@ -73,7 +73,7 @@ def require_socket(old: Instance) -> None:
 
 
 def check(old: Instance, empty: Instance, owner: str, until: Instant) -> str:
-    """What pg_upgrade objects to, as above. `empty` has an empty data directory of the new version, which stays so."""
+    """Runs `pg_upgrade --check`, and returns its objections. `empty`, a cluster of the new version, stays empty."""
     port = listening.read(old).port
     with login.files_for([("*", port)], old.section.superuser) as environment:
         done = pg_upgrade(old, empty, owner, ["--check", f"--old-port={port}"], until, environment)
@@ -83,7 +83,7 @@ def check(old: Instance, empty: Instance, owner: str, until: Instant) -> str:
 def pg_upgrade(
     old: Instance, new: Instance, owner: str, words: Sequence[str], until: Instant | None, variables: Mapping[str, str]
 ) -> Finished:
-    """Runs it with the programs and the data of both, beside the new data. Raises ServerError."""
+    """Runs pg_upgrade from `old` to `new`, in the parent directory of the new data. Raises ServerError."""
     programs = (f"--old-bindir={old.section.bin_dir}", f"--new-bindir={new.section.bin_dir}")
     data = (f"--old-datadir={old.data_dir.resolve()}", f"--new-datadir={new.data_dir}")
     with short_directory() as sockets:
@@ -104,9 +104,9 @@ def short_directory() -> tempfile.TemporaryDirectory[str]:
 
 @contextmanager
 def private_server(instance: Instance, directory: str, port: int, until: Instant | None) -> Iterator[None]:
-    """Runs a server on data that clients may not see yet: only the agent reaches its socket, and it does no work of its own.
+    """Runs a server that only the agent can reach, by its socket, and that does no background work.
 
-    Its data are not durable, and have to be synced afterwards. `directory`: for its socket and its log. Raises ServerError.
+    It runs without fsync, so sync its data afterwards. `directory` holds its socket and its log. Raises ServerError.
     """
     options = f"-p {port} {_OPTIONS.format(directory)}"
     log = f"{directory}/server.log"
@@ -117,13 +117,16 @@ def private_server(instance: Instance, directory: str, port: int, until: Instant
             raise ServerError("a private server did not start", detail=(files.read_text(Path(log)) or done.tail)[-_TOLD:])
         yield
     finally:
-        # Also once the time is up.
+        # Stop it even after a cancellation or the deadline.
         postmasters.stop(replace(instance, cancelled=never))
 
 
 @contextmanager
 def without_data(new: Instance) -> Iterator[Instance]:
-    """One whose data directory is yet to be made, and is gone afterwards, with a server that a pg_upgrade cut short left."""
+    """Yields an instance with a temporary data directory that does not exist yet.
+
+    Afterwards it kills any server that an interrupted pg_upgrade left there, and removes the directory.
+    """
     with short_directory() as scratch:
         empty = new.at(f"{scratch}/new")
         try:
@@ -133,9 +136,9 @@ def without_data(new: Instance) -> Iterator[Instance]:
 
 
 def explain(lines: Sequence[str], scratch: Path) -> str:
-    """The last check that pg_upgrade printed, which is the one that failed, and in place of a file's name what is in it.
+    """The output of pg_upgrade's last check, which is the failed one, with the content of each file that it names.
 
-    Of a step that failed later, the errors in its log.
+    If a later step failed, returns the errors in that step's log instead.
     """
     logs = re.findall(rf'"({re.escape(str(scratch))}[^"]*\.log)"', "".join(lines))
     if logs and (errors := [line for line in (files.read_text(Path(logs[-1])) or "").splitlines() if _ERROR.search(line)]):
@@ -153,7 +156,7 @@ def explain(lines: Sequence[str], scratch: Path) -> str:
 
 @dataclass(slots=True)
 class _Restoring:
-    """Reads what the restoring programs print, a line at a time. `entry`: what is restored."""
+    """Collects the errors of psql and pg_restore, line by line. `entry` is the object being restored."""
 
     entry: str
     refused: dict[str, str] = field(default_factory=dict)
@@ -166,7 +169,7 @@ class _Restoring:
             self.refused.setdefault(self.entry, error[1])
 
     def _follows(self, error: str) -> bool:
-        """Whether only something is missing that was refused before."""
+        """Whether the error only results from an object that was refused earlier."""
         return any(error.endswith(f'{name.split(" ")[-1]}" does not exist') for name in self.refused)
 
 

@@ -1,1 +1,1 @@
-"""See docs/architecture.md."""
+"""WAL segments, timeline history files and the WAL archive."""

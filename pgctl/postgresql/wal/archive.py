@@ -1,6 +1,6 @@
 """Archives WAL of a stopped server by its own archive_command.
 
-A failure is only logged: a dead archive must not keep a member away. Source: PostgreSQL 15, 26.3.1.
+A failure is only logged, as a dead archive must not keep a member from rejoining. Source: PostgreSQL 15, 26.3.1.
 """
 
 import logging
@@ -33,8 +33,8 @@ def archive_ready_segments(instance: Instance) -> None:
 def archive_last_segment(instance: Instance, control: ControlData | None) -> None:
     """Archives the segment with the shutdown checkpoint of a primary.
 
-    The server itself does not, as the segment is not full. Members that follow by the archive alone need this record: only
-    it shows that another log goes on from here.
+    The server does not, as the segment is not full. Members that follow only through the archive need this record: nothing
+    else shows them that other WAL continues from here.
     """
     if control is None:
         return

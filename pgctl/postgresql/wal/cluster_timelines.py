@@ -1,10 +1,10 @@
-"""Which timelines a standby believes in: those that the store names and its upstream sends, never those of the archive.
+"""Makes a standby follow only the timelines that the store names or its upstream sends, never those of the archive.
 
-With `recovery_target_timeline = latest` PostgreSQL follows every history file that the archive holds, also that of a
-restored backup which archives to the same place by mistake. A number in place of `latest` could be changed only with a
-restart, at each failover. So restore_command gives out no history file (`guarded`). A server that streams gets them from its
-upstream, before any WAL of theirs. One that starts, or follows by the archive alone, finds in pg_wal those that the store
-knows (`bring`).
+With `recovery_target_timeline = latest` PostgreSQL follows every history file in the archive. That includes the file of a
+restored backup which archives to the same place by mistake. A fixed number instead of `latest` would need a restart at each
+failover. So restore_command returns no history file (`guarded`). A streaming standby gets history files from its upstream,
+before their WAL. For one that starts, or follows only through the archive, `bring` writes those that the store knows into
+pg_wal.
 
 Source: PostgreSQL 15, timeline.c; xlogrecovery.c (rescanLatestTimeLine); walreceiver.c (WalRcvFetchTimeLineHistoryFiles).
 """
@@ -28,15 +28,15 @@ def guarded(command: str) -> str:
 
 
 def unguarded(command: str) -> str:
-    """The configured command."""
+    """The restore_command without the prefix that `guarded` added."""
     return command.removeprefix(_GUARD)
 
 
 def bring(instance: Instance, control: ControlData | None, known: KnownTimelines) -> None:
-    """Puts the history files that lead from the timeline of the data here to the cluster's into pg_wal.
+    """Writes the history files from the local timeline up to the cluster's into pg_wal. Raises ServerError.
 
-    Others of later numbers are removed, for an upstream sends again what is real; but for one that a leader may have opened
-    just now. Data that has left the cluster's line is left alone: the leader tells what becomes of it. Raises ServerError.
+    It removes the files of later timelines, as an upstream sends the real ones again, but keeps one that a leader may have
+    just begun. Diverged data are left alone: what happens to them depends on the leader.
     """
     line = known.line
     if control is None:

@@ -1,15 +1,14 @@
-"""History files of timelines that are passed over: how a server is made to leave a number alone that another has claimed.
+"""Placeholder history files, which make a promotion skip timeline numbers that other members have claimed.
 
-PostgreSQL opens the first timeline of which it finds no history file. A file that holds a comment and no ancestor is one,
-and no standby can follow such a timeline. It is needed as long as a standby may come from an older timeline, for it asks for
-the history of every number on its way; and it must not be there when its timeline turns out to be real. So it is taken away
-again while no later history is there: then the promotion that wanted it has not been.
+PostgreSQL chooses the first timeline for which it finds no history file. A placeholder holds only a comment, so no standby
+can follow its timeline. It must stay while a standby may come from an older timeline, as that asks for the history of every
+number in between. But it must be gone if its timeline turns out to be real. So it is removed while no later history file
+exists, which means that the promotion did not happen.
 
-Archives. A standby that follows by the archive alone needs the file as well, and an archive that holds the real one must not
-be given this one, for then archiving would stand still. So it is archived where restore_command says that there is none.
-Without a restore_command that is unknown, and it is not archived: then such a follower does not find a timeline after a
-skipped one, and wants recovery_target_timeline with its number. Source: PostgreSQL 15, timeline.c, findNewestTimeLine; 26.3
-Continuous Archiving.
+A standby that follows only through the archive needs the placeholder too. But if the archive holds the real file, archiving
+the placeholder would block the archiver. So it is archived only if restore_command finds no such file. Without a
+restore_command it is not archived. Such a standby then cannot find a timeline after a skipped one, and needs its number in
+recovery_target_timeline. Source: PostgreSQL 15, timeline.c, findNewestTimeLine; 26.3 Continuous Archiving.
 """
 
 from collections.abc import Iterable, Sequence
@@ -36,9 +35,9 @@ def missing_files(instance: Instance, current: int, timeline: int) -> tuple[str,
 
 
 def free_in_archive(instance: Instance, command: str, timeline: int, deadline: Instant) -> int:
-    """The first number from `timeline` on of which the archive has no history: not only members may archive there.
+    """The first number from `timeline` on without a history file in the archive, which other servers may use too.
 
-    An archive that does not answer in time is asked no further. `command`: restore_command; empty: there is no archive.
+    The search ends if the archive does not answer in time. `command` is the restore_command; empty if there is no archive.
     """
     until = Instant(min(deadline, instance.clock.now() + _ASK_WITHIN))
     while command and instance.clock.now() < until and _archived(instance, command, f"{timeline:08X}.history", until):
@@ -60,7 +59,7 @@ def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Insta
 
 
 def _archived(instance: Instance, command: str, name: str, until: Instant) -> bool:
-    """True also if the archive does not answer in time: a placeholder must not meet the real file."""
+    """Whether the archive has the file. True also if it does not answer in time, so that no real file is replaced."""
     path = instance.data_dir / _ASKED
     text = archive.with_names(cluster_timelines.unguarded(command), path=_ASKED, name=name, r="0" * 24)
     try:
@@ -82,7 +81,7 @@ def write_files(instance: Instance, names: Iterable[str], to_archive: Iterable[s
 
 
 def remove_unneeded(instance: Instance) -> None:
-    """Removes placeholders after which no later timeline is known here, as the timeline of such a number may be real."""
+    """Removes the placeholders that no later history file follows, as their timelines may be real."""
     histories = sorted(instance.wal_dir.glob("????????.history"))
     while histories and files.read_text(histories[-1]) == TEXT:
         path = histories.pop()

@@ -1,8 +1,9 @@
-"""Whether the log here is the one that another server has under the same number, or a second one.
+"""Detects whether the local WAL differs from another server's WAL on a timeline of the same number.
 
-Two servers that are promoted apart open the same timeline. Then the switch points in their histories differ, or, where
-both had the same WAL, the first records after them: these carry the time. So one record that the data here has on its last
-timeline is looked up at the same position there, by its header, which has a checksum of what it holds.
+Two servers that are promoted independently begin the same timeline. Then the switch points in their histories differ. If
+both had the same WAL, the first records after the switch differ, as they contain the time. So one record of the last local
+timeline is compared with the record at the same position on the other server. Its header is enough, as that has a checksum
+of the content.
 
 Source: PostgreSQL 15, xlogrecord.h, pg_rewind.c (findCommonAncestorTimeline).
 """
@@ -24,7 +25,7 @@ from pgctl.postgresql.wal import segments, timeline_history, waldump
 from pgctl.units import Instant
 
 _HEAD = 64
-"""Bytes that hold a record's header with its checksum, also where the header of a page or a segment lies within it."""
+"""Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
 _PAGE, _PAGE_HEADER = 1024, 40
 """The smallest page of WAL, and the longest header before its first record."""
 _READ = "SELECT encode(pg_read_binary_file(%s, %s::bigint, %s::bigint, true), 'hex')"
@@ -39,9 +40,9 @@ def parting(
     replayed: Lsn | None,
     deadline: Instant,
 ) -> Parting | None:
-    """How the log here parted from that of `upstream`; None where it did not, as far as can be seen.
+    """How the local WAL diverged from that of `upstream`; None if no divergence is visible.
 
-    `replayed`: how far a standby has got that receives nothing.
+    `replayed` is the replay position of a standby that receives nothing.
     """
     if control is None:
         return None
@@ -53,7 +54,7 @@ def parting(
         return Parting.UNSEEN if timeline == theirs.timeline else Parting.SEEN_BY_REWIND
     begin = own.switches[-1].lsn if own.switches else Lsn(0)
     known = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
-    with suppress(ServerError):  # the rewind role may lack its rights there, which is told when it is needed
+    with suppress(ServerError):  # the rewind role may lack privileges; a rewind reports that
         record = known or _first_record(instance, timeline, begin, deadline)
         left = timelines.fork_point(theirs, timeline)
         shared = record is not None and (timeline == theirs.timeline or (left is not None and record < left))
@@ -63,9 +64,9 @@ def parting(
 
 
 def _within_record(instance: Instance, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
-    """Whether the log of the timeline has no record that begins or ends at a position that was replayed.
+    """Whether the replay position lies inside a record of this timeline, and not at a record's boundary.
 
-    So it is once a standby has replayed the end of an older timeline, beyond the point where the new one leaves it.
+    That happens when a standby has replayed an older timeline beyond the point where the new one forks.
     """
     with suppress(ServerError):
         following = _first_record(instance, timeline, replayed, deadline)
@@ -87,6 +88,6 @@ def _differs(instance: Instance, upstream: Upstream, timeline: int, record: Lsn,
 
 
 def _first_record(instance: Instance, timeline: int, begin: Lsn, deadline: Instant) -> Lsn | None:
-    """The first one on the timeline, if it is whole: a file may be there before its WAL is. Raises ServerError."""
+    """The position of the first complete record from `begin` on. A segment may exist before its WAL. Raises ServerError."""
     done = waldump.dump(instance, timeline, begin, deadline, "--limit=1")
     return next((lsns.parse(match[1]) for line in done.lines if (match := _RECORD.match(line))), None)

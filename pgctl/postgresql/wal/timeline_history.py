@@ -41,10 +41,10 @@ def remote(instance: Instance, upstream: Upstream, own: str, deadline: Instant) 
 
 
 def identify(conn: Connection, upstream: Upstream, own: str, deadline: Instant) -> int:
-    """The timeline that another server is on. Raises ServerError, also if its data is another cluster's: then it shows
-    nothing about ours, and a copy of it would replace ours.
+    """Returns another server's timeline. `own` is the local system identifier, or empty if unknown.
 
-    `own`: our system identifier; empty if unknown.
+    Raises ServerError, also if that server belongs to another cluster. Its timeline then says nothing about the local data,
+    and a clone of it would destroy them.
     """
     identifier, timeline = conn.row("IDENTIFY_SYSTEM", None, deadline)[:2]
     if own not in ("", str(identifier)):

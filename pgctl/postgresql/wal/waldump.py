@@ -1,8 +1,8 @@
-"""pg_waldump on the WAL of this server: what only this one has, and where its WAL ends, also if it does not answer.
+"""Runs pg_waldump on the local WAL, to measure what only this server has and to find its end. Needs no session.
 
-Segments are recycled: a file goes on, after the last record, with pages of another position. So the last page with an
-address that fits its place is near the end, and pg_waldump, which prints every record that is whole, finds it from there.
-Source: PostgreSQL 15, pg_waldump.c; xlog_internal.h, XLogLongPageHeaderData.
+Segments are recycled, so after the last record a file continues with pages of an older position. The last page whose address
+matches its offset is therefore near the end. pg_waldump prints every complete record from there on. Source: PostgreSQL 15,
+pg_waldump.c; xlog_internal.h, XLogLongPageHeaderData.
 """
 
 import os
@@ -45,7 +45,7 @@ def dump(
     *options: str,
     on_line: run.Progress = run.ignore,
 ) -> run.Finished:
-    """Prints the records from `begin` to the end of the continuous files, as it would wait five seconds for a missing one.
+    """Prints the records from `begin` up to the first missing segment, for which pg_waldump would wait five seconds.
 
     Raises ServerError, also if the first file is missing.
     """
@@ -96,7 +96,7 @@ def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -
 
 
 def end_of_record(begin: Lsn, length: int, segment: int, page: int) -> Lsn:
-    """Where the next record may begin, without the page headers within this one."""
+    """The position after a record, counting the page headers that interrupt it."""
     at, left = begin, -(-length // _ALIGNED) * _ALIGNED
     while left > (room := page - at % page):
         at, left = Lsn(at + room), left - room
@@ -127,7 +127,7 @@ _last: list[tuple[bytes, WalEnd]] = []
 
 
 def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
-    """The end on the latest timeline with WAL here; None if no file shows it. Unknown if there is no time."""
+    """The end of the WAL on the latest local timeline. None if no file shows it, UNKNOWN_END if the deadline passes."""
     try:
         segment = _last_segment(instance)
         if segment is None:
@@ -136,7 +136,7 @@ def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
         with open(instance.wal_dir / name, "rb", buffering=0) as file:
 
             def is_old(at: int) -> bool:
-                """Whether that page has the address of another one: from the end on all do."""
+                """Whether the page has the address of another position, as all pages after the end do."""
                 address = os.pread(file.fileno(), 8, at * page + _ADDRESS)
                 return int.from_bytes(address, sys.byteorder) != begin + at * page
 
@@ -156,7 +156,7 @@ def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
 
 
 def _last_segment(instance: Instance) -> tuple[str, _FirstPage] | None:
-    """The last one that has begun: its first page has its right address."""
+    """The last segment in use, whose first page has the address that matches its name."""
     names = segments.names(instance)
     names = [name for name in names if name[:8] == names[-1][:8]]
 
