@@ -133,7 +133,6 @@ RESTRICTED = (
     Restricted(("consul",), ("dcs/consul/client.py",), "a store's client library is used by its backend alone"),
     Restricted(("kazoo",), ("dcs/zookeeper/*",), "a store's client library is used by its backend alone"),
     Restricted(("sqlite3",), ("dcs/sqlite/*",), "a store's client library is used by its backend alone"),
-    Restricted(("uvicorn", "httptools", "asyncio"), ("agent/api/*",), "only the REST server runs an event loop"),
     Restricted(("click",), ("cli/*",), "the agent does not need what the command line needs"),
     Restricted(("prettytable",), ("cli/output/formats.py",), "a formatter is imported when its format is asked for"),
 )

@@ -1,8 +1,10 @@
 """Laws of the parsers: whatever somebody writes or sends is read, or refused in words, and what is in force can be used."""
 
+import re
 import ssl
 from collections.abc import Callable
 from datetime import UTC, datetime
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import example, given
@@ -10,8 +12,13 @@ from hypothesis import strategies as st
 
 from pgctl import units
 from pgctl.agent.api import routes
+from pgctl.agent.api.access import Requester
+from pgctl.agent.api.connection import Connection
+from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.shared.command_queue import Reply
 from pgctl.cli.commands import edit_config
 from pgctl.cli.output import formats, times
+from pgctl.clock import SystemClock
 from pgctl.config import dcs_url
 from pgctl.errors import ConfigError, UsageError
 from pgctl.model import addresses, settings, sync
@@ -181,6 +188,63 @@ def test_what_was_read_from_the_store_can_be_written_again(text: str) -> None:
 
 
 # --- the head of a request --------------------------------------------------------------------------------------------
+
+LINES = st.one_of(
+    st.sampled_from([
+        b"GET /primary HTTP/1.1", b"PATCH /config?force=1 HTTP/1.1", b"Host: x", b"Content-Length: 5", b"Content-Length: -1",
+        b"Content-Length: 99999999999", b"Transfer-Encoding: chunked", b"Expect: 100-continue", b"Connection: close",
+        b"Authorization: Basic \xff", b"", b"", b"5", b"hello", b"0",
+    ]),
+    st.binary(max_size=40),
+)  # fmt: skip
+
+
+class Answering:
+    """In place of the handler: takes every request, and answers with what it asks for."""
+
+    clock = SystemClock()
+    options = SimpleNamespace(headers={"Server": "pgctl"})
+
+    def refusal(self, request: HttpRequest, requester: Requester) -> None: ...
+
+    def answer(self, request: HttpRequest, requester: Requester) -> Reply:
+        return Reply(200, repr((request, requester)))
+
+
+class Sending:
+    """In place of a socket: a client that sends these parts, and then no more."""
+
+    def __init__(self, parts: list[bytes]) -> None:
+        self.parts = [*parts]
+        self.answers = b""
+        self.setblocking = self.setsockopt = self.shutdown = self.close = lambda *_: None
+        self.getsockname = lambda: ("192.0.2.1", 8008)
+
+    def recv_into(self, buffer: memoryview) -> int:
+        part = self.recv()
+        buffer[: len(part)] = part
+        return len(part)
+
+    def recv(self, _: int = 0) -> bytes:
+        return self.parts.pop(0) if self.parts else b""
+
+    def sendall(self, data: bytes) -> None:
+        self.answers += data
+
+
+def read(parts: list[bytes]) -> bytes:
+    """What a connection answers, with the bytes in these parts."""
+    client = Sending(parts)
+    Connection(client, "192.0.2.2", None, Answering(), 10).run()
+    return re.sub(rb"Date: .*", b"", client.answers)
+
+
+@given(st.lists(LINES, max_size=12), st.lists(st.integers(0, 300), max_size=5))
+def test_a_request_is_the_same_however_it_arrives(lines: list[bytes], cuts: list[int]) -> None:
+    raw = b"\r\n".join(lines)
+    ends = [0, *sorted(min(cut, len(raw)) for cut in cuts), len(raw)]
+    parts = [raw[start:end] for start, end in zip(ends, ends[1:], strict=False) if end > start]
+    assert read(parts) == read([raw] if raw else [])
 
 
 @given(st.text(), ODD_TEXTS)

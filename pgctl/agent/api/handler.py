@@ -2,13 +2,12 @@
 
 A promise to a leader that cannot reach the store is made here and not by the loop, which may be waiting for the store.
 
-The event loop calls this for health checks, so they must never wait. Every other request has a thread of its own.
+Each client has a thread, which may wait here for its answer. Knows no socket and no HTTP.
 """
 
 import contextlib
 import logging
 import queue
-import re
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -64,8 +63,8 @@ class ApiOptions:
 
 
 def _line(text: str) -> str:
-    """The text without control characters, which a header must not have."""
-    return re.sub(r"[\x00-\x1f\x7f]", " ", text).encode("latin-1", "replace").decode("latin-1")
+    """The text without line breaks, which would end the header."""
+    return text.replace("\r", " ").replace("\n", " ").encode("latin-1", "replace").decode("latin-1")
 
 
 class RequestHandler:

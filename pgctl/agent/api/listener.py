@@ -4,6 +4,7 @@ import errno
 import os
 import socket
 import ssl
+from contextlib import suppress
 from functools import partial
 
 from pgctl.config.sections import RestSection
@@ -30,8 +31,7 @@ def open_sockets(section: RestSection) -> list[socket.socket]:
             if error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
                 absent = error
                 continue
-            for each in opened:
-                each.close()
+            close(opened)
             raise _refused(place, section.listen_port, error) from error
         if family == socket.AF_INET6 and section.listen_host in ("", "*"):
             break  # takes IPv4 as well
@@ -61,6 +61,14 @@ def _places(section: RestSection, place: str) -> list[tuple[int, tuple[str, int]
     return list(dict.fromkeys((int(entry[0]), (str(entry[4][0]), port)) for entry in entries))
 
 
+def close(opened: list[socket.socket]) -> None:
+    """Also wakes the threads that accept connections there."""
+    for each in opened:
+        with suppress(OSError):
+            each.shutdown(socket.SHUT_RDWR)
+        each.close()
+
+
 def _refused(place: str, port: int, error: OSError | None) -> ConfigError:
     """The error for an address that cannot be used, with a hint."""
     detail = os.strerror(error.errno).lower() if error and error.errno else "no address found"
@@ -76,16 +84,25 @@ def _refused(place: str, port: int, error: OSError | None) -> ConfigError:
 
 
 def tune(accepted: socket.socket) -> None:
-    """Prepares a socket for the event loop, and makes the kernel notice within seconds that its client is gone."""
-    accepted.setblocking(False)
+    """Makes the kernel notice within seconds that a client is gone."""
     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in _TCP:
         accepted.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
-def tls(section: RestSection) -> RenewedContext[ssl.SSLContext]:
-    """The TLS context, which follows changes of its files. Raises ConfigError when a file or the ciphers cannot be used."""
-    return RenewedContext((section.certfile, section.keyfile, section.cafile), partial(_load, section))
+def context(section: RestSection) -> ssl.SSLContext:
+    """The TLS context. Each handshake uses the files as they are then.
+
+    Raises ConfigError when a file or the ciphers cannot be used.
+    """
+    renewed = RenewedContext((section.certfile, section.keyfile, section.cafile), partial(_load, section))
+
+    def begin(connection: ssl.SSLObject, name: str, context: ssl.SSLContext) -> None:
+        connection.context = renewed.current()
+
+    found = renewed.current()
+    found.sni_callback = begin  # which OpenSSL calls in each handshake, whether the client names a server or not
+    return found
 
 
 def _load(section: RestSection) -> ssl.SSLContext:

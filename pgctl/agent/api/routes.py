@@ -6,6 +6,7 @@ HEAD and OPTIONS are answered as GET on every path, without the body.
 """
 
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -31,6 +32,7 @@ from pgctl.model.values import json_values
 from pgctl.rest import documents, schema
 from pgctl.units import Instant, Wall, parse_bool
 
+_ABSOLUTE = re.compile(r"\Ahttps?://[^/?]*", re.IGNORECASE)
 UNSUPPORTED = Reply(501, "Server does not support this operation")
 
 
@@ -90,7 +92,7 @@ def parse_request(method: str, target: str) -> HttpRequest:
 
     The result is cached, because health checks repeat the same few requests.
     """
-    path, _, query = target.partition("?")
+    path, _, query = _ABSOLUTE.sub("", target, count=1).partition("?")
     first: dict[str, str] = {}
     for name, value in parse_qsl(query):
         first.setdefault(name, value)

@@ -59,6 +59,8 @@ def body(found: AgentSnapshot, path: str = "/patroni", now: float = NOW) -> Any:
         ("/config/foo", "/config/foo", "/config", {}),
         ("//patroni", "/patroni", "/patroni", {}),
         ("/replica?lag=1&lag=2&x=&y=a%20b", "/replica", "/replica", {"lag": "1", "y": "a b"}),
+        ("http://10.0.0.1:8008/health?lag=1", "/health", "/health", {"lag": "1"}),
+        ("http://10.0.0.1:8008", "/", "/", {}),
         ("", "/", "/", {}),
     ],
 )

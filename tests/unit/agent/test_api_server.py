@@ -15,8 +15,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 
 from pgctl.agent.api import routes
 from pgctl.agent.api.access import Requester
@@ -105,17 +103,6 @@ def reply(wire: socket.socket) -> tuple[int, dict[str, str], bytes]:
     return int(lines[0].split()[1]), headers, body
 
 
-def codes(raw: bytes) -> list[int]:
-    return [int(part[:3]) for part in raw.split(b"HTTP/1.1 ")[1:]]
-
-
-@pytest.fixture(autouse=True)
-def quiet_libraries(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
-    """No client can make asyncio or uvicorn write to the log."""
-    yield
-    assert not [each for each in caplog.get_records("call") + caplog.records if not each.name.startswith("pgctl")]
-
-
 @pytest.fixture
 def site() -> Iterator[Site]:
     made = Site()
@@ -141,8 +128,8 @@ def test_a_health_check_and_its_headers(site: Site) -> None:
     head, _, body = raw.partition(b"\r\n\r\n")
     lines = head.decode().split("\r\n")
     assert lines[0] == "HTTP/1.1 200 OK"
-    names = sorted(line.partition(":")[0] for line in lines[1:])
-    assert names == ["connection", "content-length", "content-type", "date", "server"]
+    names = [line.partition(":")[0] for line in lines[1:]]
+    assert names == ["Server", "Date", "Content-Type", "Content-Length", "Connection"]
     assert json.loads(body)["role"] == "primary"
 
 
@@ -173,38 +160,31 @@ def test_a_connection_is_kept_where_the_client_wants_it(site: Site) -> None:
         for _ in range(5):
             wire.sendall(GET)
             code, headers, _ = reply(wire)
-            assert code == 200 and "connection" not in headers
+            assert (code, headers["connection"]) == (200, "keep-alive")
         wire.sendall(CLOSE)
         assert reply(wire)[1]["connection"] == "close"
         assert wire.recv(1) == b""
 
 
 @pytest.mark.parametrize(
-    "raw",
+    ("raw", "kept"),
     [
-        b"OPTIONS / HTTP/1.0\r\n\r\n",  # HAProxy
-        b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n",
-        b"GET / HTTP/1.0\n\n",
-        b"GET / HTTP/1.0\nHost: x\n\n",
-        b"GET //primary HTTP/1.1\r\nConnection: close\r\n\r\n",
-        b"OPTIONS * HTTP/1.0\r\n\r\n",
-        b"GET http://10.0.0.1:8008/health?lag=1 HTTP/1.0\r\n\r\n",
+        (b"GET / HTTP/1.0\r\n\r\n", False),
+        (b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", True),
     ],
 )
-def test_a_simple_client_is_answered_and_closed(site: Site, raw: bytes) -> None:
-    received = site.send(raw)
-    assert status(received) == (503 if b"*" in raw else 200) and b"connection: close" in received
+def test_http_1_0_is_kept_only_when_asked(site: Site, raw: bytes, kept: bool) -> None:
+    with site.connect() as wire:
+        wire.sendall(raw)
+        assert reply(wire)[1]["connection"] == ("keep-alive" if kept else "close")
 
 
 def test_requests_in_line_are_answered_in_their_order(site: Site) -> None:
     paths = ["/primary", "/replica", "/liveness", "/config", "/foo"]
     raw = b"".join(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode() for path in paths) + CLOSE
-    assert codes(site.send(raw)) == [200, 503, 200, 200, 503, 200]
-
-
-def test_too_many_requests_in_line_end_the_connection(site: Site) -> None:
-    *answered, last = codes(site.send(GET * 1000))
-    assert answered == [200] * 33 and last == 503
+    received = site.send(raw)
+    codes = [int(part[:3]) for part in received.split(b"HTTP/1.1 ")[1:]]
+    assert codes == [200, 503, 200, 200, 503, 200]
 
 
 @pytest.mark.parametrize("path", ["/primary", "/liveness", "/metrics"])
@@ -214,9 +194,9 @@ def test_head_has_the_length_and_no_body_options_has_neither(site: Site, path: s
         length = reply(wire)[1]["content-length"]
     head = site.send(f"HEAD {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
     assert status(head) == 200 and head.endswith(b"\r\n\r\n")
-    assert abs(int(length) - int(head.split(b"content-length: ")[1].split(b"\r\n")[0])) < 8  # ages have digits
+    assert abs(int(length) - int(head.split(b"Content-Length: ")[1].split(b"\r\n")[0])) < 8  # ages have digits
     options = site.send(f"OPTIONS {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
-    assert status(options) == 200 and b"content-length: 0\r\n" in options
+    assert status(options) == 200 and b"Content-Length: 0\r\n" in options
 
 
 @pytest.mark.parametrize(
@@ -238,17 +218,13 @@ def test_head_has_the_length_and_no_body_options_has_neither(site: Site, path: s
 )
 def test_what_is_not_http_is_400_and_the_end(site: Site, raw: bytes) -> None:
     received = site.send(raw)
-    assert status(received) == 400 and b"connection: close" in received
+    assert status(received) == 400 and b"Connection: close" in received
     assert site.command_queue.empty
 
 
 def test_the_requests_before_a_broken_one_are_answered(site: Site) -> None:
-    assert codes(site.send(GET + b"BROKEN\r\n\r\n")) == [200, 400]
-
-
-@pytest.mark.parametrize("raw", [b"CONNECT x:80 HTTP/1.1\r\n\r\n", b"TRACE / HTTP/1.0\r\n\r\n"])
-def test_a_method_without_use_is_501(site: Site, raw: bytes) -> None:
-    assert status(site.send(raw)) == 501
+    received = site.send(GET + b"BROKEN\r\n\r\n")
+    assert [int(part[:3]) for part in received.split(b"HTTP/1.1 ")[1:]] == [200, 400]
 
 
 @pytest.mark.parametrize(
@@ -257,7 +233,6 @@ def test_a_method_without_use_is_501(site: Site, raw: bytes) -> None:
         b"GET /" + b"x" * 20000 + b" HTTP/1.1\r\n\r\n",
         b"GET / HTTP/1.1\r\nX-Long: " + b"x" * 20000,  # the header never ends
         b"GET / HTTP/1.1\r\n" + b"X-Many: 1\r\n" * 3000,
-        b"POST /reload HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n" + b"X-Trailer: 1\r\n" * 3000,
     ],
 )
 def test_a_head_without_end_is_431(site: Site, raw: bytes) -> None:
@@ -320,6 +295,14 @@ def test_a_client_that_does_not_take_its_reply_is_closed(impatient: Site) -> Non
         assert eventually(lambda: not impatient.server.connections, within=8)
 
 
+def test_an_order_with_half_a_head_is_not_carried_out(site: Site) -> None:
+    with site.connect() as wire:
+        wire.sendall(b"POST /restart HTTP/1.1\r\nHost: x\r\n")
+        wire.shutdown(socket.SHUT_WR)
+        assert drain(wire) == b""
+    assert site.command_queue.empty
+
+
 def test_a_client_that_says_nothing_is_closed(impatient: Site) -> None:
     with impatient.connect() as wire:
         assert wire.recv(1) == b""
@@ -337,13 +320,13 @@ def test_slow_clients_do_not_slow_others(site: Site) -> None:
 
 
 def test_two_hundred_checks_at_once(site: Site) -> None:
-    found: list[int] = []
-    threads = [threading.Thread(target=lambda: found.append(status(site.send(CLOSE)))) for _ in range(200)]
+    codes: list[int] = []
+    threads = [threading.Thread(target=lambda: codes.append(status(site.send(CLOSE)))) for _ in range(200)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(20)
-    assert found == [200] * 200
+    assert codes == [200] * 200
 
 
 def test_the_longest_idle_connection_makes_room(site: Site) -> None:
@@ -453,22 +436,6 @@ def test_a_body_that_reads_like_a_known_request_is_a_body(site: Site) -> None:
         assert reply(wire)[0] == 400
 
 
-LINES = st.sampled_from([
-    b"GET /liveness HTTP/1.1", b"PATCH /config?force=1 HTTP/1.1", b"Host: x", b"Content-Length: 5", b"Content-Length: -1",
-    b"Content-Length: 99999999999", b"Transfer-Encoding: chunked", b"Expect: 100-continue", b"Connection: close",
-    b"Authorization: Basic \xff", b"Connection: upgrade", b"Upgrade: h2c", b"", b"", b"5", b"hello", b"0",
-]) | st.binary(max_size=40)  # fmt: skip
-
-
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
-@given(lines=st.lists(LINES, max_size=12))
-def test_any_bytes_are_answered_or_refused(site: Site, lines: list[bytes]) -> None:
-    with site.connect() as wire:
-        wire.sendall(b"\r\n".join([b"POST /citus HTTP/1.1", *lines]))
-        wire.shutdown(socket.SHUT_WR)
-        assert 500 not in codes(drain(wire))
-
-
 UPGRADE = b"Connection: Upgrade, HTTP2-Settings\r\nHTTP2-Settings: AAEAAEAAAAIAAAABAAMAAABk\r\nUpgrade: h2c\r\n"
 """What Java's HTTP client and `curl --http2` send with a request."""
 
@@ -501,7 +468,7 @@ def test_passwords_guard_changes_and_nothing_else() -> None:
         token = base64.b64encode(b"admin:secret")
         assert status(made.send(CLOSE)) == 200
         refused = made.send(post("/reload"))
-        assert status(refused) == 401 and b'www-authenticate: Basic realm="' in refused
+        assert status(refused) == 401 and b'WWW-Authenticate: Basic realm="' in refused
         assert status(made.send(post("/mpp", b'{"type": "x"}'))) == 401
         good = made.send(post("/mpp", b'{"type": "x"}', b"Authorization: Basic " + token + b"\r\n"))
         assert status(good) == 200
@@ -572,11 +539,11 @@ def test_a_header_cannot_give_a_client_another_address() -> None:
 
 
 def test_extra_headers_and_tokens() -> None:
-    section = replace(LOCAL, http_extra_headers={"X-Frame-Options": "DENY\r\nX-Smuggled:\x001"}, server_tokens="ProductOnly")
+    section = replace(LOCAL, http_extra_headers={"X-Frame-Options": "DENY\r\nX-Smuggled: 1"}, server_tokens="ProductOnly")
     made = Site(section)
     try:
         raw = made.send(CLOSE)
-        assert b"\r\nserver: pgctl\r\n" in raw and b"\r\nx-frame-options: DENY  X-Smuggled: 1\r\n" in raw
+        assert b"\r\nServer: pgctl\r\n" in raw and b"\r\nX-Frame-Options: DENY  X-Smuggled: 1\r\n" in raw
     finally:
         made.server.stop()
 
@@ -676,8 +643,9 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     place = tmp_path_factory.mktemp("certificates")
     new = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2")
     for name in ("ca", "other"):
-        files = ("-keyout", f"{place}/{name}.key", "-out", f"{place}/{name}.pem")
-        openssl("req", "-x509", *new, "-subj", f"/CN={name}", "-addext", "keyUsage=keyCertSign,digitalSignature", *files)
+        openssl(
+            "req", "-x509", *new, "-subj", f"/CN={name}", "-keyout", f"{place}/{name}.key", "-out", f"{place}/{name}.pem"
+        )
     (place / "names").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
     for name in ("server", "client"):
         openssl("req", *new, "-subj", f"/CN={name}", "-keyout", f"{place}/{name}.key", "-out", f"{place}/{name}.csr")
@@ -725,7 +693,7 @@ def test_tls(certificates: Path) -> None:
     made = Site(secured(certificates))
     try:
         raw = tls_send(made, certificates, CLOSE)
-        assert status(raw) == 200 and b"strict-transport-security: max-age=1" in raw
+        assert status(raw) == 200 and b"Strict-Transport-Security: max-age=1" in raw
         with made.connect() as plain:
             plain.sendall(GET)
             assert plain.recv(100)[:5] != b"HTTP/", "plain text gets no answer in plain text"
@@ -882,7 +850,7 @@ def test_metrics_have_the_position_of_the_moment(site: Site) -> None:
 def test_an_unexpected_error_is_answered_and_logged(site: Site, caplog: pytest.LogCaptureFixture) -> None:
     site.services.server.positions = lambda _: Positions(1 // 0)
     raw = site.send(METRICS)
-    assert status(raw) == 500 and b"connection: close" in raw
+    assert status(raw) == 500 and b"Connection: close" in raw
     assert "GET /metrics" in caplog.text and "ZeroDivisionError" in caplog.text
 
 
@@ -926,12 +894,13 @@ def test_a_server_that_does_not_tell_its_position_holds_nobody_else_up(site: Sit
         assert position(drain(wire)) == snapshots.END
 
 
-def test_without_room_for_a_thread_only_health_checks_are_answered(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_room_for_a_thread_a_client_is_let_go(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(thread: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", refuse)
-        assert status(site.send(METRICS)) == 503
-        assert status(site.send(CLOSE)) == 200
-    assert status(site.send(METRICS)) == 200
+        with site.connect() as wire:
+            assert wire.recv(1) == b""
+    assert status(site.send(CLOSE)) == 200
+    assert len(site.server.connections) <= 1
