@@ -184,13 +184,11 @@ PURE = (
 
 HIDDEN_IMPORTS = {
     "agent/main.py": "a parser of options stays in memory, and an agent that runs was started without any",
-    "postgresql/process/dry_run.py": "OpenSSL takes a megabyte of an agent, and only servers with TLS need it",
     "postgresql/server/jobs.py": "most agents never upgrade, and would keep what a live upgrade needs in memory",
     "postgresql/server/running.py": "the same",
     "spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",
     "agent/system/logs.py": "a file that rotates brings a queue and pickle with it, and most agents log to standard error",
-    "config/yaml_text.py": "PyYAML takes a sixth of the time of `list` to load, and most files do without",
-    "cli/output/formats.py": "the same, for its own format; and only a terminal has a width that text must fit",
+    "cli/output/formats.py": "a formatter is imported when its format is asked for, and only a terminal has a width",
     "dcs/factory.py": "a DCS client costs 100 to 250 ms to import, and one of many is wanted",
     "cli/context.py": "what asks members takes a tenth of the time of `list`, which asks the store alone",
     "cli/command_table.py": "a command imports what it needs, and one of many is wanted",
