@@ -2,12 +2,14 @@
 
 import os
 import shutil
+import signal
 import socket
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from tests import process
 from tests.e2e.editing import edit
 
 pytestmark = pytest.mark.e2e
@@ -226,3 +228,28 @@ def test_a_volume_of_its_own_is_not_set_aside(build):
     assert ordered.returncode == 0, ordered.stdout + ordered.stderr
     cluster.wait_healthy()
     assert cluster.query("pg1", ROWS) == [(0,)]
+
+
+LOSSES = {
+    "moved": lambda data: data.rename(data.with_name("moved")),
+    "removed": lambda data: shutil.rmtree(data, ignore_errors=True),
+    "inaccessible": lambda data: data.chmod(0),
+    "without pg_control": lambda data: (data / "global" / "pg_control").unlink(),
+}
+
+
+@pytest.mark.parametrize("lose", LOSSES.values(), ids=LOSSES)
+def test_a_primary_that_runs_on_without_its_data_is_stopped_before_another_leads(build, lose):
+    cluster = build(nodes=2).start()
+    leader = cluster.wait_leader()
+    server = cluster.server(leader)
+    try:
+        lose(data_dir(cluster, leader))
+        cluster.wait("another member has the key", lambda: cluster.leader() not in (None, leader))
+        assert not process.alive(server)
+    finally:
+        process.send(server, signal.SIGQUIT)
+        with suppress(FileNotFoundError):
+            data_dir(cluster, leader).chmod(0o700)
+    cluster.wait_leader(other_than=leader)
+    assert "Traceback" not in cluster.log(leader), cluster.last_words(40)

@@ -220,9 +220,10 @@ def stop(
     mode: StopMode = StopMode.FAST,
     deadline: Instant | None = None,
     on_safe: Callable[[ControlData], None] | None = None,
+    postmaster: Postmaster | None = None,
 ) -> None:
-    """Signals the postmaster, if there is one, and waits until it is gone; see `Server.stop`. Raises ServerError."""
-    postmaster = find(instance)
+    """Signals this postmaster or that of the data directory, and waits until it is gone. Raises ServerError."""
+    postmaster = postmaster or find(instance)
     if (fd := open_fd(postmaster)) is None:
         return
     if mode is not StopMode.IMMEDIATE and _recovers_from_crash(instance, postmaster):

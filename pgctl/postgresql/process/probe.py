@@ -29,6 +29,7 @@ _WAL_LATE = 15.0
 """Seconds after which a starting standby is reported to wait for WAL."""
 
 
+_NO_DATA = (Phase.EMPTY, Phase.UNREADABLE)
 _NOT_UP = (Phase.DOWN, Phase.STARTING, Phase.STOPPING)
 
 
@@ -61,6 +62,8 @@ class Probe:
         self._conn: Connection | None = None
         self._fd: int | None = None
         self._last: ServerState | None = None
+        self._seen: Postmaster | None = None
+        """The last postmaster that was found."""
         self._awaited = "", Instant(0)
         """The WAL segment that a starting standby waits for, and since when."""
 
@@ -70,6 +73,9 @@ class Probe:
         deadline = self._instance.after(budget)
         try:
             phase = phase_from_files(self._instance)
+            if phase in _NO_DATA and (postmaster := self.without_data(instance)):
+                problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" is gone or cannot be read'
+                return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem)
             if phase is Phase.EMPTY:
                 section, methods = instance.options.section, instance.options.create_replica_methods
                 return ServerState(
@@ -78,11 +84,22 @@ class Probe:
             if phase is Phase.UNREADABLE:
                 return ServerState(phase, problem=self._unreadable())
             postmaster = postmasters.find(self._instance)
+            self._seen = postmaster or self._seen
             if postmaster is None or phase in _NOT_UP:
                 return self._not_up(phase if postmaster else Phase.DOWN, postmaster)
             return self._up(postmaster, deadline)
         except ServerError as error:
             return ServerState(Phase.UNREADABLE, problem=str(error))
+
+    def without_data(self, instance: Instance) -> Postmaster | None:
+        """The postmaster, if it still runs after its data directory was removed, moved or damaged. It may still take writes.
+
+        Any thread may call this.
+        """
+        if phase_from_files(instance) not in _NO_DATA:
+            return None
+        postmaster = postmasters.find(instance) or self._seen
+        return postmaster if postmaster is not None and postmasters.is_alive(postmaster) else None
 
     def _unreadable(self) -> str:
         """Why the data directory cannot be used, for people."""

@@ -97,6 +97,10 @@ class Server(DataReplacement):
         `on_signal` is called just before the server stops accepting connections. `on_safe` is called once the shutdown
         checkpoint is written, even if the archiver and walsenders still run.
         """
+        if stranded := self._state.probe.without_data(self._instance):
+            on_signal()
+            postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=stranded)
+            return None
         if not self.is_running():
             return controldata.read(self._instance)
         self._require(Operation.STOP)

@@ -1,5 +1,6 @@
 """`StateReader`: the state of the local server, from its answers, its files, and what the agent has noted."""
 
+import os
 from dataclasses import replace
 
 from pgctl.model.server import LastBackup, Phase, ServerState
@@ -28,6 +29,8 @@ class StateReader:
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
         """See `Server.probe`."""
         found, own, data_dir = self.probe.state(instance, budget), self._configuration, instance.data_dir
+        if found.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
+            return found
         if found.phase in (Phase.STANDBY, Phase.PRIMARY):
             outside.note(data_dir)
         failing = self._archive_failing_since or instance.clock.wall() if found.archive_failure else None
