@@ -110,9 +110,7 @@ class Driver:
         if isinstance(request, (ReadCluster, ReadServer, *_AT_ONCE)):
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
-            patience = self._budget(CALLBACK_WITHIN)
-            with suppress(StillRunning):
-                self._in_time(CONFIGURATION, partial(self._services.server.wait_for_callback, patience), patience)
+            self._prepare_release()
         lane, same = _LANES.get(type(request), _STORE), request if isinstance(request, WriteConf) else None
         self.writes_conf = self.writes_conf and same is None
         within = self._budget(None if lane == _STORE else self.settings.ttl / 6)
@@ -133,6 +131,18 @@ class Driver:
     def forget_configuration(self) -> None:
         """Discards the result of a write that timed out, so that the configuration is written again."""
         self._calls.forget(CONFIGURATION)
+
+    def _prepare_release(self) -> None:
+        """Ends what a crashed server has left, as a backend without its postmaster can still commit. Then gives a callback
+        a moment to end. In a pause the server's processes belong to the operator.
+        """
+        server, control = self._services.server, self._server.control
+        if not (self._server.running or self.settings.pause or (control and control.cleanly_stopped)):
+            with suppress(StillRunning, ServerError):  # a killed process that hangs on its disk commits nothing
+                self._in_time(_SERVER, server.end_orphans, self._budget(1.0))
+        patience = self._budget(CALLBACK_WITHIN)
+        with suppress(StillRunning):
+            self._in_time(CONFIGURATION, partial(server.wait_for_callback, patience), patience)
 
     def _in_time(self, lane: str, work: Callable[[], A], within: Seconds, same: object = None) -> A:
         """Raises StillRunning shortly after `within`, so that work with its own timeout can report a better error first."""

@@ -4,12 +4,14 @@ import os
 import shutil
 import signal
 import socket
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from tests import process
+from tests.e2e.cluster import QUICK
 from tests.e2e.editing import edit
 
 pytestmark = pytest.mark.e2e
@@ -230,17 +232,19 @@ def test_a_volume_of_its_own_is_not_set_aside(build):
     assert cluster.query("pg1", ROWS) == [(0,)]
 
 
+NO_RESTART = {**QUICK, "primary_start_timeout": 0}
 LOSSES = {
     "moved": lambda data: data.rename(data.with_name("moved")),
     "removed": lambda data: shutil.rmtree(data, ignore_errors=True),
     "inaccessible": lambda data: data.chmod(0),
+    "without postmaster.pid": lambda data: (data / "postmaster.pid").unlink(),
     "without pg_control": lambda data: (data / "global" / "pg_control").unlink(),
 }
 
 
 @pytest.mark.parametrize("lose", LOSSES.values(), ids=LOSSES)
 def test_a_primary_that_runs_on_without_its_data_is_stopped_before_another_leads(build, lose):
-    cluster = build(nodes=2).start()
+    cluster = build(nodes=2, settings=NO_RESTART).start()
     leader = cluster.wait_leader()
     server = cluster.server(leader)
     try:
@@ -253,3 +257,20 @@ def test_a_primary_that_runs_on_without_its_data_is_stopped_before_another_leads
             data_dir(cluster, leader).chmod(0o700)
     cluster.wait_leader(other_than=leader)
     assert "Traceback" not in cluster.log(leader), cluster.last_words(40)
+
+
+def test_a_backend_that_outlives_its_postmaster_cannot_commit_after_another_leads(build):
+    cluster = build(nodes=2, settings=NO_RESTART).start()
+    leader = cluster.wait_leader()
+    busy = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'DO %'"
+    with ThreadPoolExecutor() as pool, closing(cluster.connect(leader)) as session:
+        cursor, backend = session.cursor(), process.identify(session.get_backend_pid())
+        cursor.execute("SET statement_timeout = 0")
+        pool.submit(cursor.execute, "DO 'BEGIN LOOP END LOOP; END'")
+        try:
+            cluster.wait("the statement runs", lambda: cluster.query(leader, busy) == [(1,)])
+            cluster.kill_server(leader)
+            cluster.wait("the key is given up", lambda: cluster.leader() != leader)
+            assert not process.alive(backend)
+        finally:
+            process.send(backend, signal.SIGKILL)

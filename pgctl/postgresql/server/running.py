@@ -83,6 +83,10 @@ class RunningServer:
         """Whether there is a postmaster. Asks it nothing; any thread may call this."""
         return postmasters.find(self._instance) is not None
 
+    def end_orphans(self) -> None:
+        """Kills server processes that have no postmaster, or none that postmaster.pid names. Raises ServerError."""
+        postmasters.end_orphans(self._instance)
+
     def upstream_history(self, upstream: Upstream, budget: Seconds, *, replayed: Lsn | None = None) -> TimelineHistory:
         """Another server's timeline and history, and whether the local WAL has diverged from it. Raises ServerError.
 

@@ -223,6 +223,9 @@ class FakeServer(Server):
         self.progress = progress
         return self
 
+    def end_orphans(self) -> None:
+        self._do("end_orphans")
+
     def _do(self, verb: str) -> None:
         self.calls.append(verb)
         if verb in self.holds:

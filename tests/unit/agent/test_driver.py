@@ -42,6 +42,7 @@ from pgctl.model.failsafe import Ping
 from pgctl.model.history import History, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
+from pgctl.model.server import ControlData
 from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
@@ -166,6 +167,21 @@ def test_a_callback_may_end_before_the_lead_is_given_up(agent: FakeAgent) -> Non
     agent.server.wait_for_callback = lambda longest: seen.append("leader" in agent.shared_store.values())
     agent.driver.perform(ReleaseLease(leader_revision(agent)))
     assert seen == [True] and "leader" not in agent.shared_store.values()
+
+
+@pytest.mark.parametrize(
+    ("state", "pause", "killed"),
+    [("in production", False, True), ("in production", True, False), ("shut down", False, False)],
+)
+def test_orphans_of_a_crash_are_killed_before_the_lead_is_given_up(agent: FakeAgent, state, pause, killed) -> None:
+    """The lead is given up also if they do not end."""
+    agent.driver.perform(HoldLease())
+    agent.server.control = ControlData(state, "7000000000000000001", Lsn(1000), 1)
+    agent.server.fails["end_orphans"] = [ServerError("the server cannot be killed")]
+    agent.driver.perform(effects.ReadServer())
+    agent.driver.settings = Settings(pause=pause)
+    assert agent.driver.perform(ReleaseLease(leader_revision(agent))).outcome is EffectOutcome.APPLIED
+    assert ("end_orphans" in agent.server.calls) is killed
 
 
 def test_a_lead_that_was_not_given_up_is_kept(agent: FakeAgent) -> None:
