@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
@@ -85,24 +86,28 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
         yield Secured(secure, authority)
 
 
-def tls_store(host: str, secured: Secured, **options: object) -> Store:
-    given = {"hosts": f"{host}:{secured.port}", "use_ssl": True, **secured.authority.client(), **options}
-    return factory.open_store(StoreSection("zookeeper", given, "lab", "prod"), CLOCK)
+@pytest.fixture
+def tls_store(secured: Secured) -> Iterator[Open]:
+    """Closes its stores also after a failure: kazoo would go on connecting, and its warnings would fail later tests."""
+    with ExitStack() as stack:
+
+        def open_store(host: str, **options: object) -> Store:
+            given = {"hosts": f"{host}:{secured.port}", "use_ssl": True, **secured.authority.client(), **options}
+            return stack.enter_context(closing(factory.open_store(StoreSection("zookeeper", given, "lab", "prod"), CLOCK)))
+
+        yield open_store
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # kazoo leaves the socket to the collector
-def test_a_certificate_for_another_name_is_not_accepted(secured: Secured) -> None:
-    named = tls_store("localhost", secured)
+def test_a_certificate_for_another_name_is_not_accepted(tls_store: Open) -> None:
+    """The accepted ones come first, as the server's first handshake takes seconds."""
+    assert keys_of(tls_store("127.0.0.1")) == keys_of(tls_store("localhost", verify=False)) == set()
     with pytest.raises(StoreUnreachable, match="(?i)hostname mismatch|not valid for"):
-        named.snapshot(budget=Seconds(3))
-    named.close()
-    for store in (tls_store("127.0.0.1", secured), tls_store("localhost", secured, verify=False)):
-        assert keys_of(store) == set()
-        store.close()
+        tls_store("localhost").snapshot(budget=Seconds(3))
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_renewed_certificates_are_used_by_the_next_connection(secured: Secured, tmp_path: Path) -> None:
+def test_renewed_certificates_are_used_by_the_next_connection(secured: Secured, tls_store: Open, tmp_path: Path) -> None:
     """The files are those of another authority at first."""
     here = {name: str(tmp_path / name) for name in ("cacert", "cert", "key")}
 
@@ -111,7 +116,7 @@ def test_renewed_certificates_are_used_by_the_next_connection(secured: Secured, 
             shutil.copy(str(path), here[name])
 
     put_there(Authority(tmp_path / "other"))
-    store = tls_store("127.0.0.1", secured, **here)
+    store = tls_store("127.0.0.1", **here)
     with pytest.raises(StoreUnreachable):
         store.snapshot(budget=Seconds(1))
     put_there(secured.authority)
@@ -123,4 +128,3 @@ def test_renewed_certificates_are_used_by_the_next_connection(secured: Secured, 
             return False
 
     wait_for(works, within=10, what="a connection with the new files")
-    store.close()
