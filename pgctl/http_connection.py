@@ -23,9 +23,11 @@ class Exchange(threading.Thread):
     answer that arrives byte by byte.
     """
 
-    def __init__(self, talk: Callable[[], None], tls_context: Callable[[], ssl.SSLContext]) -> None:
+    def __init__(self, talk: Callable[[], None], tls_context: Callable[[], ssl.SSLContext], *, check_host: bool) -> None:
         super().__init__(name="http", daemon=True)
         self.tls_context = tls_context
+        self.check_host = check_host
+        """Not read from the context, where urllib3 switches it off if it compares the names itself."""
         self.wire: socket.socket | None = None
         """The socket on which the request was sent; None if it was not sent."""
         self._talk = talk
@@ -85,7 +87,7 @@ class _TlsConnection(_Connection, HTTPSConnection):
         """Uses the certificates as they are now."""
         self.ssl_context = _exchange().tls_context()
         self.cert_reqs = self.ssl_context.verify_mode
-        self.assert_hostname = None if self.ssl_context.check_hostname else False
+        self.assert_hostname = None if _exchange().check_host else False
         super().connect()
         self.is_verified = True  # as far as the configuration asks: urllib3 would warn of each request
 

@@ -168,6 +168,7 @@ class Http:
         if any(files):  # unusable files are reported now; without files the first https request makes the context
             renewed()
         self._context = lambda: renewed().current()
+        self._check_host = tls.check_host
         self._pools = new_pools()
         self._under_way: set[Exchange] = set()
         self._closed = self._aborted = False
@@ -243,7 +244,7 @@ class Http:
             responses.append(response)
             read(response)
 
-        exchange = Exchange(talk, self._context)
+        exchange = Exchange(talk, self._context, check_host=self._check_host)
         self._under_way.add(exchange)
         error = exchange.finish(timeout)
         self._under_way.discard(exchange)

@@ -408,6 +408,18 @@ def test_a_host_may_go_by_another_name_than_its_certificate_where_names_do_not_c
             Http(Tls(check_host=False)).request("GET", url, timeout=Seconds(5))
 
 
+def test_names_are_checked_also_where_python_etcd_has_put_pyopenssl_into_urllib3(
+    certificate: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """urllib3 then compares names itself, and switches that off in the context, which later connections share."""
+    monkeypatch.setattr("urllib3.util.ssl_.IS_PYOPENSSL", True)
+    http = Http(Tls(cacert=str(certificate / "cert.pem")))
+    with listening(over_tls(certificate)) as place:
+        for _ in range(2):
+            with pytest.raises(NotSent, match="localhost"):
+                http.request("GET", f"https://localhost:{place.rpartition(':')[2]}/", timeout=Seconds(5))
+
+
 def test_plain_text_where_tls_is_expected_is_not_sent() -> None:
     with listening(answering(b"HTTP/1.1 400 Bad\r\n\r\n")) as place, pytest.raises(NotSent):
         Http(Tls(verify=False)).request("GET", f"https://{place}/", timeout=Seconds(5))
