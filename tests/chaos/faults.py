@@ -162,6 +162,7 @@ def _store_frozen(cluster: HostsCluster, _: str) -> Iterator[Taken]:
 def _store_lost(cluster: HostsCluster, _: str) -> Iterator[Taken]:
     cluster.server_of_store.kill()
     yield ()
+    cluster.server_of_store.kill()  # an overlapping fault may have started it, and it would be out of reach from then on
     cluster.server_of_store.start()
 
 
