@@ -11,6 +11,7 @@ from typing import Self
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import recovery as recovery_facts
+from pgctl.ha.facts import server as server_facts
 from pgctl.ha.facts import upgrade as upgrade_facts
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
@@ -36,7 +37,7 @@ class Situation(StrEnum):
     ALIEN = "alien", "the data is another cluster's"
     BACKUP = "backup", "a backup was restored here by hand, and no other member leads"
     EMPTY = "empty", "there is no data directory"
-    LAME = "lame", "this member holds the lease, and its server does not run"
+    LAME = "lame", "this member holds the lease, and its server does not run, or may run on an older copy"
     DOWN = "down", "the server does not run"
     UNRECORDED = "unrecorded", "there is no leader, and the store does not know the cluster"
     RACE = "race", "there is no leader"
@@ -63,7 +64,7 @@ def situation(view: View) -> Situation:
         return Situation.BACKUP
     if view.server.phase is Phase.EMPTY:
         return Situation.EMPTY
-    if not view.server.running:
+    if not view.server.running or server_facts.unverified_standby(view):
         return Situation.LAME if leading else Situation.DOWN
     if cluster.leader is None:
         return Situation.RACE if cluster.known_identifier else Situation.UNRECORDED

@@ -1,6 +1,7 @@
 """The leader's host is put back to a snapshot that is younger than the last position in the store."""
 
 import shutil
+import signal
 
 import pytest
 
@@ -49,6 +50,17 @@ def test_a_leader_that_is_back_within_its_lease_lets_a_standby_with_more_wal_lea
     cluster.start_agent(leader)
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
     cluster.wait_healthy()
+
+
+def test_so_does_one_that_started_its_server_while_the_store_was_away(build: Build) -> None:
+    cluster = build(nodes=2, settings={**QUICK, "ttl": 120}).start()
+    leader = cluster.wait_leader()
+    lose_commits(cluster, leader)
+    cluster.store.send_signal(signal.SIGSTOP)
+    cluster.start_agent(leader)
+    cluster.wait("its server runs as a standby", lambda: "cut.90" in cluster.log(leader).partition("cut.50")[2], 90)
+    cluster.store.send_signal(signal.SIGCONT)
+    assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
 
 
 def test_a_leader_that_is_back_alone_waits_for_its_synchronous_standby(build: Build) -> None:

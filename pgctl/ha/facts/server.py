@@ -296,6 +296,13 @@ def about_to_stop(view: View) -> bool:
 # --- the data -------------------------------------------------------------------------------------------------------
 
 
+@fact("the standby here may be an older copy of the last primary", "the server is not a standby that may be an older copy")
+def unverified_standby(view: View) -> bool:
+    """Only under an earlier agent's key. A leader compares its data with the others' only while its server is down."""
+    starts = view.server.phase is Phase.STARTING and view.server.standby_signal
+    return (standby(view) or starts) and lease_unconfirmed(view) and crash_recovery.unverified(view)
+
+
 @fact("the data has diverged from its upstream's", "the data is not known to have diverged", show_divergence)
 def diverged(view: View) -> bool:
     return divergence.diverged(view) is True

@@ -2,7 +2,7 @@
 
 After a crash the agent starts the server again. If that does not help [in
 time](failsafe-and-watchdog.md#a-primary-that-crashes), another member takes over. In a switchover the lead goes to a member
-that has all WAL.
+that has all WAL. A standby that was started while the store was away is stopped first, as its data may be an older copy.
 """
 
 from pgctl.ha.actions import data, lead, live_upgrade, standby_cluster, upgrade
@@ -12,6 +12,12 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 LAME = (
+    rule(
+        "lame.03",
+        "the leader key is an earlier agent's, and the standby here may be an older copy: stop it, and ask the others",
+        [server.unverified_standby],
+        lead.stop_now,
+    ),
     rule("lame.05", "the data directory cannot be used: give up the lead", [server.data_unusable], lead.release),
     common.hand_over("lame.10"),
     rule(
