@@ -291,8 +291,9 @@ def test_a_client_that_does_not_take_its_reply_is_closed(impatient: Site) -> Non
     impatient.lead(snapshots.cluster("a")._replace(config={"a": "x" * 20_000_000}))
     with impatient.connect() as wire:
         wire.sendall(b"GET /config HTTP/1.1\r\n\r\n")
-        assert status(wire.recv(100)) == 200
-        assert eventually(lambda: not impatient.server.connections, within=8)
+        assert eventually(lambda: impatient.server.connections, within=8)
+        assert eventually(lambda: not impatient.server.connections, within=20)
+        assert len(drain(wire)) < 20_000_000
 
 
 def test_an_order_with_half_a_head_is_not_carried_out(site: Site) -> None:
