@@ -100,6 +100,10 @@ class Member:
         """A copy of `source`, streaming from it through a slot of its own."""
         self.server.clone(source.upstream(self), self.standby_conf(source))
         self.server.start(self.standby_conf(source), deadline=soon())
+        until = soon()
+        while not any(one.application_name == self.name and one.state == "streaming" for one in source.look().senders):
+            assert CLOCK.now() < until, f"{self.name} does not stream from {source.name}"
+            CLOCK.sleep(Seconds(0.02))
         return self
 
     def caught_up(self, with_: "Member", seconds: float = 10.0) -> bool:
