@@ -12,6 +12,9 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter, RejectedParameter
 from pgctl.model.timeline import TimelineHistory
 
+UNANSWERED = "the server runs, and does not tell its state"
+"""How the problem of a server that gives its agent no session begins. Other members read it in the member key."""
+
 
 class Phase(StrEnum):
     """What the server is doing."""

@@ -22,9 +22,11 @@ pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
 def test_agents_that_cannot_log_in_keep_the_cluster_up(tmp_path_factory: pytest.TempPathFactory) -> None:
     if reason := clusters.why_not("sqlite"):
         pytest.skip(reason)
-    with Cluster(str(tmp_path_factory.mktemp("refused")), nodes=2, settings=SETTINGS).running() as cluster:
+    settings = {**SETTINGS, "synchronous_mode": "quorum"}  # its promotion would ask the server which names are in force
+    with Cluster(str(tmp_path_factory.mktemp("refused")), nodes=2, settings=settings).running() as cluster:
         first = cluster.wait_leader()
         (second,) = cluster.replicas()
+        cluster.wait("it is a voter", lambda: "Quorum Standby" in cluster.pgctl("list").stdout)
         before = cluster.server(first)
         cluster.query(first, f"ALTER USER {plans.SUPERUSER} PASSWORD 'changed'")
         for name in cluster.names:
@@ -55,25 +57,29 @@ def accepts(cluster, name, password):
 
 
 def test_commits_do_not_wait_for_ever_where_the_agent_cannot_log_in(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """It cannot ask who streams, and still lets go of the synchronous standby whose host is lost."""
+    """The agent cannot ask which names are in force. It still releases each synchronous standby whose host is lost."""
     if reason := clusters.why_not("sqlite"):
         pytest.skip(reason)
-    settings = {**SETTINGS, "synchronous_mode": True}
-    with Cluster(str(tmp_path_factory.mktemp("frozen")), nodes=2, settings=settings).running() as cluster:
-        first = cluster.wait_leader()
-        (second,) = cluster.replicas()
-        cluster.wait("it is synchronous", lambda: second in str(cluster.query(first, "SHOW synchronous_standby_names")))
+    settings = {**SETTINGS, "ttl": 10, "retry_timeout": 3, "synchronous_mode": True, "synchronous_node_count": 2}
+    with (
+        ThreadPoolExecutor() as pool,  # ends last, so that a commit that still waits ends with its server
+        Cluster(str(tmp_path_factory.mktemp("refused")), settings=settings).running() as cluster,
+    ):
+        first, standbys = cluster.wait_leader(), cluster.replicas()
+        waits_for = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
+        cluster.wait("both are synchronous", lambda: cluster.query(first, waits_for) == [(2,)])
         client = cluster.connect(first)
-        with client.cursor() as cursor:
-            cursor.execute("SET statement_timeout = 0")
-            cursor.execute("CREATE TABLE t ()")
-            cursor.execute(f"ALTER USER {plans.SUPERUSER} PASSWORD 'changed'")
-            cursor.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'pgctl%'")
-            cluster.wait("the agent is refused", lambda: first in problems(cluster))
-            cluster.lose_host(second)
-            with ThreadPoolExecutor() as pool:
-                commit = pool.submit(cursor.execute, "INSERT INTO t DEFAULT VALUES")
-                cluster.wait("the commit is done", commit.done, 3 * SETTINGS["ttl"])
+        cursor = client.cursor()
+        cursor.execute("SET statement_timeout = 0")
+        cursor.execute("CREATE TABLE t ()")
+        cursor.execute(f"ALTER USER {plans.SUPERUSER} PASSWORD 'changed'")
+        cursor.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'pgctl%'")
+        cluster.wait("the agent is refused", lambda: first in problems(cluster))
+        for standby in standbys:
+            cluster.lose_host(standby)
+            commit = pool.submit(cursor.execute, "INSERT INTO t DEFAULT VALUES")
+            cluster.wait(f"a commit is done without {standby}", commit.done, 3 * settings["ttl"])
+            commit.result()
         client.close()
         assert cluster.leader() == first
 

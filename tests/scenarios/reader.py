@@ -8,7 +8,7 @@ cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 700000000000000
 cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no store, but what it held last
 leader a [leased]                              the key is on this member's lease; no line: there is no leader
 member a  primary  [state running]  timeline 3  lsn 0/50  [streams] [nofailover] [preferred] [clonefrom]
-        [noaddress]
+        [noaddress]  [refuses]                  its server refuses its agent's login; the same word on `server`
 server standby  version 15  timeline 3  lsn 0/50  streaming  control "shut down"  rewind  silent 20
         kept                                    with a copy of the settings beside its data
         prepared  |  upgraded                   data of the new version wait beside these, or have taken their place
@@ -76,7 +76,7 @@ from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNKNOWN_END, ControlData, Phase, Postmaster, ServerState, Slot, WalEnd, WalSender
+from pgctl.model.server import UNANSWERED, UNKNOWN_END, ControlData, Phase, Postmaster, ServerState, Slot, WalEnd, WalSender
 from pgctl.model.server_config import LogicalResult, ServerConfig
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
@@ -334,6 +334,7 @@ def member(draft: Draft, words: Words) -> None:
         replay_lsn=words.lsn("replay"),
         replication_state="streaming" if words.flag("streams") else None,
         tags=tags(words),
+        problems=(UNANSWERED,) if words.flag("refuses") else (),
         settings_copy=SettingsCopy(words.number("settings") or 0, words.number("written"))
         if "settings" in words.words
         else None,
@@ -377,7 +378,7 @@ def server(draft: Draft, words: Words) -> None:
         kept_settings={"pause": False} if words.flag("kept") else None,
         kept_settings_at=words.number("written"),
         restorable=words.flag("restorable"),
-        problem="too many clients" if words.flag("refuses") else "",
+        problem=UNANSWERED if words.flag("refuses") else "",
         unfinished=words.flag("unfinished"),
         senders=senders,
         replay_paused=words.flag("starved"),

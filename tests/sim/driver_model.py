@@ -4,6 +4,7 @@ Follows `pgctl.agent.driver` and `store_effects`, with answers that come later o
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from pgctl.agent import leadership
@@ -14,7 +15,7 @@ from pgctl.ha.types.view import ShowView
 from pgctl.model import history
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.server import UNANSWERED, Phase, ServerState
 from pgctl.units import Instant, Seconds
 from tests.sim import failsafe_model, stored
 from tests.sim.observe import Observer
@@ -39,6 +40,7 @@ class DriverModel:
         self.quitting, self.request_revision = "", 0
         self.observer = Observer(agent)
         self._told = ""
+        self._answer = ServerState(Phase.DOWN)
 
     def begin(self) -> None:
         agent = self._agent
@@ -99,7 +101,17 @@ class DriverModel:
 
     def look(self) -> ServerState:
         server: Server = self._node.server
-        return server.look(self._world.replication.senders(server))
+        now = server.look(self._world.replication.senders(server))
+        if not server.refuses_login or now.phase not in (Phase.PRIMARY, Phase.STANDBY):
+            self._answer = now
+            return now
+        # Files and processes still show the positions. What only a session tells is old, or unknown after a new start.
+        old = self._answer
+        if (old.postmaster, old.phase) != (now.postmaster, now.phase):
+            old = ServerState(now.phase)
+        return replace(
+            now, senders=old.senders, sync_names=old.sync_names, checkpointer_idle=old.checkpointer_idle, problem=UNANSWERED
+        )
 
     # --- the store --------------------------------------------------------------------------------------------------
 

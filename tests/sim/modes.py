@@ -18,7 +18,7 @@ FAULTS = (
     "freeze fence", "late fence", "cut way", "stall heartbeat", "slow disk", "full disk", "stale reads", "elect store",
     "jump clock", "drift clock", "cut short", "end lease", "revoke lease", "kill backend", "cancel commits",
     "power cut", "slow replay", "slow steps", "foreign timeline", "odd setting", "old fence record",
-    "promotion hangs", "incomplete copies",
+    "promotion hangs", "incomplete copies", "refuse login",
 )  # fmt: skip
 ORDERS = ("switchover", "switchover", "failover", "pause", "restart", "reinitialize", "ttl",
           "scheduled switchover", "stray slots", "replace data", "gone member")  # fmt: skip

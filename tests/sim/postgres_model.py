@@ -67,6 +67,8 @@ class Server:
     promoted_in: int = -1
     """The start in which it was ordered to promote: its WAL receiver goes on to no other timeline from then on."""
     hung: bool = False
+    refuses_login: bool = False
+    """Its agent gets no session; clients and standbys do."""
     recovers_for: float = 0.0
     """Seconds that it replays WAL for when it starts next; 0: hardly any."""
     incomplete: bool = False

@@ -37,12 +37,12 @@ def prepare_promotion(view: View) -> Plan:
         return Plan(
             (WriteSync(sync_promotion.promotion_sync_state(view), view.stored.revision("sync")),), view.memory, AT_ONCE
         )
-    if sync_promotion.enforcement_delayed(view):
-        alone = WriteSync(SyncState(view.me), view.stored.revision("sync"))
-        return Plan((alone,), view.memory, AT_ONCE, "a checkpoint keeps PostgreSQL from waiting for standbys")
+    obstacle = sync_promotion.enforcement_obstacle(view)
+    if obstacle and not view.settings.synchronous_mode_strict:
+        return Plan((WriteSync(SyncState(view.me), view.stored.revision("sync")),), view.memory, AT_ONCE, obstacle)
     published = next_step.current_sync(view).published
     state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)
-    return Plan(_configured(view, next_step.names_for(view, state)), wake_in=AT_ONCE)
+    return Plan(_configured(view, next_step.names_for(view, state)), wake_in=AT_ONCE, reason=obstacle)
 
 
 def _promote(view: View) -> Plan:

@@ -10,7 +10,7 @@ from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import State
 from pgctl.model.orders import replay
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import Phase
+from pgctl.model.server import UNANSWERED, Phase
 
 UNCONNECTED = "does not stream from the leader"
 LEAVING = frozenset({State.STOPPING, State.RESTARTING})
@@ -164,7 +164,14 @@ def barred(view: View, peer: PeerStatus, request: FailoverRequest | None) -> str
     listed = not view.stored.sync.active or view.stored.sync.lists(peer.name)
     if planned and view.settings.synchronous and not listed:
         return "is not synchronous"
+    if planned and view.settings.synchronous and view.settings.synchronous_mode_strict and _unanswered(view, peer.name):
+        return "cannot be promoted with synchronous_mode_strict while its agent cannot log in"
     return "is not a standby" if peer.primary else ""
+
+
+def _unanswered(view: View, name: str) -> bool:
+    member = view.stored.member(name)
+    return member is not None and any(problem.startswith(UNANSWERED) for problem in member.problems)
 
 
 def has_other_data(view: View, peer: PeerStatus) -> bool:

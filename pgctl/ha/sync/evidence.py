@@ -29,6 +29,8 @@ def update(view: View) -> SyncEvidence:
         waited = same_run and last.wal_mark is not None and last.names != ""
         since = last.run_since if same_run else view.now
         return SyncEvidence(life, server.sync_names, switched_on=waited, run_since=since)
+    if server.problem:  # its state is an old answer, and the names may have changed since
+        return last._replace(switched_on=False, wal_mark=None, proven=frozenset())
     if last.wal_mark is None:
         ready = last.switched_on or server.checkpointer_idle
         return last._replace(wal_mark=server.lsn or Lsn(0)) if ready else last

@@ -4,6 +4,9 @@ Law: first PostgreSQL, then `/sync`. A step is decided only while PostgreSQL run
 its configuration, and each step ends the matter for this cycle; the next look, a moment later, decides on the next one.
 `/sync` is written with the revision that was read: if another wrote in between, the cycle ends. `planner` has the proof.
 
+A server that refuses its agent cannot confirm its names. Then the names last written count as in force, and no standby
+counts as proven. Every step that needs no proof is also safe under the names before.
+
 A store that lags may show `/sync` as it was before the last write. The leader would then remove names that the present
 `/sync` needs. So a revision that this leader has overwritten is not trusted: the leader writes it back first, which fails if
 it is old.
@@ -47,18 +50,16 @@ class SyncStep(NamedTuple):
 def choose(view: View) -> SyncStep:
     """The next step of a leader with a running primary."""
     cluster = view.stored
-    revision = cluster.revision("sync")
+    revision, running = cluster.revision("sync"), running_names(view)
     if not view.settings.synchronous:
         gone = WriteSync(SyncState(), revision) if cluster.sync.active else None
-        return SyncStep(view.server.sync_names if gone else None, gone, gone is not None)
+        return SyncStep(running if gone else None, gone, gone is not None)
     if cluster.sync.leader != view.me:
-        return SyncStep(view.server.sync_names, WriteSync(SyncState(view.me), revision), True)
+        return SyncStep(running, WriteSync(SyncState(view.me), revision), True)
     written = view.memory.conf
     if written is None or written.standby or written.sync_names is None:
-        return SyncStep(view.server.sync_names, pending=True)
-    if parse_sync_names(written.sync_names) != parse_sync_names(view.server.sync_names):
-        if view.server.problem:  # the server cannot be asked, so writing the names again would not help
-            return SyncStep(written.sync_names, reason="PostgreSQL does not tell which names it has taken up")
+        return SyncStep(running, pending=True)
+    if parse_sync_names(written.sync_names) != parse_sync_names(running):
         reason = f"PostgreSQL has not taken up {written.sync_names or 'no names'!r} yet"
         return SyncStep(written.sync_names, None, True, reason, rewrite=True)
     if revision in view.memory.sync_written_upon:
@@ -80,7 +81,8 @@ def _step(view: View, running: str, revision: Revision) -> SyncStep:
         return SyncStep(sync_names_text(view, step), None, True, reason, alarm)
     names = sync_names_text(view, now.required) if now.required == goal.required else running
     awaits = bool(sync_candidates.returning(view, now.published))
-    return SyncStep(names, None, now.published != goal.published or names != running, reason, alarm, awaits=awaits)
+    proof_due = now.published != goal.published and not view.server.problem
+    return SyncStep(names, None, proof_due or names != running, reason, alarm, awaits=awaits)
 
 
 def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
@@ -112,10 +114,18 @@ def nudge_standbys(view: View) -> tuple[NudgeStandbys, ...]:
     return (NudgeStandbys(),) if view.settings.synchronous and evidence.names and evidence.nudges < NUDGES else ()
 
 
+def running_names(view: View) -> str:
+    """The names in force. If the server cannot be asked: those last written, or else those that `/sync` needs."""
+    if not view.server.problem:
+        return view.server.sync_names
+    written = view.memory.conf
+    return names_for(view, view.stored.sync) if written is None or written.sync_names is None else written.sync_names
+
+
 def current_sync(view: View) -> CurrentSync:
     """The present state, for the planner."""
     found = view.stored.sync
-    running = parse_sync_names(view.server.sync_names)
+    running = parse_sync_names(running_names(view))
     return CurrentSync(
         PublishedVoters(sync_candidates.member_spellings(view, found.standbys), found.quorum),
         RequiredStandbys(sync_candidates.member_spellings(view, running.names), running.needed),
@@ -142,7 +152,7 @@ def names_at_start(view: View) -> str | None:
     """
     if not view.settings.synchronous:
         return None
-    return view.server.sync_names if view.server.phase is Phase.PRIMARY else names_for(view, view.stored.sync)
+    return running_names(view) if view.server.phase is Phase.PRIMARY else names_for(view, view.stored.sync)
 
 
 def _describe(view: View, now: CurrentSync) -> tuple[str, bool]:

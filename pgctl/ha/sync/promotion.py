@@ -5,9 +5,9 @@ that it lists. If the write is refused, the lead is given up: what was read when
 
 Priority mode publishes no standby, so that writes go on at once. Strict and quorum mode keep the voters and the quorum, with
 the old leader in the place of this member. So a member that could win before still can, and has all that this one has.
-During a checkpoint PostgreSQL cannot begin to wait for standbys; then quorum mode publishes none, so as not to delay the
-promotion. Only this member may lead after that, and it has everything. A member that was not listed publishes none either:
-an operator chose it, and no other member has its data.
+During a checkpoint PostgreSQL cannot begin to wait for standbys, and a server that refuses its agent cannot say that it
+does. Then quorum mode publishes none, so as not to delay the promotion. Only this member may lead after that, and it has
+everything. A member that was not listed publishes none either: an operator chose it, and no other member has its data.
 """
 
 from pgctl.ha.sync import candidates as sync_candidates
@@ -52,8 +52,10 @@ def sync_state_enforced(view: View) -> bool:
     return waits and planner.overlap(now.published, now.required)
 
 
-def enforcement_delayed(view: View) -> bool:
-    """Whether the names are in force, but PostgreSQL is too busy to wait for them."""
+def enforcement_obstacle(view: View) -> str:
+    """Why PostgreSQL cannot be seen to wait for standbys soon; empty if it can."""
     evidence = view.memory.sync_evidence
+    if view.server.problem:
+        return "PostgreSQL cannot be asked whether it waits for standbys"
     seen = view.server.phase is Phase.STANDBY and evidence.names != "" and evidence.wal_mark is None
-    return seen and not view.server.checkpointer_idle and not view.settings.synchronous_mode_strict
+    return "a checkpoint keeps PostgreSQL from waiting for standbys" if seen and not view.server.checkpointer_idle else ""

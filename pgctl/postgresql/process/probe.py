@@ -12,7 +12,7 @@ from typing import Any
 
 from pgctl.errors import ServerError
 from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData, Phase, Postmaster, ServerState, WalEnd
+from pgctl.model.server import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
@@ -180,7 +180,7 @@ class Probe:
             last = replace(self._from_files(phase, postmaster), control=None)
         now = without_session.bring_up_to_date(self._instance, last, phase, control, postmaster)
         self._last = now
-        return replace(now, problem=f"the server runs, and does not tell its state: {problem}")
+        return replace(now, problem=f"{UNANSWERED}: {problem}")
 
     @property
     def session(self) -> Connection | None:
