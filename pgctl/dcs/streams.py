@@ -18,7 +18,8 @@ from pgctl.net import Stream
 from pgctl.units import Seconds
 
 _LIFE = 30.0
-_OPEN_WITHIN = 5.0
+OPEN_WITHIN = Seconds(5.0)
+"""Also if the watch is shorter: a far server needs more than that for its TLS handshake alone."""
 
 
 class Opened(NamedTuple):
@@ -58,7 +59,7 @@ class Streams:
             url = ""
             try:
                 while not self.closed.is_set() and (left := end - self._clock.now()) > 0:
-                    url, stream, at = begin(at, Seconds(min(left, _OPEN_WITHIN)))
+                    url, stream, at = begin(at, OPEN_WITHIN)
                     self._open.add(stream)
                     try:
                         if self.closed.is_set():  # `close` may have missed this stream

@@ -140,6 +140,18 @@ def test_a_watch_survives_a_restart_and_misses_nothing(breakable: BreakableBacke
 # --- frozen ---
 
 
+@pytest.mark.parametrize("breakable", SERVERS, indirect=True)
+def test_a_short_watch_of_a_frozen_server_fails(breakable: BreakableBackend) -> None:
+    """The agent takes a short watch without an error for the store's return."""
+    store = breakable.direct.open()
+    since = store.snapshot(budget=SOON).revision
+    breakable.server.signal(signal.SIGSTOP)
+    try:
+        took(lambda: store.watch(since, lambda keys: None, budget=Seconds(0.2)), StoreUnreachable)
+    finally:
+        breakable.server.signal(signal.SIGCONT)
+
+
 def test_a_frozen_server_costs_the_budget_and_the_outcome_is_unknown(breakable: BreakableBackend) -> None:
     store = breakable.direct.open()
     leader = held(store)
@@ -192,6 +204,19 @@ def test_on_a_slow_way_a_lease_counts_from_before_the_request_was_sent(breakable
         assert after - before >= 0.4 and answer.deadline <= after + TTL - 0.4
     assert store.snapshot(budget=SOON).items["leader"].mine
     assert isinstance(store.put("config", "1", budget=SOON), Applied)
+
+
+@pytest.mark.parametrize("breakable", SERVERS, indirect=True)
+def test_a_watch_that_is_shorter_than_the_way_does_not_fail(breakable: BreakableBackend) -> None:
+    """After a failure the agent tries short watches. If all of them failed, it would never watch a far store again."""
+    store = breakable.distant.open()
+    since = store.put("config", "1", budget=SOON).revision
+    breakable.direct.open().put("config", "2", budget=SOON)
+    breakable.proxy.delay = 0.2
+    store.watch(since, lambda keys: None, budget=Seconds(0.2))
+    heard: list[frozenset[str]] = []
+    store.watch(since, heard.append, budget=Seconds(2))
+    assert heard
 
 
 def test_a_way_slower_than_the_budget_leaves_a_write_unknown(breakable: BreakableBackend) -> None:

@@ -31,7 +31,7 @@ from pgctl.units import Instant, Seconds
 
 T = TypeVar("T")
 
-_ANSWER_MARGIN = Seconds(0.5)
+_ANSWER_MARGIN = Seconds(2.0)
 """Time for a blocking query's answer, beyond its wait and the sixteenth that Consul may add."""
 
 
@@ -73,9 +73,9 @@ class ConsulClient:
         return bool(self._read(key, end)[1])
 
     def wait_for_change(self, prefix: str, since: Revision, budget: Seconds) -> Listing:
-        """Reads the keys with the configured consistency, once one changes after `since` or just before `budget` ends."""
-        wait = f"{max(1, int((budget - _ANSWER_MARGIN) * 16 / 17 * 1000))}ms"
-        end, how = Instant(self._clock.now() + budget), self._access.consistency
+        """Reads the keys with the configured consistency, once one changes after `since` or when `budget` ends."""
+        wait = f"{max(1, int(budget * 16 / 17 * 1000))}ms"
+        end, how = Instant(self._clock.now() + budget + _ANSWER_MARGIN), self._access.consistency
         return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=how)
 
     def transact(self, operations: Sequence[Operation], *, end: Instant) -> Revision | tuple[str, ...]:

@@ -15,7 +15,7 @@ from pgctl.dcs.kubernetes import objects
 from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal, Throttled
 from pgctl.dcs.kubernetes.observed import ObservedCluster
 from pgctl.dcs.store import ReadingComparison
-from pgctl.dcs.streams import Opened, Streams
+from pgctl.dcs.streams import OPEN_WITHIN, Opened, Streams
 from pgctl.errors import NoReply, StoreUnreachable
 from pgctl.model.cluster import Revision
 from pgctl.units import Instant, Seconds
@@ -32,34 +32,41 @@ class KubernetesWatch:
         self._observed = observed
         self._clock = clock
         self._streams = Streams("Kubernetes", clock)
-        self._news: queue.SimpleQueue[bool | StoreUnreachable] = queue.SimpleQueue()
-        """True after a known change, False if anything may have changed, or the error that ended a stream."""
+        self._news: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        """True after a known change, False if anything may have changed."""
+        self._error: StoreUnreachable | None = None
 
     def run(self, since: Revision, comparison: ReadingComparison, budget: Seconds) -> None:
         """Reports what changes until the end. Raises StoreUnreachable."""
         end = Instant(self._clock.now() + budget)
-        for resource in (*self._layout.resources, "pods"):
-            threading.Thread(target=self._read, args=(resource, since, budget), daemon=True).start()
-        known: bool | StoreUnreachable = True
-        while not self._streams.closed.is_set() and (now := self._clock.now()) < end:
-            if isinstance(known, StoreUnreachable):
-                raise known
+        resources = (*self._layout.resources, "pods")
+        readers = [threading.Thread(target=self._read, args=(each, since, budget), daemon=True) for each in resources]
+        for reader in readers:
+            reader.start()
+        known = True
+        while not self._streams.closed.is_set() and self._error is None and (now := self._clock.now()) < end:
             comparison.tell({key: stored.revision for key, stored in self._observed.keys(now).items()} if known else None)
             try:
                 known = self._news.get(timeout=min(end, self._observed.next_end(now)) - now)
             except queue.Empty:  # a lead has expired, or the watch is over
                 known = True
+        for reader in readers:  # a stream that a silent server never opened may fail after the end of the budget
+            if self._error is None and not self._streams.closed.is_set():
+                reader.join(2 * OPEN_WITHIN)
+        if self._error is not None:
+            raise self._error
 
     def close(self) -> None:
         self._streams.close()
         self._news.put(True)
 
     def _read(self, resource: str, since: Revision, budget: Seconds) -> None:
-        """A thread that follows one resource. It queues an error like an event."""
+        """A thread that follows one resource. Its error ends the watch."""
         try:
             self._streams.follow(since, partial(self._begin, resource), partial(self._note, resource), budget=budget)
         except StoreUnreachable as error:
-            self._news.put(error)
+            self._error = error
+            self._news.put(True)
 
     def _begin(self, resource: str, at: Revision, timeout: Seconds) -> Opened:
         path = objects.list_path(self._client.namespace, resource, self._layout)
