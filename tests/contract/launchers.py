@@ -103,7 +103,7 @@ def _kube_namespace(server: Server, name: str) -> Mapping[str, object]:
 
 def _pod(server: Server, options: Mapping[str, object], scope: str, member: str) -> None:
     assert isinstance(server, KubeApi)
-    server.pod(str(options["namespace"]), member, {**services_kubernetes.LABELS, "cluster-name": scope})
+    server.pod(server.namespace(str(options["namespace"])), member, {**services_kubernetes.LABELS, "cluster-name": scope})
 
 
 @contextmanager

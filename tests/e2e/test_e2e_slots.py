@@ -29,7 +29,7 @@ SETTINGS = {
         },
     },
 }
-CHANGES = "SELECT data FROM pg_logical_slot_get_changes('feed', NULL, NULL) WHERE data LIKE 'table public.t:%'"
+CHANGES = "SELECT data FROM pg_logical_slot_{}_changes('feed', NULL, NULL) WHERE data LIKE 'table public.t:%'"
 PROTECTED = "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' AND catalog_xmin IS NOT NULL"
 ENOUGH = """SELECT count(*) FROM pg_replication_slots AS feed, pg_replication_slots AS standby WHERE feed.slot_name = 'feed'
     AND standby.slot_type = 'physical' AND feed.catalog_xmin::text::bigint <= standby.catalog_xmin::text::bigint"""
@@ -48,7 +48,9 @@ class Consumer:
             self.next += 1
 
     def consume(self) -> None:
-        self.received |= {int(str(text).rpartition(":")[2]) for (text,) in self._run(CHANGES)}
+        """Reads before it confirms: a statement that times out may have confirmed changes that it never returned."""
+        for verb in ("peek", "get"):
+            self.received |= {int(str(text).rpartition(":")[2]) for (text,) in self._run(CHANGES.format(verb))}
 
     def missed(self) -> set[int]:
         """Rows that are there and never came."""
@@ -165,7 +167,7 @@ def test_a_logical_consumer_misses_nothing_in_a_switchover(consumer: Consumer) -
     assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words()
     consumer.insert(10)
     consumer.consume()
-    assert consumer.missed() == set()
+    assert consumer.missed() == set(), cluster.last_words(40)
     assert "not ready here" not in cluster.log(wanted)
     cluster.wait_healthy()
 
@@ -179,7 +181,7 @@ def test_a_logical_consumer_misses_nothing_in_a_failover(consumer: Consumer) -> 
     heir = cluster.wait_leader(other_than=lost)
     consumer.insert(10)
     consumer.consume()
-    assert consumer.missed() == set()
+    assert consumer.missed() == set(), cluster.last_words(40)
     assert "not ready here" not in cluster.log(heir)
     cluster.heal()
 
