@@ -10,7 +10,7 @@ from tests.sim.checks import quiet, upgrades
 from tests.sim.checks.law import HELD, PRIMARIES, SYNCHRONOUS, Law, Seen
 from tests.sim.modes import Mode
 from tests.sim.record import ActBegan, JobStarted, KeySet, Record, WritesBegan, WritesEnded
-from tests.sim.record_agents import AgentBegan, ConfigSet, JobEnded, PauseSeen, Rewound
+from tests.sim.record_agents import AgentBegan, ConfigSet, JobEnded, PauseSeen, Rewound, TimelineTaken
 
 E = TypeVar("E")
 AGAIN_WITHIN = 25.0
@@ -105,7 +105,7 @@ def rejoins_once(record: Record) -> Seen:
     last: dict[str, Rewound] = {}
     for event in record.events:
         match event:
-            case WritesBegan():
+            case WritesBegan() | TimelineTaken():  # a standby may follow a foreign timeline, and diverge again
                 last.clear()
             case Rewound(at=at, member=member, source=source):
                 before = last.get(member)
