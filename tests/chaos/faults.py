@@ -10,6 +10,9 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 
+import psycopg2
+
+from pgctl.cli.demo import plan as plans
 from pgctl.errors import PgctlError
 from tests.chaos.cluster import HANGS, HostsCluster
 from tests.chaos.hosts import STORE
@@ -92,7 +95,32 @@ def _killed(words: str) -> Callable[[HostsCluster, str], AbstractContextManager[
     return play
 
 
-AGENT, SERVER, FENCE = "pgctl.agent.main", "postgres", "fencing/process"
+AGENT, SERVER, POSTMASTER, FENCE = "pgctl.agent.main", "postgres", "bin/postgres", "fencing/process"
+
+END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'pgctl%'"
+
+
+@contextmanager
+def _login_refused(cluster: HostsCluster, name: str) -> Iterator[Taken]:
+    """pg_hba.conf rejects the agent of this host, and no client. The agent may write the file again at any time."""
+    host = cluster.hosts[name]
+    file, line = host.disk / "data/pg_hba.conf", f"host all {plans.SUPERUSER} {host.address}/32 reject\n".encode()
+
+    def refuse() -> None:
+        with suppress(OSError, psycopg2.Error):
+            if line not in (text := file.read_bytes()):
+                file.with_suffix(".new").write_bytes(line + text)
+                file.with_suffix(".new").replace(file)
+            cluster.query(name, "SELECT pg_reload_conf()")
+            cluster.query(name, END_SESSIONS)
+
+    with again_and_again(refuse, 0.5):
+        yield [name]
+    with suppress(FileNotFoundError), file.open("r+b") as opened:
+        if opened.readline() == line:
+            opened.seek(0)
+            opened.write(b"#")  # in place: the disk may be full
+    host.signal(POSTMASTER, signal.SIGHUP)
 
 
 # --- disks ----------------------------------------------------------------------------------------------------
@@ -201,6 +229,7 @@ FAULTS: Sequence[Fault] = (
     Fault("agent killed", 3, _killed(AGENT)),
     Fault("server killed", 3, _killed(SERVER)),
     Fault("fence killed", 1, _killed(FENCE)),
+    Fault("agent's login refused", 3, _login_refused),
     Fault("disk full", 3, _full_disk),
     Fault("disk hangs", 2, _hanging_disk),
     Fault("archive full", 2, _full_archive),
