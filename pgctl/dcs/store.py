@@ -149,7 +149,8 @@ class Store(ABC):
         """Calls `changed` with the names of keys that changed after `since`, until the budget ends or `close` is called.
 
         The expiry of a lease changes its keys. A watch may call too often, but never misses a lasting change. If it does not
-        know which keys changed, or has lost its place, it passes the empty set. Raises StoreUnreachable.
+        know which keys changed, or has lost its place, it passes the empty set. A slow or silent server may delay the end
+        by some seconds. Raises StoreUnreachable.
         """
 
     @abstractmethod

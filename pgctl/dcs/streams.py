@@ -19,7 +19,7 @@ from pgctl.units import Seconds
 
 _LIFE = 30.0
 OPEN_WITHIN = Seconds(5.0)
-"""Also if the watch is shorter: a far server needs more than that for its TLS handshake alone."""
+"""Seconds to open a stream, even for a shorter watch: the TLS handshake with a far server can outlast that watch."""
 
 
 class Opened(NamedTuple):

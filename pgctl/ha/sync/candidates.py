@@ -81,6 +81,7 @@ def eligible(view: View) -> list[tuple[Member, WalSender]]:
         and member.name != view.me
         and member.state == State.RUNNING
         and not member.tags.nosync
+        and (not view.server.problem or member.replication_state == "streaming")  # else the walsender may be long gone
         and (position := _position(view, sender)) is not None
         and not _hangs(view, member, position)
         and not _cascades(view, member)
