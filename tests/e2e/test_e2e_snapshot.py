@@ -76,3 +76,25 @@ def test_a_failover_ends_the_wait(build: Build) -> None:
     done = cluster.pgctl("failover", "--candidate", leader, "--force")
     assert done.returncode == 0, done.stdout + done.stderr
     assert cluster.wait_leader() == leader
+
+
+@pytest.mark.parametrize("snapshot", ["before", "after"])
+def test_a_leader_that_is_put_back_before_the_store_shows_its_promotion(build: Build, snapshot: str) -> None:
+    """The snapshot is from before or after the promotion. `/history` still names the former leader."""
+    cluster = build(nodes=2, settings={**QUICK, "ttl": 60}).start()
+    leader, (other,) = cluster.wait_leader(), cluster.replicas()
+    data = cluster.plan.data_dir(cluster.plan.node(leader))
+    for candidate in (other, leader):
+        earlier = {key: cluster.raw_get(key) for key in ("history", "status")}
+        if snapshot == "before" and candidate == leader:
+            shutil.copytree(data, f"{data}.before", symlinks=True)
+        assert cluster.pgctl("switchover", "--candidate", candidate, "--force").returncode == 0
+        cluster.wait_healthy()
+    lose_commits(cluster, leader)
+    for key, value in earlier.items():
+        cluster.raw_put(key, value)
+    if snapshot == "before":
+        shutil.rmtree(data)
+        shutil.move(f"{data}.before", data)
+    cluster.start_agent(leader)
+    assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)], cluster.last_words()

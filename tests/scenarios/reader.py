@@ -3,7 +3,7 @@
 # why this scenario exists
 host b  bootstrap  nofailover  priority 2  [unwatched]   this member and its tags; a watchdog is required and unusable
 cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 7000000000000000001  identifier none
-        timeline 3 promoted a                    who was promoted last
+        timeline 3 promoted a  [claim b]         who was promoted last by `/history`; b has claimed the next timeline
         remote 10.9.9.9  [slot s]  archive       a standby cluster: its remote primary, by stream or by archive
 cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no store, but what it held last
 leader a [leased]                              the key is on this member's lease; no line: there is no leader
@@ -72,7 +72,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping, Promise
-from pgctl.model.history import History, HistoryLine
+from pgctl.model.history import History, HistoryLine, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags
 from pgctl.model.peer_status import PeerStatus
@@ -260,6 +260,7 @@ def cluster(draft: Draft, words: Words) -> None:
         config=None if words.flag("noconfig") else {},
         status=Status(words.lsn("optime") or Lsn(0)),
         history=History(lines, True),
+        timeline_claim=TimelineClaim(timeline + 1, claimer) if (claimer := words.value("claim")) else TimelineClaim(),
         sync=SyncState(standbys.split(",")[0], tuple(standbys.split(",")[1:])) if standbys else SyncState(),
         failsafe={name: "http://10.0.0.1:8008/patroni" for name in words.value("failsafe").split(",") if name} or None,
         revisions={"initialize": Revision(3), "config": Revision(4), "sync": Revision(5), "failsafe": Revision(6)},

@@ -107,7 +107,8 @@ def older_copy(view: View) -> bool:
     end = own_end(view)
     if end is None or not _promoted_last(view):
         return False
-    return end < WalEnd(max(end.timeline, view.stored.history.timeline), _written(view, end.timeline))
+    newest = max(end.timeline, view.stored.history.timeline, _unrecorded_timeline(view))
+    return end < WalEnd(newest, _written(view, end.timeline))
 
 
 def unverified(view: View) -> bool:
@@ -123,14 +124,29 @@ def unverified(view: View) -> bool:
 def _promoted_last(view: View) -> bool:
     cluster = view.stored
     lines = cluster.history.lines
-    return view.me == (lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader)
+    recorded = lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader
+    return view.me == recorded or bool(_unrecorded_timeline(view))
+
+
+def _unrecorded_timeline(view: View) -> int:
+    """The timeline that this member has claimed and opened, if `/history` does not show it yet; otherwise 0.
+
+    A new primary takes writes before its agent writes `/history` and `/status`.
+    """
+    claim, end = view.stored.timeline_claim, own_end(view)
+    if claim.member != view.me or claim.timeline <= view.stored.history.timeline:
+        return 0
+    seen = {end and end.timeline, *(member.timeline for member in view.stored.members)}
+    return claim.timeline if claim.timeline in seen else 0
 
 
 def _written(view: View, timeline: int) -> Lsn:
     """How far the last leader's WAL is known to have gone: by the store, and by what standbys have of this timeline."""
     peers = (view.peers or ()) if unverified(view) else ()
     standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
-    return max([view.stored.status.optime, *(peer.position for peer in standbys if peer.timeline == timeline)])
+    unrecorded = _unrecorded_timeline(view)
+    stored = Lsn(0) if unrecorded else view.stored.status.optime  # until then it is the former leader's
+    return max([stored, *(peer.position for peer in standbys if peer.timeline == (unrecorded or timeline))])
 
 
 def own_end(view: View) -> WalEnd | None:
