@@ -1,5 +1,6 @@
 """Timelines that are not the cluster's: one that only the archive holds, and two that were opened under one number."""
 
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -140,6 +141,30 @@ def test_two_logs_with_one_number_are_told_apart(pair, at_once):
     stop_fast(alpha)
     assert alpha.look_until(Phase.DOWN).control.last_timeline == 2
     assert alpha.server.upstream_history(beta.upstream(), Seconds(5.0)).parted is Parting.UNSEEN
+
+
+def test_a_standby_that_is_ahead_of_the_primary_on_its_timeline_has_diverged(pair, tmp_path):
+    """The primary was put back to an earlier copy."""
+    alpha, beta = pair
+    data = alpha.section.data_dir
+    stop_fast(alpha)
+    shutil.copytree(data, tmp_path / "copy")
+    alpha.server.start(alpha.primary_conf(), deadline=soon())
+    for number in range(3):  # into a segment that the copy lacks
+        alpha.sql("SELECT pg_switch_wal()")
+        alpha.sql(f"CREATE TABLE public.t{number} ()")
+    assert beta.caught_up(alpha)
+
+    def parted():
+        return beta.server.upstream_history(alpha.upstream(), Seconds(5.0), replayed=beta.look().replay_lsn).parted
+
+    assert parted() is None
+    stop_fast(alpha)
+    shutil.rmtree(data)
+    shutil.move(tmp_path / "copy", data)
+    beta.server.restart(replace(beta.standby_conf(alpha), upstream=None), deadline=soon())
+    alpha.server.start(alpha.primary_conf(), deadline=soon())
+    assert parted() is Parting.UNSEEN
 
 
 def test_a_standby_of_the_new_leader_has_its_log(pair):

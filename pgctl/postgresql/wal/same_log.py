@@ -5,6 +5,9 @@ both had the same WAL, the first records after the switch differ, as they contai
 timeline is compared with the record at the same position on the other server. Its header is enough, as that has a checksum
 of the content.
 
+A primary that was put back to an earlier copy may also go on with its timeline. A standby that has replayed more of that
+timeline than the primary has written then has WAL that the primary lost.
+
 Source: PostgreSQL 15, xlogrecord.h, pg_rewind.c (findCommonAncestorTimeline).
 """
 
@@ -29,6 +32,8 @@ _HEAD = 64
 _PAGE, _PAGE_HEADER = 1024, 40
 """The smallest page of WAL, and the longest header before its first record."""
 _READ = "SELECT encode(pg_read_binary_file(%s, %s::bigint, %s::bigint, true), 'hex')"
+_FLUSHED = """SELECT pg_walfile_name(pg_current_wal_flush_lsn()), pg_current_wal_flush_lsn()::text
+WHERE NOT pg_is_in_recovery()"""
 _RECORD = re.compile(r"rmgr: .* lsn: ([0-9A-F]+/[0-9A-F]+),")
 
 
@@ -55,6 +60,8 @@ def parting(
     begin = own.switches[-1].lsn if own.switches else Lsn(0)
     known = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
     with suppress(ServerError):  # the rewind role may lack privileges; a rewind reports that
+        if replayed is not None and timeline == theirs.timeline and _ahead(instance, upstream, timeline, replayed, deadline):
+            return Parting.UNSEEN
         record = known or _first_record(instance, timeline, begin, deadline)
         left = timelines.fork_point(theirs, timeline)
         shared = record is not None and (timeline == theirs.timeline or (left is not None and record < left))
@@ -72,6 +79,12 @@ def _within_record(instance: Instance, timeline: int, replayed: Lsn, deadline: I
         following = _first_record(instance, timeline, replayed, deadline)
         return following is not None and following > replayed + (0 if replayed % _PAGE else _PAGE_HEADER)
     return False
+
+
+def _ahead(instance: Instance, upstream: Upstream, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
+    """Whether `upstream` is a primary on this timeline, and its WAL ends before `replayed`. Raises ServerError."""
+    rows = connection.ask(instance, upstream, _FLUSHED, None, deadline)
+    return any(int(segment[:8], 16) == timeline and lsns.parse(flushed) < replayed for segment, flushed in rows)
 
 
 def _differs(instance: Instance, upstream: Upstream, timeline: int, record: Lsn, deadline: Instant) -> bool:
