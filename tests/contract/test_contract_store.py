@@ -510,7 +510,7 @@ def test_watchers_are_woken_at_once(backend: Backend) -> None:
         delays.append(timer.own)
     a.close()
     watching.join()
-    assert statistics.median(delays) < 0.3  # the SQLite store is read ten times a second
+    assert statistics.median(delays) < (0.3 if backend.kind == "sqlite" else 0.1)  # it is read ten times a second
 
 
 def test_several_watches_of_one_store_run_beside_its_writes(backend: Backend) -> None:

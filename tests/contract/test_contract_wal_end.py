@@ -54,7 +54,7 @@ def test_a_segment_that_was_switched_is_used_up(tmp_path: Path, pg_bindir: Path)
         flushed = alpha.look().lsn
         alpha.server.kill()
         down = alpha.look_until(Phase.DOWN)
-        assert flushed is not None and down.wal_end is not None
+        assert flushed is not None and down.wal_end is not None and down.wal_end.timeline == 1
         assert 0 <= down.wal_end.lsn - flushed < 200  # the background writer may have logged the running transactions
 
 

@@ -19,14 +19,16 @@ pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
 
 
 @pytest.mark.slow
-def test_agents_that_cannot_log_in_keep_the_cluster_up(tmp_path_factory: pytest.TempPathFactory) -> None:
+@pytest.mark.parametrize(("mode", "role"), [("off", "Replica"), ("quorum", "Quorum Standby")])
+def test_agents_that_cannot_log_in_keep_the_cluster_up(tmp_path_factory, mode, role):
+    """In quorum mode a promotion would ask the server which names are in force."""
     if reason := clusters.why_not("sqlite"):
         pytest.skip(reason)
-    settings = {**SETTINGS, "synchronous_mode": "quorum"}  # its promotion would ask the server which names are in force
+    settings = {**SETTINGS, "synchronous_mode": mode}
     with Cluster(str(tmp_path_factory.mktemp("refused")), nodes=2, settings=settings).running() as cluster:
         first = cluster.wait_leader()
         (second,) = cluster.replicas()
-        cluster.wait("it is a voter", lambda: "Quorum Standby" in cluster.pgctl("list").stdout)
+        cluster.wait("the standby has its role", lambda: role in cluster.pgctl("list").stdout)
         before = cluster.server(first)
         cluster.query(first, f"ALTER USER {plans.SUPERUSER} PASSWORD 'changed'")
         for name in cluster.names:

@@ -253,7 +253,7 @@ class Injector:
         """
         taken = 1 + max(*self._world.foreign_timelines, *(node.server.timeline for node in self._nodes.values()), 0)
         self._world.foreign_timelines.add(taken)
-        self._world.note(TimelineTaken(self._world.now, taken))
+        self._world.note(TimelineTaken(self._world.now, taken, follower.name if follower else ""))
         if follower is not None and follower.server.standby:
             follower.server.restore(taken, self._world.replication.of_another_cluster())
 

@@ -135,10 +135,11 @@ class ForeignData:
 
 @dataclass(frozen=True, slots=True)
 class TimelineTaken:
-    """The archive holds this timeline, which another cluster has opened."""
+    """The archive holds this timeline, which another cluster has opened. A standby may have followed it."""
 
     at: float
     timeline: int
+    follower: str = ""
 
 
 @dataclass(frozen=True, slots=True)

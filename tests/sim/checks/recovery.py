@@ -105,8 +105,10 @@ def rejoins_once(record: Record) -> Seen:
     last: dict[str, Rewound] = {}
     for event in record.events:
         match event:
-            case WritesBegan() | TimelineTaken():  # a standby may follow a foreign timeline, and diverge again
+            case WritesBegan():
                 last.clear()
+            case TimelineTaken(follower=follower):  # it has diverged again
+                last.pop(follower, None)
             case Rewound(at=at, member=member, source=source):
                 before = last.get(member)
                 again = before is not None and before.source == source and quiet.of(record, member, before.at, at)

@@ -293,7 +293,8 @@ def test_a_client_that_does_not_take_its_reply_is_closed(impatient: Site) -> Non
         wire.sendall(b"GET /config HTTP/1.1\r\n\r\n")
         assert eventually(lambda: impatient.server.connections, within=8)
         assert eventually(lambda: not impatient.server.connections, within=20)
-        assert len(drain(wire)) < 20_000_000
+        received = drain(wire)
+        assert status(received) == 200 and len(received) < 20_000_000
 
 
 def test_an_order_with_half_a_head_is_not_carried_out(site: Site) -> None:
