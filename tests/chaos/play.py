@@ -174,11 +174,11 @@ def play(directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *,
 
 
 def report(cluster: HostsCluster, verdicts: Sequence[Verdict]) -> bool:
-    """Says what went wrong, and what its members have logged; whether a law was broken."""
+    """Says what went wrong, and what the members have logged, those who broke a law first; whether one was broken."""
     for verdict in verdicts:
         say(f"{'void, for the machine stood still' if verdict.void else 'BROKEN LAW'}: {verdict.what}")
     guilty = {name for verdict in verdicts if not verdict.void for name in verdict.members}
-    for name in sorted(guilty):
+    for name in sorted(cluster.names, key=lambda name: name not in guilty) if guilty else ():
         sys.stdout.write(f"--- {name}, since the last moment of calm\n{cluster.new_log(name)}\n")
     sys.stdout.flush()
     return bool(guilty)
