@@ -32,6 +32,9 @@ def peers(view: View) -> AskPeers | None:
     ending = where is Situation.JOB and server_facts.has_leader_key(view) and server_facts.nearly_stopped(view)
     if server_facts.handing_over(view) and (stopped or ending):
         return switchover.members_to_ask(view)
+    ordered = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_ordered(view)
+    if (where is Situation.LAME or ordered) and crash_recovery.unverified(view):
+        return AskPeers(candidates.electorate(view))
     request = view.stored.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None
@@ -40,8 +43,7 @@ def peers(view: View) -> AskPeers | None:
     recovering = where is Situation.JOB and server_facts.has_leader_key(view) and job_facts.primary_start_overdue(view)
     promoting = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
     restored = where is Situation.BACKUP and (view.stored.leader is None or (view.leads and failing))
-    lame = where is Situation.LAME and (failing or crash_recovery.unverified(view))
-    if lame or restored or starting or recovering or promoting:
+    if (where is Situation.LAME and failing) or restored or starting or recovering or promoting:
         return AskPeers(candidates.electorate(view))
     return None
 

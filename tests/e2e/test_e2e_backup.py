@@ -109,3 +109,44 @@ def test_a_running_member_leads_when_those_with_every_commit_lost_their_data(bui
     cluster.wait("the member with the rows leads", lambda: cluster.leader() == other and cluster.writable(other), 60)
     cluster.wait_healthy(90)
     assert [rows(cluster, each) for each in cluster.names] == [100, 100, 100]
+
+
+def test_a_restart_in_a_pause_does_not_drop_the_recovery(build, tmp_path):
+    """The backup is on the former leader's host, and the standby has newer data."""
+    place = tmp_path / "archive"
+    cluster = build(nodes=2, settings={**QUICK, **archive.settings(place)}).start()
+    former, (standby,) = cluster.leader(), cluster.replicas()
+    archive.back_up(cluster, former, place / "backups/monday")
+    cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
+    cluster.wait("it has the rows", lambda: rows(cluster, standby) == 100)
+    assert cluster.pgctl("pause", "--wait").returncode == 0
+    cluster.lose_host(former)
+    restore(cluster, former, place / "backups/monday", "restore_command = 'false'")
+    cluster.start_agent(former)
+    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(former))
+    refused = cluster.pgctl("restart", former, "--force")
+    assert refused.returncode == 1 and "a backup was restored here" in refused.stdout + refused.stderr
+    assert cluster.pgctl("resume").returncode == 0
+    cluster.wait_healthy(90)
+    assert [rows(cluster, each) for each in cluster.names] == [100, 100]
+
+
+def test_a_backup_does_not_pass_for_the_synchronous_standby(build, tmp_path):
+    """The leader's host is off, and its key lasts. The position in the store is older than the backup."""
+    place = tmp_path / "archive"
+    settings = {**QUICK, **archive.settings(place), "synchronous_mode": True, "ttl": 20}
+    cluster = build(nodes=2, settings=settings).start()
+    former, (standby,) = cluster.leader(), cluster.replicas()
+    cluster.wait("the standby is synchronous", lambda: bool((state := cluster.read()) and state.sync.standbys))
+    status = cluster.raw_get("status")
+    archive.back_up(cluster, former, place / "backups/monday")
+    cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
+    for name in (former, standby):
+        cluster.lose_host(name)
+    cluster.raw_put("status", status)
+    restore(cluster, standby, place / "backups/monday", "restore_command = 'false'")
+    cluster.start_agent(standby)
+    cluster.wait("it decides", lambda: "backup.90" in cluster.log(standby) or cluster.writable(standby), 60)
+    cluster.start_agent(former)
+    cluster.wait_healthy(90)
+    assert [rows(cluster, each) for each in cluster.names] == [100, 100]

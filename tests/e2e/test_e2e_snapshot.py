@@ -98,3 +98,42 @@ def test_a_leader_that_is_put_back_before_the_store_shows_its_promotion(build: B
         shutil.move(f"{data}.before", data)
     cluster.start_agent(leader)
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)], cluster.last_words()
+
+
+def test_a_leader_that_is_back_alone_opens_a_new_timeline(build: Build) -> None:
+    """The standby has other WAL at the positions that the leader writes next."""
+    cluster = build(nodes=2, settings={**QUICK, "ttl": 60}).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    lose_commits(cluster, leader, standby)
+    cluster.start_agent(leader)
+    cluster.wait("it takes writes", lambda: cluster.writable(leader))
+    cluster.query(leader, "INSERT INTO kept SELECT generate_series(1, 200)")
+    assert cluster.query(leader, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)") == [("00000002",)]
+    cluster.start_agent(standby)
+    cluster.wait_healthy(90)
+    cluster.wait("the standby has the same rows", lambda: cluster.query(standby, ROWS) == [(200,)])
+
+
+def test_a_restart_in_a_pause_does_not_let_an_older_copy_lead(build: Build) -> None:
+    cluster = build(nodes=2, settings=QUICK).start()
+    leader = cluster.wait_leader()
+    assert cluster.pgctl("pause", "--wait").returncode == 0
+    lose_commits(cluster, leader)
+    cluster.start_agent(leader)
+    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
+    refused = cluster.pgctl("restart", leader, "--force")
+    assert refused.returncode == 1 and "its data is an older copy" in refused.stdout + refused.stderr
+    assert cluster.pgctl("resume").returncode == 0
+    assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
+
+
+def test_a_restart_in_a_pause_starts_a_leader_whose_host_was_only_reset(build: Build) -> None:
+    cluster = build(nodes=2, settings={**QUICK, "synchronous_mode": "on"}).start()
+    leader = cluster.wait_leader()
+    cluster.wait("the standby is synchronous", lambda: bool((state := cluster.read()) and state.sync.standbys))
+    assert cluster.pgctl("pause", "--wait").returncode == 0
+    cluster.lose_host(leader)
+    cluster.start_agent(leader)
+    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
+    done = cluster.pgctl("restart", leader, "--force")
+    assert done.returncode == 0 and cluster.writable(leader), done.stdout + done.stderr

@@ -167,10 +167,9 @@ def start_standby(view: View) -> Plan:
 def restart_in_place(view: View) -> Plan:
     """Starts a primary as such. Starts a standby's data in recovery first; a later cycle promotes it.
 
-    So does an older copy, which gets the WAL that the archive still has. It needs a timeline of its own: other members may
-    have its former WAL.
+    So does data that may be an older copy. It gets the WAL that the archive still has, and a timeline of its own.
     """
-    if divergence.was_primary(view.server.control) and not crash_recovery.older_copy(view):
+    if divergence.was_primary(view.server.control) and not crash_recovery.needs_new_timeline(view):
         return start_primary(view)
     return start(view, StartStandby(conf=upstreams.standby_conf(view)), keep_fence=True)
 

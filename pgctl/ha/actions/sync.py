@@ -65,6 +65,7 @@ def _configured(view: View, names: str) -> upkeep.Effects:
 def request_sync_release(view: View) -> Plan:
     """Asks the leader to let commits no longer wait for this standby. `/sync` shows when they do not."""
     since = view.memory.sync_release_since if view.memory.sync_release_since is not None else view.now
-    left = max(AT_ONCE, since + sync_release.release_timeout(view.settings) - view.now)
+    timeout = sync_release.release_timeout(view.settings, backup=bool(view.server.to_recover))
+    left = max(AT_ONCE, since + timeout - view.now)
     plan = upkeep.quiet(replace(view, memory=view.memory._replace(sync_release_since=since)))
     return replace(plan, wake_in=left, reason=f"for at most {left:.0f} s")

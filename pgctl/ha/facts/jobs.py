@@ -1,8 +1,9 @@
 """Facts about the job under way, and about what a person has ordered of this member. `facts.server` says how to add one."""
 
+from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import crash_recovery
+from pgctl.ha.failover import candidates, crash_recovery, recovering
 from pgctl.ha.replication import divergence
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
 from pgctl.ha.types.rule import fact
@@ -66,11 +67,32 @@ def serves_nobody(view: View) -> bool:
 
 @fact("the server last ran as a primary", "the server did not last run as a primary", server_facts.show_control)
 def was_primary(view: View) -> bool:
-    return divergence.was_primary(view.server.control)
+    """A copy that was never started has the pg_control of the primary, too."""
+    return divergence.was_primary(view.server.control) and not view.server.standby_signal
+
+
+def _why_in_doubt(view: View) -> str:
+    """Why a restart must not start the data here as it is; empty if it may."""
+    if backup_facts.to_be_recovered(view):
+        return "a backup was restored here, and a restart would drop its recovery"
+    leads_next = not server_facts.another_leads(view) and not cluster_facts.standby_cluster(view)
+    if not (leads_next and server_facts.server_down(view) and was_primary(view)):
+        return ""
+    if crash_recovery.older_copy(view):
+        return "its data is an older copy, and lacks WAL that it wrote as the leader"
+    silent = ", ".join(peer.name for peer in recovering.awaited(view)) if candidates.voting(view) else ""
+    return f"its data may be an older copy, and {silent} has not told how much WAL it has" if silent else ""
+
+
+@fact("the data here must not be started as it is", "nothing speaks against a start of the data here", _why_in_doubt)
+def data_in_doubt(view: View) -> bool:
+    return _why_in_doubt(view) != ""
 
 
 def why_impossible(view: View) -> str:
     """Why an ordered restart or copy is not possible, and what to do instead; empty if waiting may help."""
+    if restart_ordered(view) and (doubt := _why_in_doubt(view)):
+        return f"{doubt}; after `pgctl resume` the members find out which of them is to lead"
     if view.cluster is None:
         return _why_impossible_without_store(view)
     reinit = f"`pgctl reinit {view.cluster.scope} {view.me}`"

@@ -16,12 +16,13 @@ A promotion has the same time, but never less than QUICK seconds. It may have mu
 begins that again; so it is given up only for a member that could take writes at once.
 """
 
-from pgctl.ha.replication import remote_primary
+from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.types.jobs import HandOverUpgrade, Rebuild, Restart, Rewind, Stop, UpgradeData
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
+from pgctl.model.member import Role
 from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
 from pgctl.model.settings import Settings
 from pgctl.units import show_seconds
@@ -121,10 +122,23 @@ def unverified(view: View) -> bool:
     return not at_work and _promoted_last(view) and remote_primary.section(view) is None
 
 
+def needs_new_timeline(view: View) -> bool:
+    """Whether another member has WAL that this one wrote and lost, or may have it and was not heard.
+
+    On the same timeline that member would have other WAL at the same positions, and neither PostgreSQL nor pg_rewind looks
+    for that.
+    """
+    heard = {view.me, *(peer.name for peer in view.peers or () if peer.position)}
+    silent = any(member.name not in heard and member.role != Role.UNINITIALIZED for member in view.stored.members)
+    crashed = view.server.control is not None and not view.server.control.cleanly_stopped
+    return older_copy(view) or (unverified(view) and crashed and silent)
+
+
 def _promoted_last(view: View) -> bool:
     cluster = view.stored
     lines = cluster.history.lines
-    recorded = lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader
+    first = view.me if divergence.was_primary(view.server.control) else None  # before any promotion only one was a primary
+    recorded = lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader or first
     return view.me == recorded or bool(_unrecorded_timeline(view))
 
 

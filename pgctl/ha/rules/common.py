@@ -1,7 +1,7 @@
 """Rules that several tables have in common, each with an id of its own there."""
 
 from pgctl.ha.actions import bootstrap, data, lead, live_upgrade, switchover, sync
-from pgctl.ha.facts import cluster, creation, jobs, server, succession, upgrade
+from pgctl.ha.facts import backup, cluster, creation, jobs, server, succession, upgrade
 from pgctl.ha.types.rule import Rule, rule
 
 
@@ -17,6 +17,11 @@ def take_over_key(id: str) -> Rule:
 def release_from_commits(id: str) -> Rule:
     sentence = "commits wait for this standby, which must stop: ask the leader to release it first"
     return rule(id, sentence, [server.about_to_stop, server.needed_for_commits], sync.request_sync_release)
+
+
+def release_backup(id: str) -> Rule:
+    sentence = "a backup was restored here, and `/sync` says that this member has every commit: wait until it does not"
+    return rule(id, sentence, [backup.restored, server.needed_for_commits], sync.request_sync_release)
 
 
 def reinitialize(id: str) -> Rule:

@@ -19,7 +19,7 @@ CUT = (
     rule(
         "cut.05",
         "a restart of the standby here is ordered: restart the server",
-        [jobs.restart_ordered, server.standby],
+        [jobs.restart_ordered, server.standby, ~jobs.data_in_doubt],
         lead.restart,
     ),
     rule(
@@ -31,6 +31,7 @@ CUT = (
             jobs.serves_nobody,
             ~jobs.was_primary,
             ~cluster.foreign_data,
+            ~jobs.data_in_doubt,
         ],
         pause.start_again,
     ),

@@ -46,6 +46,7 @@ DOWN = (
         [cluster.diverged_from_leader],
         data.wait_for_operator,
     ),
+    common.release_backup("down.66"),
     rule(
         "down.67",
         "a backup was restored here, and another member leads: start it as a standby, without the configured recovery",

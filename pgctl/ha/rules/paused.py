@@ -57,8 +57,14 @@ PAUSED = (
     rule(
         "paused.68",
         "a restart is ordered, and the server serves no clients: start it again",
-        [jobs.restart_ordered, jobs.serves_nobody],
+        [jobs.restart_ordered, jobs.serves_nobody, ~jobs.data_in_doubt],
         pause.start_again,
+    ),
+    rule(
+        "paused.69",
+        "a restart is ordered, and the data must not be started as it is: say why",
+        [jobs.restart_ordered, jobs.data_in_doubt],
+        pause.refuse_order,
     ),
     rule(
         "paused.70",

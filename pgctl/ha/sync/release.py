@@ -2,6 +2,9 @@
 
 Before a synchronous standby stops, it publishes the tag nosync, and waits until `/sync` no longer lists it. The change of
 its key wakes the leader, which answers at once. Without an answer the standby waits for two loop_wait at most.
+
+A standby whose data was replaced by a backup does the same before it starts, as it lacks commits that it has confirmed. It
+waits for two ttl: by then the key of a leader that is gone has ended.
 """
 
 from pgctl.ha.types.view import View
@@ -26,14 +29,15 @@ def _replacement_exists(cluster: Cluster, me: str) -> bool:
     return any(m.name not in gone and m.state == State.RUNNING and not m.tags.nosync for m in cluster.members)
 
 
-def release_timeout(settings: Settings) -> float:
+def release_timeout(settings: Settings, *, backup: bool = False) -> float:
     """Seconds to wait for the release."""
-    return 2 * settings.loop_wait
+    return 2 * (settings.ttl if backup else settings.loop_wait)
 
 
 def release_needed(view: View) -> bool:
     """Whether commits may wait for this standby, and the leader still has time to release it."""
-    waited = view.since(view.memory.sync_release_since) > release_timeout(view.settings)
+    timeout = release_timeout(view.settings, backup=bool(view.server.to_recover))
+    waited = view.since(view.memory.sync_release_since) > timeout
     return not waited and may_hold_up_commits(view.cluster, view.settings, view.me)
 
 
