@@ -67,9 +67,15 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     stopped = where is Situation.DOWN and (elsewhere or view.memory.start_failures)
     if replaced or restarted or recovers or stopped:
         return ReadUpstreamHistory(upstream)
-    streaming = view.server.replication_state == "streaming" and view.server.timeline == leader.timeline
-    unfed = where is Situation.FOLLOW and view.server.phase is Phase.STANDBY and not streaming
+    unfed = where is Situation.FOLLOW and view.server.phase is Phase.STANDBY and not _replays_stream(view, leader.timeline)
     return ReadUpstreamHistory(upstream, view.server.replay_lsn) if unfed else None
+
+
+def _replays_stream(view: View, timeline: int | None) -> bool:
+    """A stream begins at the start of a segment. So a standby that has more WAL than the leader may stream, too."""
+    server = view.server
+    ahead = server.receive_lsn is not None and (server.replay_lsn or 0) > server.receive_lsn
+    return server.replication_state == "streaming" and server.timeline == timeline and not ahead
 
 
 def missing_wal(view: View) -> FindMissingWal | None:

@@ -110,6 +110,7 @@ def test_a_leader_that_is_back_alone_opens_a_new_timeline(build: Build) -> None:
     cluster.query(leader, "INSERT INTO kept SELECT generate_series(1, 200)")
     assert cluster.query(leader, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)") == [("00000002",)]
     cluster.start_agent(standby)
+    cluster.wait("it streams", lambda: cluster.query(leader, RECEIVED) == [(1,)], 90)
     cluster.wait_healthy(90)
     cluster.wait("the standby has the same rows", lambda: cluster.query(standby, ROWS) == [(200,)])
 
@@ -137,3 +138,19 @@ def test_a_restart_in_a_pause_starts_a_leader_whose_host_was_only_reset(build: B
     cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
     done = cluster.pgctl("restart", leader, "--force")
     assert done.returncode == 0 and cluster.writable(leader), done.stdout + done.stderr
+
+
+def test_a_standby_that_is_ahead_on_the_same_timeline_gets_a_new_copy(build: Build) -> None:
+    """In a pause an operator restarts the leader while the standby is off. Without `/sync` nothing speaks against that."""
+    cluster = build(nodes=2, settings=QUICK).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    assert cluster.pgctl("pause", "--wait").returncode == 0
+    lose_commits(cluster, leader, standby)
+    cluster.start_agent(leader)
+    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
+    for order in (("restart", leader, "--force"), ("resume",)):
+        assert cluster.pgctl(*order).returncode == 0
+    cluster.start_agent(standby)
+    cluster.wait("it is copied", lambda: "reinitialize done" in cluster.log(standby), 60)
+    cluster.wait_healthy(90)
+    assert cluster.query(standby, ROWS) == [(0,)], cluster.last_words()

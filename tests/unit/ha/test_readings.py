@@ -50,3 +50,10 @@ def test_of_a_standby_that_receives_nothing_its_position_is_compared_as_well(clu
     view = reader.read(["host b", *cluster, "server standby timeline 2 lsn 0/5000060", "lease 27"])
     asked = readings.upstream_history(view)
     assert asked is not None and asked.replayed == 0x5000060
+
+
+@pytest.mark.parametrize(("replayed", "compared"), [("0/5000060", False), ("0/5000100", True)])
+def test_a_standby_that_streams_is_compared_if_it_has_replayed_more_than_it_receives(replayed: str, compared: bool) -> None:
+    server = f"server standby streaming timeline 2 lsn 0/5000060 replayed {replayed}"
+    view = reader.read(["host b", "member a primary timeline 2", "leader a", server])
+    assert (readings.upstream_history(view) is not None) is compared
