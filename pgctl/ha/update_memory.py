@@ -69,6 +69,7 @@ def _of_cluster(view: View, memory: Memory) -> Memory:
     memory = memory._replace(
         leaderless_since=None,
         awaiting_since=None,
+        others_unready_at=None,
         former_leader=cluster.leader.name,
         former_lease_until=None,
         known_members=cluster.members,

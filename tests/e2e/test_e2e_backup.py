@@ -150,3 +150,23 @@ def test_a_backup_does_not_pass_for_the_synchronous_standby(build, tmp_path):
     cluster.start_agent(former)
     cluster.wait_healthy(90)
     assert [rows(cluster, each) for each in cluster.names] == [100, 100]
+
+
+def test_a_backup_waits_for_newer_data_in_a_store_that_lost_the_cluster(build, tmp_path):
+    """All hosts lost power. The member with the backup starts first, and the other needs two ttl to record the cluster."""
+    place = tmp_path / "archive"
+    cluster = build(nodes=2, settings={**QUICK, **archive.settings(place)}).start()
+    former, (standby,) = cluster.leader(), cluster.replicas()
+    archive.back_up(cluster, former, place / "backups/monday")
+    cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
+    for name in (standby, former):
+        cluster.lose_host(name)
+    cluster.wait("all keys have ended", lambda: (state := cluster.read()) and not state.members and not state.leader)
+    for key in ("initialize", "status"):
+        cluster.raw_delete(key)
+    restore(cluster, standby, place / "backups/monday", "restore_command = 'false'")
+    cluster.start_agent(standby)
+    cluster.wait("it decides", lambda: "backup." in cluster.log(standby))
+    cluster.start_agent(former)
+    cluster.wait_healthy(90)
+    assert [rows(cluster, each) for each in cluster.names] == [100, 100]

@@ -2,7 +2,7 @@
 
 # why this scenario exists
 host b  bootstrap  nofailover  priority 2  [unwatched]   this member and its tags; a watchdog is required and unusable
-cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 7000000000000000001  identifier none
+cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 7000000000000000001|none
         timeline 3 promoted a  [claim b]         who was promoted last by `/history`; b has claimed the next timeline
         remote 10.9.9.9  [slot s]  archive       a standby cluster: its remote primary, by stream or by archive
 cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no store, but what it held last
@@ -54,6 +54,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         keys-lost 5                                 the store has lost all keys; seconds that the former lease may last
         unfed 90  ready feed  copied 9  grew 0  stands 5  unfollowed 60
         away 20  crashes 2  primary-up  yielding    seconds since the server is away; past crashes; up at the last look
+        unready 5                                   seconds since another member could not take the lead yet
         seen-primary                                this agent has seen its server as a primary
         told primary  [stopped] [earlier]           what callbacks were last told, of this run of the server or one before
 => race.85  take the lead: no candidate has more WAL, and the quorum agrees
@@ -615,6 +616,7 @@ def memory(draft: Draft, words: Words) -> None:
         former_leader=words.value("former") or None,
         former_lease_until=Instant(NOW + left) if (left := words.number("keys-lost")) is not None else None,
         awaiting_since=Instant(NOW - at) if (at := words.number("awaiting")) is not None else None,
+        others_unready_at=Instant(NOW - at) if (at := words.number("unready")) is not None else None,
         gave_up_at=Instant(NOW - at) if (at := words.number("gave-up")) is not None else None,
         handover=_handover(words),
         former_version_at=(Lsn(0x50), Instant(NOW - at)) if (at := words.number("unfollowed")) else None,

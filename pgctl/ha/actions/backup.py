@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.failover import heirs
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.effects import StartJob
@@ -32,4 +33,5 @@ def let_others_lead(view: View) -> Plan:
 
 
 def wait(view: View) -> Plan:
-    return replace(lead_actions.wait_soon(view), reason=view.server.to_recover)
+    memory = view.memory._replace(others_unready_at=backup_facts.others_unready_at(view))
+    return replace(lead_actions.wait_soon(view), memory=memory, reason=view.server.to_recover)

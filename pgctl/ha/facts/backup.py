@@ -8,6 +8,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncState
+from pgctl.units import Instant
 
 
 def to_be_recovered(view: View) -> bool:
@@ -21,7 +22,8 @@ def to_be_recovered(view: View) -> bool:
 
 
 def _show_members(view: View) -> str:
-    return f"{', '.join(_members_first(view))} may have newer data, and the recovery has no target"
+    names = ", ".join(_members_first(view)) or "a member that is still to start"
+    return f"{names} may have newer data, and the recovery has no target"
 
 
 @fact(
@@ -36,12 +38,12 @@ def restored(view: View) -> bool:
 def meant_to_lead(view: View) -> bool:
     """With a target an operator wants the cluster back at that moment. Without one this may be a lost member, restored
     just when the leader failed: then others go first. One that `/sync` lists has every commit, and may still be booting.
+    A store that does not know the cluster cannot tell who else there is.
     """
     request = view.stored.failover_request
     ordered = request is not None and request.candidate == view.me
-    if "=" in view.server.to_recover or ordered or not _members_first(view):
-        return True
-    return _overdue(view) > 0
+    alone = not _members_first(view) and view.stored.known_identifier is not None
+    return "=" in view.server.to_recover or ordered or alone or _overdue(view) > 0
 
 
 @fact(
@@ -55,10 +57,20 @@ def outlived(view: View) -> bool:
 
 
 def _overdue(view: View) -> float:
-    """Seconds since another member should have taken the lead. One that `/sync` lists may still be booting."""
-    settings = view.settings
-    patience = max(2 * settings.ttl, settings.primary_start_timeout if _synchronous_members(view) else 0)
-    return view.since(view.memory.leaderless_since) - patience
+    """Seconds since another member should have taken the lead: it has two ttl from when it could. One that `/sync` lists may
+    still be booting.
+    """
+    waited, turn, boot = view.since(view.memory.leaderless_since), 2 * view.settings.ttl, view.settings.primary_start_timeout
+    last = others_unready_at(view)
+    unready = 0.0 if last is None else min(waited - view.since(last), turn + boot)
+    return waited - max(unready + turn, boot if _synchronous_members(view) else 0)
+
+
+def others_unready_at(view: View) -> Instant | None:
+    """The last moment at which another member could not take the lead yet: it recovered, or had to record the cluster."""
+    recovers = any(peer.wal_end and not peer.reachable and peer.role != Role.UNINITIALIZED for peer in view.peers or ())
+    records = view.stored.known_identifier is None and bool(_members_first(view))
+    return view.now if recovers or records else view.memory.others_unready_at
 
 
 @fact(
@@ -72,9 +84,9 @@ def others_first(view: View) -> bool:
 
 
 def _members_first(view: View) -> list[str]:
-    """Members that run, and those that `/sync` lists."""
-    members = view.stored.members
-    running = {member.name for member in members if member.name != view.me and member.state == State.RUNNING}
+    """Members whose server runs or is about to, and those that `/sync` lists."""
+    others = (member for member in view.stored.members if member.name != view.me and member.role != Role.UNINITIALIZED)
+    running = {member.name for member in others if member.state in (State.RUNNING, State.STARTING, State.CRASHED)}
     return sorted(running | _synchronous_members(view))
 
 

@@ -66,6 +66,8 @@ class Memory(NamedTuple):
     """Until when the former leader may believe in its lease, as the store has lost all keys and not that one alone."""
     awaiting_since: Instant | None = None
     """Since when this race waits for a member whose server recovers."""
+    others_unready_at: Instant | None = None
+    """When a member with a restored backup last saw another that could not take the lead yet."""
     gave_up_at: Instant | None = None
     """When this member gave up the lead because its server did not come up; None once another member leads."""
     known_members: tuple[Member, ...] = ()
