@@ -65,7 +65,7 @@ def _to_earlier_copy(*, recovery: bool) -> Callable[[HostsCluster, str], Abstrac
                     shutil.copytree(data, copy, symlinks=True)
                 if recovery:
                     _have_recovered(copy, f"restore_command = 'cp {cluster.archive}/%f %p'\n")
-                whole = True
+                whole = not recovery or (copy / "global/pg_control").exists()  # an empty directory is no backup
         yield [name]
         host.cut_power()
         if whole and copy.exists():
