@@ -42,7 +42,8 @@ def prepare_promotion(view: View) -> Plan:
         return Plan((WriteSync(SyncState(view.me), view.stored.revision("sync")),), view.memory, AT_ONCE, obstacle)
     published = next_step.current_sync(view).published
     state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)
-    return Plan(_configured(view, next_step.names_for(view, state)), wake_in=AT_ONCE, reason=obstacle)
+    wake_in = 1.0 if view.server.problem else AT_ONCE  # a refused login lasts until an operator acts
+    return Plan(_configured(view, next_step.names_for(view, state)), wake_in=wake_in, reason=obstacle)
 
 
 def _promote(view: View) -> Plan:
