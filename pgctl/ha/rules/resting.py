@@ -73,7 +73,7 @@ RESTING = (
     rule(
         "resting.85",
         "the primary here was stopped, and another member has taken over: start it as a standby",
-        [server.handed_over, ~cluster.foreign_data],
+        [server.handed_over, ~cluster.foreign_data, ~server.failed_recently],
         lead.start_standby,
     ),
     rule(
