@@ -42,7 +42,7 @@ def meant_to_lead(view: View) -> bool:
     """
     request = view.stored.failover_request
     ordered = request is not None and request.candidate == view.me
-    alone = not _members_first(view) and view.stored.known_identifier is not None
+    alone = not _members_first(view) and others_unready_at(view) is None and view.stored.known_identifier is not None
     return "=" in view.server.to_recover or ordered or alone or _overdue(view) > 0
 
 
@@ -67,10 +67,15 @@ def _overdue(view: View) -> float:
 
 
 def others_unready_at(view: View) -> Instant | None:
-    """The last moment at which another member could not take the lead yet: it recovered, or had to record the cluster."""
+    """The last moment at which another member could not take the lead yet: it recovered, or had to record the cluster.
+
+    None while no other member was seen. One whose key has ended since may be booting.
+    """
     recovers = any(peer.wal_end and not peer.reachable and peer.role != Role.UNINITIALIZED for peer in view.peers or ())
-    records = view.stored.known_identifier is None and bool(_members_first(view))
-    return view.now if recovers or records else view.memory.others_unready_at
+    others = bool(_members_first(view))
+    if recovers or (others and view.stored.known_identifier is None):
+        return view.now
+    return view.memory.others_unready_at or (view.memory.leaderless_since if others else None)
 
 
 @fact(
@@ -84,10 +89,10 @@ def others_first(view: View) -> bool:
 
 
 def _members_first(view: View) -> list[str]:
-    """Members whose server runs or is about to, and those that `/sync` lists."""
-    others = (member for member in view.stored.members if member.name != view.me and member.role != Role.UNINITIALIZED)
-    running = {member.name for member in others if member.state in (State.RUNNING, State.STARTING, State.CRASHED)}
-    return sorted(running | _synchronous_members(view))
+    """The other members that have data and were not stopped, and those that `/sync` lists."""
+    members = view.stored.members
+    with_data = {member.name for member in members if member.role != Role.UNINITIALIZED and member.state != State.STOPPED}
+    return sorted((with_data - {view.me}) | _synchronous_members(view))
 
 
 def _synchronous_members(view: View) -> set[str]:

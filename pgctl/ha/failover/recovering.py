@@ -64,9 +64,14 @@ def _lacks_witness(view: View) -> bool:
 
 
 def _silent_synchronous(view: View, peer: PeerStatus) -> bool:
-    """Whether `/sync` names that member, and it has data, but has not told how much."""
-    listed = candidates.voting(view) and view.stored.sync.is_standby(peer.name)
-    return listed and not peer.position and peer.role != Role.UNINITIALIZED
+    """Whether `/sync` names that member, and it has data, but has not told how much.
+
+    If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
+    """
+    sync = view.stored.sync
+    empty = {each.name for each in view.peers or () if each.role == Role.UNINITIALIZED}
+    listed = sync.is_standby(peer.name) or (bool(sync.standbys) and empty.issuperset(sync.standbys))
+    return candidates.voting(view) and listed and not peer.position and peer.name not in empty
 
 
 def time_left(view: View) -> float:

@@ -1,13 +1,17 @@
 """A backup that an operator restored into the data directory."""
 
+from dataclasses import replace
+
 import pytest
 
+from pgctl.ha import decide
 from pgctl.ha.facts import backup
 from pgctl.ha.types.view import Host, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase, ServerState
 from pgctl.units import Instant, Wall
+from tests.scenarios import reader
 
 
 @pytest.mark.parametrize(("state", "recovered"), [("running", False), ("stopped", True), (None, True)])
@@ -18,3 +22,10 @@ def test_the_key_of_a_leader_that_was_stopped_is_none_to_follow(state: str | Non
     server = ServerState(Phase.DOWN, to_recover="recovery_target_time = '2030-01-01'")
     view = View(Instant(1), Wall(1), Host(MemberName("b"), "", "", ""), server, cluster)
     assert backup.to_be_recovered(view) is recovered
+
+
+def test_a_member_that_was_seen_is_remembered_when_its_key_ends():
+    restored = ["host b", 'server down control "in production"', 'to-recover "the end of its WAL"', "memory leaderless 1"]
+    seen = decide.decide(reader.read([*restored, "member a"]))
+    later = decide.decide(replace(reader.read(restored), memory=seen.memory))
+    assert (later.rule, decide.decide(reader.read(restored)).rule) == ("backup.90", "backup.10")
