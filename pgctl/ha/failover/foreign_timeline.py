@@ -2,8 +2,8 @@
 
 A copy that was promoted by hand, or that once followed a history in the archive, has rows that the cluster never had. While
 there is a leader, its own history tells (`replication.divergence`). Without a leader, such a member counts as no part
-of the cluster: it does not take the lead, and no other member waits for it. A member that streamed from the last leader has
-its data, whatever `/history` says by then. A server that takes writes already is another
+of the cluster: it does not take the lead, and no other member waits for it. A member that streamed its present timeline from
+the last leader has that leader's data, whatever `/history` says by then. A server that takes writes already is another
 matter: if no other member leads, the person who promoted it meant it to lead, and then `/history` follows it.
 """
 
@@ -31,7 +31,8 @@ def why(view: View) -> str:
     """What is wrong with its timelines; empty if nothing is known to be."""
     known, server = upstreams.known_timelines(view), view.server
     led = view.cluster is None or view.cluster.leader is not None
-    streamed = any(each.name == view.me and each.replication_state == "streaming" for each in view.memory.known_members)
+    own = (each for each in view.memory.known_members if each.name == view.me and each.timeline in (None, server.timeline))
+    streamed = any(each.replication_state == "streaming" for each in own)
     if known is None or led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
         return ""
     if (server.timeline or 0) > known.newest:
