@@ -111,6 +111,7 @@ def test_a_running_member_leads_when_those_with_every_commit_lost_their_data(bui
     assert [rows(cluster, each) for each in cluster.names] == [100, 100, 100]
 
 
+@pytest.mark.slow
 def test_a_restart_in_a_pause_does_not_drop_the_recovery(build, tmp_path):
     """The backup is on the former leader's host, and the standby has newer data."""
     place = tmp_path / "archive"
@@ -131,6 +132,7 @@ def test_a_restart_in_a_pause_does_not_drop_the_recovery(build, tmp_path):
     assert [rows(cluster, each) for each in cluster.names] == [100, 100]
 
 
+@pytest.mark.slow
 def test_a_backup_does_not_pass_for_the_synchronous_standby(build, tmp_path):
     """The leader's host is off, and its key lasts. The position in the store is older than the backup."""
     place = tmp_path / "archive"
@@ -152,6 +154,7 @@ def test_a_backup_does_not_pass_for_the_synchronous_standby(build, tmp_path):
     assert [rows(cluster, each) for each in cluster.names] == [100, 100]
 
 
+@pytest.mark.slow
 def test_a_backup_waits_for_newer_data_in_a_store_that_lost_the_cluster(build, tmp_path):
     """All hosts lost power. The member with the backup starts first, and the other needs two ttl to record the cluster."""
     place = tmp_path / "archive"

@@ -100,6 +100,7 @@ def test_a_leader_that_is_put_back_before_the_store_shows_its_promotion(build: B
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)], cluster.last_words()
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_back_alone_opens_a_new_timeline(build: Build) -> None:
     """The standby has other WAL at the positions that the leader writes next."""
     cluster = build(nodes=2, settings={**QUICK, "ttl": 60}).start()
@@ -128,6 +129,7 @@ def test_a_restart_in_a_pause_does_not_let_an_older_copy_lead(build: Build) -> N
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
 
 
+@pytest.mark.slow
 def test_a_restart_in_a_pause_starts_a_leader_whose_host_was_only_reset(build: Build) -> None:
     cluster = build(nodes=2, settings={**QUICK, "synchronous_mode": "on"}).start()
     leader = cluster.wait_leader()
@@ -140,6 +142,7 @@ def test_a_restart_in_a_pause_starts_a_leader_whose_host_was_only_reset(build: B
     assert done.returncode == 0 and cluster.writable(leader), done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_a_standby_that_is_ahead_on_the_same_timeline_gets_a_new_copy(build: Build) -> None:
     """In a pause an operator restarts the leader while the standby is off. Without `/sync` nothing speaks against that."""
     cluster = build(nodes=2, settings=QUICK).start()
