@@ -31,6 +31,15 @@ def restore(cluster, name, backup, *settings):
         file.writelines(f"{line}\n" for line in settings)
 
 
+def pair_with_newer_rows(build, place):
+    """A leader and a standby, a backup, and 100 rows that the backup lacks."""
+    cluster = build(nodes=2, settings={**QUICK, **archive.settings(place)}).start()
+    former, (standby,) = cluster.leader(), cluster.replicas()
+    archive.back_up(cluster, former, place / "backups/monday")
+    cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
+    return cluster, former, standby
+
+
 @pytest.mark.parametrize("within_lease", [False, True])
 def test_a_backup_restored_by_hand_is_recovered_and_leads(build, tmp_path, within_lease):
     """All agents were stopped, and its own starts first; or the leader's host was lost, and is back within its lease."""
@@ -71,10 +80,7 @@ def test_a_backup_restored_by_hand_is_recovered_and_leads(build, tmp_path, withi
 def test_a_backup_whose_wal_is_missing_lets_another_member_lead(build, tmp_path):
     """All agents were stopped, and the restored member's own starts first."""
     place = tmp_path / "archive"
-    cluster = build(nodes=2, settings={**QUICK, **archive.settings(place)}).start()
-    former, (standby,) = cluster.leader(), cluster.replicas()
-    archive.back_up(cluster, former, place / "backups/monday")
-    cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
+    cluster, former, standby = pair_with_newer_rows(build, place)
     for each in (standby, former):
         cluster.signal_agent(each, signal.SIGTERM)
         cluster.agents[each].wait(60)
@@ -115,10 +121,7 @@ def test_a_running_member_leads_when_those_with_every_commit_lost_their_data(bui
 def test_a_restart_in_a_pause_does_not_drop_the_recovery(build, tmp_path):
     """The backup is on the former leader's host, and the standby has newer data."""
     place = tmp_path / "archive"
-    cluster = build(nodes=2, settings={**QUICK, **archive.settings(place)}).start()
-    former, (standby,) = cluster.leader(), cluster.replicas()
-    archive.back_up(cluster, former, place / "backups/monday")
-    cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
+    cluster, former, standby = pair_with_newer_rows(build, place)
     cluster.wait("it has the rows", lambda: rows(cluster, standby) == 100)
     assert cluster.pgctl("pause", "--wait").returncode == 0
     cluster.lose_host(former)
@@ -158,10 +161,7 @@ def test_a_backup_does_not_pass_for_the_synchronous_standby(build, tmp_path):
 def test_a_backup_waits_for_newer_data_in_a_store_that_lost_the_cluster(build, tmp_path):
     """All hosts lost power. The member with the backup starts first, and the other needs two ttl to record the cluster."""
     place = tmp_path / "archive"
-    cluster = build(nodes=2, settings={**QUICK, **archive.settings(place)}).start()
-    former, (standby,) = cluster.leader(), cluster.replicas()
-    archive.back_up(cluster, former, place / "backups/monday")
-    cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
+    cluster, former, standby = pair_with_newer_rows(build, place)
     for name in (standby, former):
         cluster.lose_host(name)
     cluster.wait("all keys have ended", lambda: (state := cluster.read()) and not state.members and not state.leader)
