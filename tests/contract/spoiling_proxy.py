@@ -1,6 +1,7 @@
 """An HTTP server before a store's, which spoils answers: what gateways, proxies and dying servers send instead of them.
 
-A request is passed on first, so that what it asks for is done; then its answer is replaced. Streams are not passed on.
+A request is passed on first, so that what it asks for is done; then its answer is replaced. A watch is not passed on,
+as its answer has no end.
 """
 
 import re
@@ -40,6 +41,7 @@ def complete_answer(status: int, body: str, kind: str = "text/html", *headers: s
 
 HTML = "<html>Bad Gateway</html>"
 JSON = "application/json"
+_WATCH = re.compile(r"/watch$|[?&](watch|wait)=")
 SPOILED_ANSWERS = (
     complete_answer(200, HTML),
     complete_answer(200, ""),
@@ -108,7 +110,7 @@ def spoiling_proxy(url: str, context: ssl.SSLContext | None = None) -> Iterator[
                 state.spoiled if state.about.search(what) else None,
                 state.passed_on,
             )  # as it came, not as it goes
-            honest = self._ask(body)
+            honest = b"" if _WATCH.search(self.path) else self._ask(body)
             if spoiled is None:
                 self.wfile.write(honest)
                 return

@@ -96,14 +96,15 @@ def test_no_spoiled_answer_is_believed(store: Store, between: SpoilingProxy, kin
     assert found["leader"].mine and found["config"].value == "1"
 
 
-def test_a_watch_with_spoiled_answers_fails_or_waits(store: Store, between: SpoilingProxy) -> None:
+def test_a_watch_with_spoiled_answers_fails_or_waits(store: Store, between: SpoilingProxy, kind: str) -> None:
     """It may say that anything may have changed; it names no key."""
     heard: list[frozenset[str]] = []
     since = store.snapshot(budget=SOON).revision
-    for spoiled in SPOILED_ANSWERS[::3]:
+    for spoiled in SPOILED_ANSWERS[:: 4 if kind == "consul" else 1]:  # its client repeats each for two seconds
         between.spoil_with(spoiled)
         with contextlib.suppress(StoreUnreachable):
             store.watch(since, heard.append, budget=SHORT)
+        assert between.passed_on, spoiled.name
     assert not any(heard)
 
 

@@ -245,7 +245,11 @@ class Etcd2Store(Store):
 
         def begin(at: Revision, timeout: Seconds) -> Opened:
             url, stream = self._client.open_watch(self._base, at, timeout)
-            index = Revision(int(stream.headers.get("x-etcd-index", "0")))
+            header = stream.headers.get("x-etcd-index", "0")
+            if not header.isdecimal():
+                stream.close()
+                raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"x-etcd-index: {header[:200]}")
+            index = Revision(int(header))
             if at and index < at:  # the store was replaced, and its index restarted
                 stream.close()
                 return begin(Revision(0), timeout)
