@@ -215,6 +215,7 @@ class Node:
         return PeerStatus(
             name,
             server.lsn is not None,
+            role=member_key.role(agent.shown),
             state=member_key.state(agent.shown),
             primary=server.phase is Phase.PRIMARY,
             lsn=server.lsn or Lsn(0),

@@ -90,6 +90,13 @@ def test_in_failsafe_mode_a_store_that_is_away_stops_a_leader_only_if_it_cannot_
     assert ("no healthy leader stopped" not in broken(found)) == allowed
 
 
+@pytest.mark.parametrize(("stopped", "allowed"), [(25.1, True), (26, False)])
+def test_after_a_power_cut_a_server_may_come_up_just_as_it_is_given_up(stopped, allowed):
+    cut = (ActBegan(4, "power cut", "b", 5), WritesEnded(5, "a", "lost"), WritesBegan(25, "a", "started", ()))
+    found = record(*A_LEADS, *cut, WritesEnded(stopped, "a", "stopped"))
+    assert ("no healthy leader stopped" not in broken(found)) == allowed
+
+
 def test_an_order_may_wait_until_the_leader_can_carry_it_out():
     def stopped_after_an_order(at):
         return record(*A_LEADS, ActBegan(4, "restart", "a", 5, order=True), WritesEnded(at, "a", "stopped"))

@@ -3,18 +3,19 @@
 from tests.sim.checks import quiet
 from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen, watched
 from tests.sim.modes import GO_BACK, UPGRADE_LIVE, Mode
-from tests.sim.record import ActBegan, FailsafeSet, Record, RequestSet, WritesEnded
+from tests.sim.record import ActBegan, FailsafeSet, Record, RequestSet, WritesBegan, WritesEnded
 
 
 def not_stopped_in_vain(record: Record) -> Seen:
     """Neither the agent nor the fence ends writes without a reason: an order, or a fault that concerns the leader.
 
     What befalls other members is none; nor is a store that is away from everybody, where all members agree that the leader
-    goes on: but for a new leader that has not yet written down whom to ask.
+    goes on: but for a new leader that has not yet written down whom to ask. After a power cut a server may come up too late:
+    between the agent's last look and the stop.
     """
     acts: list[ActBegan] = []
     named: frozenset[str] = frozenset()
-    requested = False
+    requested, started = False, 0.0
     for event, now in watched(record):
         match event:
             case ActBegan():
@@ -25,8 +26,11 @@ def not_stopped_in_vain(record: Record) -> Seen:
                 named = event.named
             case RequestSet():
                 requested = event.revision != 0
+            case WritesBegan(how="started"):
+                started = event.at
             case WritesEnded(at=at, member=member, how="stopped" | "fence" as how) if now.holder == member:
-                if not requested and not _reasons(record, acts, member, at, named):
+                too_late = at - started < LOOK and any(act.kind == "power cut" for act in acts)
+                if not requested and not too_late and not _reasons(record, acts, member, at, named):
                     yield f"at {at:.3f} the server of the leader {member} was stopped ({how}), and nothing was wrong with it"
             case _:
                 pass
@@ -51,6 +55,8 @@ def _reasons(record: Record, acts: list[ActBegan], member: str, at: float, named
     return own if asks else own + store
 
 
+LOOK = 0.2
+"""Seconds from an agent's look at its server to the stop that it then decides on."""
 AFTERMATH = 25.0
 """Seconds after its end in which an act may still have consequences."""
 TAKEN_UP_WITHIN = 35.0
