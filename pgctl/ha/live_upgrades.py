@@ -70,8 +70,10 @@ def hindrance(view: View) -> str:
     found, cluster = open_plan(view), view.stored
     if why := upgrades.general_hindrance(view, found):
         return why
-    if cluster.member(found.first) is None:
+    if (first := cluster.member(found.first)) is None:
         return f"{found.first}, which was to get the new version, is gone"
+    if found.returns and (first.timeline or 0) <= (view.server.timeline or 0):
+        return f"{found.first} does not yet run on a later timeline than {view.me}, and could not lead; try again shortly"
     if gone := [name for name in found.copies if cluster.member(name) is None]:
         return f"{', '.join(gone)}, which was to copy the new version, is gone"
     return failure(view)

@@ -8,6 +8,8 @@ Law. The former version never keeps the new one from serving, and never takes wr
 Proof. Its member has other data than the cluster's, so no rule lets it lead, and its tags keep the others from waiting for
 it. The new leader retains WAL for it, and ends the way back when that WAL is larger than the free space. Any other leader
 has not retained the WAL, and ends the way back too. An order to go back that fails restores the plan as it was.
+Only data on the latest timeline may lead. So the former version begins a later timeline whenever the leader has reached its
+own, and the leader hands over only then.
 """
 
 from pgctl.ha.types.view import View

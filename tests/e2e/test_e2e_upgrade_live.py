@@ -1,6 +1,7 @@
 """A cluster gets another major version live, while a client writes."""
 
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -127,6 +128,34 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
     assert ready.leader() == leader and {version(ready, name) for name in ready.names} == {former}
     (second,) = set(ready.names) - {leader, new}
     assert ready.log(second).count("change over done") == 2, "it had a copy of either version before that one led"
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("crashed", [False, True], ids=["running", "crashed"])
+def test_the_cluster_goes_back_after_its_leader_was_promoted_again(ready: Cluster, to: int, crashed: bool) -> None:
+    """The leader has then reached the timeline of the former version, whose server has gone on or has crashed."""
+    keeper = ready.wait_leader()
+    with Writer(ready) as writer:
+        done = ready.pgctl("upgrade", "--to", str(to), "--force", timeout=280)
+        assert done.returncode == 0, done.stdout + done.stderr + ready.last_words(60)
+        new, kept = ready.wait_leader(), ready.member(keeper).timeline
+        (third,) = set(ready.names) - {keeper, new}
+        if crashed:
+            ready.lose_host(keeper)
+        for name in (third, new):
+            ready.signal_agent(name, signal.SIGTERM)
+            ready.agents[name].wait(timeout=60)
+        ready.wait("the lease has ended", lambda: ready.leader() is None)
+        ready.start_agent(new)
+        ready.wait("it is promoted again", lambda: ready.read().history.timeline >= kept, 60)
+        for name in (third, keeper) if crashed else (third,):
+            ready.start_agent(name)
+        writer.wait_more(20)
+        ready.wait("it goes back", lambda: not ready.pgctl("upgrade", "--back", "--force", timeout=120).returncode, 120)
+        writer.wait_more(5)
+    assert writer.lost() == ()
+    ready.wait_healthy(60)
+    assert ready.leader() == keeper and to not in {version(ready, name) for name in ready.names}
 
 
 @pytest.mark.store("etcd3")

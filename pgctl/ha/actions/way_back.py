@@ -10,7 +10,7 @@ from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.slots import changes
 from pgctl.ha.slots.wanted import PHYSICAL
 from pgctl.ha.types.effects import SetSlots, StartJob
-from pgctl.ha.types.jobs import FollowUpgrade, UnpublishUpgrade
+from pgctl.ha.types.jobs import FollowUpgrade, Stop, UnpublishUpgrade
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
@@ -31,6 +31,8 @@ def keep(view: View) -> Plan:
         return upkeep.add(upkeep.quiet(later), *told, reason=why, alarm=True)
     if live_upgrades.done(view, FollowUpgrade) and (found.back_step != Step.FOLLOWING or found.fault):
         return upkeep.add(upkeep.quiet(view), upgrades.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
+    if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
+        return lead_actions.start(view, Stop(timeout=live_upgrades.STOP_WITHIN), "it stops, to begin a later timeline")
     if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return upkeep.add(upkeep.quiet(view), *_drop_slots(view))
     if view.now < view.memory.retry_at:
@@ -50,10 +52,16 @@ def _drop_slots(view: View) -> tuple[SetSlots, ...]:
 
 
 def _timeline(view: View) -> int:
-    """A later timeline than the new version's, as after a promotion. Otherwise the data would later count as outdated."""
-    leader, control = view.stored.leader_member, view.server.control
-    outdated = leader is not None and control is not None and control.last_timeline <= (leader.timeline or 0)
-    return timeline_claim.free_timeline(view) if outdated else 0
+    """The timeline to begin before the start; 0 for none. A crashed server recovers first, and is then stopped for that."""
+    control = view.server.control
+    due = control is not None and control.cleanly_stopped and _outdated(view, control.last_timeline)
+    return timeline_claim.free_timeline(view) if due else 0
+
+
+def _outdated(view: View, timeline: int | None) -> bool:
+    """Whether the leader has reached this timeline. It opens a new one with each promotion, as after a power cut."""
+    leader = view.stored.leader_member
+    return leader is not None and timeline is not None and timeline <= (leader.timeline or 0)
 
 
 def doubt(view: View) -> Plan:
