@@ -22,9 +22,6 @@ from pgctl.ha.types.jobs import LIVE_UPGRADE, HandOverUpgrade, Job, PublishUpgra
 from pgctl.ha.types.view import View
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 
-STOP_WITHIN = 30.0
-"""Seconds for the stop, unless the settings say otherwise."""
-
 
 def open_plan(view: View) -> UpgradePlan:
     """The plan of the live upgrade that is under way; an empty one if there is none."""
@@ -100,6 +97,6 @@ def next_job(view: View) -> Job | None:
     first = upstreams.upstream_of(view, member, slot=False) if member is not None else None
     if found.step != Step.FOLLOWING or found.copying or first is None:
         return None
-    timeout = view.settings.primary_stop_timeout or STOP_WITHIN
+    timeout = view.settings.stop_timeout
     keep, conf = found.back != "" and not found.returns, upstreams.primary_conf(view)
     return HandOverUpgrade(first=first, conf=conf, timeout=timeout, keep_former=keep, returns=found.returns)

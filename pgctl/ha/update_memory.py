@@ -39,7 +39,7 @@ NOT_BEGUN_WAIT = 2.0
 def update(view: View) -> Memory:
     """The memory with the news of the store, the server and the job."""
     memory = own_events.restore(view, _of_failsafe(view, _of_cluster(view, _of_claim(view, view.memory))))
-    hung = (memory.hung_since or view.now) if view.server.phase is Phase.HUNG else None
+    hung = (memory.hung_since or view.now) if view.server.phase in (Phase.HUNG, Phase.STOPPING) else None
     unfed = (memory.remote_silent_since or view.now) if remote_primary.silent(view) else None
     memory = memory._replace(hung_since=hung, remote_silent_since=unfed, needs_operator="")
     memory = memory._replace(seen_primary=memory.seen_primary or view.server.phase is Phase.PRIMARY)

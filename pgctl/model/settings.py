@@ -40,6 +40,11 @@ class Settings(NamedTuple):
     postgresql: Mapping[str, object] = nothing()
 
     @property
+    def stop_timeout(self) -> float:
+        """Seconds for an orderly shutdown: a standby or a session that hangs must not keep the server from coming back."""
+        return self.primary_stop_timeout or 30.0
+
+    @property
     def synchronous(self) -> bool:
         """Synchronous replication is wanted; never in a standby cluster."""
         return self.synchronous_mode is not SyncMode.OFF and self.standby_cluster is None
@@ -95,7 +100,7 @@ TABLE: tuple[Setting, ...] = (
     Setting(
         "primary_stop_timeout",
         Kind.SECONDS,
-        "time to stop, after a checkpoint, before it is forced; 0: 30 s in a switchover, 60 s when the agent ends",
+        "time to stop, after a checkpoint, before it is forced; 0: 30 s, and 60 s when the agent ends",
         0,
         ("master_stop_timeout",),
     ),

@@ -2,6 +2,7 @@
 
 import re
 import signal
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from pgctl.agent.fencing.record import RECORD, now_ns, read_record
 from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.units import Seconds
+from tests import process
 from tests.e2e.cluster import Cluster
 from tests.e2e.witness import Witness
 from tests.e2e.writer import Writer, note
@@ -31,6 +33,20 @@ def test_a_crashed_primary_is_back_without_loss(cluster: Cluster) -> None:
     assert witness.overlaps == ()
     if cluster.leader() == leader:
         assert writer.lost() == ()
+
+
+def test_a_stop_by_hand_that_waits_for_a_session_is_forced(cluster: Cluster) -> None:
+    """SIGTERM asks for a smart shutdown: the server takes no new session, and waits for each open one."""
+    leader = cluster.wait_leader()
+    assert cluster.pgctl("edit-config", "--set", "primary_stop_timeout=3", "--force").returncode == 0
+    try:
+        with closing(cluster.connect(leader)):
+            process.send(cluster.server(leader), signal.SIGTERM)
+            cluster.wait("it refuses clients", lambda: not cluster.writable(leader))
+            cluster.wait("it takes writes again", lambda: cluster.writable(leader), 25)
+    finally:
+        cluster.pgctl("edit-config", "--set", "primary_stop_timeout=null", "--force")
+    assert cluster.leader() == leader
 
 
 def test_a_crashed_standby_is_back(cluster: Cluster) -> None:

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import switchover as switchover_actions
 from pgctl.ha.actions import upkeep
 from pgctl.ha.facts import creation as creation_facts
 from pgctl.ha.facts import server as server_facts
@@ -71,7 +70,7 @@ def await_record(view: View) -> Plan:
 
 def stop_alien(view: View) -> Plan:
     """A server that takes writes needs a fence, and this one has no lease: shuts it down."""
-    stop = Stop(mode=StopMode.FAST, timeout=switchover_actions.STOP_WITHIN)
+    stop = Stop(mode=StopMode.FAST, timeout=view.settings.stop_timeout)
     return lead_actions.start(view, stop, _foreign(view), keep_fence=True)
 
 

@@ -33,6 +33,7 @@ from pgctl.ha.types.view import RestartOrder, View
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
+from pgctl.units import show_seconds
 
 SOON = 0.5
 """Seconds until the next look while the agent waits for something that sends no event."""
@@ -236,8 +237,10 @@ def step_down(view: View) -> Plan:
 
 
 def stop_stuck(view: View) -> Plan:
-    """Stops a server immediately that is still starting: it has acknowledged nothing, so nothing is lost."""
+    """Stops the server immediately. One that is still starting has acknowledged nothing, so another member may lead."""
     plan = stop_now(view)
+    if view.server.phase is Phase.STOPPING:
+        return replace(plan, reason=f"it has been stopping for {show_seconds(view.since(view.memory.hung_since))}")
     if view.server.phase not in (Phase.STARTING, Phase.STANDBY):
         return plan
     reason = crash_recovery.why_give_way(view) or view.memory.last_failure

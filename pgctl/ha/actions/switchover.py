@@ -17,8 +17,6 @@ from pgctl.model import lsn
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server_config import StopMode
 
-STOP_WITHIN = 30.0
-"""Seconds for the shutdown: a standby that hangs must not keep the primary from coming back."""
 ASK_AGAIN_AFTER = 0.03
 """Seconds until the members are asked again: enough for them to see the change in the store, and look at their server."""
 LOOK_AFTERWARDS = 0.5
@@ -31,7 +29,7 @@ def step_aside(view: View) -> Plan:
     A leader that was just promoted first writes its timeline into `/history`, so that its successor does not open it again.
     """
     request = view.stored.failover_request or FailoverRequest()
-    timeout, back = view.settings.primary_stop_timeout or STOP_WITHIN, request.restored_to
+    timeout, back = view.settings.stop_timeout, request.restored_to
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, timeout=timeout, keep=bool(back))
     effects = (*upkeep.arm_fence(view), *upkeep.history(view), StartJob(stop))
     # Without a candidate the successor is known only after the shutdown, so the journal names none here.

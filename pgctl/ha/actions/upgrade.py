@@ -4,7 +4,6 @@ from dataclasses import replace
 
 from pgctl.ha import upgrades, way_back
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import switchover as switchover_actions
 from pgctl.ha.actions import timeline_claim, upkeep
 from pgctl.ha.replication import divergence
 from pgctl.ha.replication import upstream as upstreams
@@ -54,7 +53,7 @@ def _announce(view: View) -> Plan:
 
 def _upgrade(view: View) -> Plan:
     """Runs pg_upgrade, and keeps the lease meanwhile."""
-    timeout = view.settings.primary_stop_timeout or switchover_actions.STOP_WITHIN
+    timeout = view.settings.stop_timeout
     job = UpgradeData(timeline=timeline_claim.next_timeline(view), timeout=timeout)
     return replace(lead_actions.start(view, job, keep_fence=True), reason=f"to PostgreSQL {view.stored.upgrade.to}")
 

@@ -32,7 +32,7 @@ def keep(view: View) -> Plan:
     if live_upgrades.done(view, FollowUpgrade) and (found.back_step != Step.FOLLOWING or found.fault):
         return upkeep.add(upkeep.quiet(view), upgrades.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
     if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
-        return lead_actions.start(view, Stop(timeout=live_upgrades.STOP_WITHIN), "it stops, to begin a later timeline")
+        return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return upkeep.add(upkeep.quiet(view), *_drop_slots(view))
     if view.now < view.memory.retry_at:

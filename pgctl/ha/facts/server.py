@@ -158,7 +158,9 @@ def nearly_stopped(view: View) -> bool:
 
 @fact("the server has not answered for too long", "the server has not been silent for too long", show_silence)
 def unresponsive(view: View) -> bool:
-    return view.since(view.memory.hung_since) > max(view.settings.retry_timeout, 5.0)
+    """A server that is stopping takes no new session. After a smart shutdown by hand it may wait for an old one for ever."""
+    limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else max(view.settings.retry_timeout, 5.0)
+    return view.since(view.memory.hung_since) > limit
 
 
 @fact(

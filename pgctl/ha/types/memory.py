@@ -96,6 +96,7 @@ class Memory(NamedTuple):
     retry_at: Instant = Instant(0)
     """No new start, clone, rewind or rebuild before this time."""
     hung_since: Instant | None = None
+    """Since when the server has not answered, or has been stopping."""
     primary_up: bool = False
     """At the last look this member led, and its server was a primary."""
     seen_primary: bool = False

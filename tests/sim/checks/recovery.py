@@ -149,10 +149,14 @@ def _pausing(record: Record, at: float) -> dict[str, bool]:
 
 
 def _stopped(record: Record, member: str, at: float) -> float:
-    """When the job ended that the member had under way at that instant, if it had one; or when it should have."""
-    latest, busy = at + STOPPED_WITHIN, False
+    """When the job ended that the member had under way at that instant, if it had one; or when it, or a slow stop by hand,
+    should have.
+    """
+    latest, busy, slow = at + STOPPED_WITHIN, False, False
     for event in record.events:
         match event:
+            case ActBegan(kind="slow stop", member=name) if name == member and event.at <= at <= event.until:
+                slow = True
             case JobStarted(member=name) if name == member and event.at <= at:
                 busy = True
             case JobEnded(member=name) if name == member and busy and event.at >= at:
@@ -161,7 +165,7 @@ def _stopped(record: Record, member: str, at: float) -> float:
                 busy = False
             case _:
                 pass
-    return latest if busy else at
+    return latest if busy or slow else at
 
 
 def _acts(record: Record, member: str, since: float, until: float) -> bool:
