@@ -212,6 +212,7 @@ class Node:
         server, cluster = agent.shown.server, agent.shown.cluster
         if failover_requests.handover_near(agent.shown) and (now := agent.driver.look()).phase is server.phase:
             server = now  # its positions, which are asked for then
+        tags = agent.shown.host.tags
         return PeerStatus(
             name,
             server.lsn is not None,
@@ -222,7 +223,7 @@ class Node:
             replayed=server.replay_lsn,
             timeline=server.timeline,
             wal_end=recovering.own_end(agent.shown),
-            tags=other.tags._replace(nofailover=True) if crash_recovery.lets_others_lead(agent.shown) else other.tags,
+            tags=tags._replace(nofailover=True) if crash_recovery.lets_others_lead(agent.shown) else tags,
             watchdog_failed=bool(agent.shown.host.watchdog_fault),
             up_to_date=cluster is None or cluster.leader is None,
             identifier=server.system_identifier or "",

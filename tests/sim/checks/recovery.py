@@ -40,12 +40,12 @@ def led_again(record: Record) -> Seen:
 
 def _another(record: Record, event: KeySet, former: str | None) -> bool:
     """Whether there is another one that may take the key: with synchronous replication that is who is listed, and after an
-    upgrade who has copied its data, and follows no other cluster's timeline.
+    upgrade who has copied its data. Neither may follow another cluster's timeline.
     """
     astray = {each.member for each in record.events if isinstance(each, ActBegan) and each.kind == "foreign timeline"}
     if record.mode is Mode.UPGRADE and not upgrades.equipped(record, event.at) - record.nofailover - astray - {former}:
         return False
-    return record.mode not in SYNCHRONOUS or bool({*event.sync.standbys} - record.nofailover - {former})
+    return record.mode not in SYNCHRONOUS or bool({*event.sync.standbys} - record.nofailover - astray - {former})
 
 
 def brought_back(record: Record) -> Seen:
