@@ -22,7 +22,6 @@ from tests.sim.remote_model import Remote
 from tests.sim.world import World
 
 FENCE_MOST = 8.0
-ANOTHER_CLUSTER = "7999999999999999999"
 CALM = 3.0
 POWER_BACK = 8.0
 RECOVERIES = (0.5, 3.0, 10.0, 20.0)
@@ -273,7 +272,7 @@ class Injector:
         node.lose_host()
         server = node.server
         server.empty()
-        server.identifier, server.phase, server.control = ANOTHER_CLUSTER, Phase.DOWN, "shut down"
+        server.identifier, server.phase, server.control = "7999999999999999999", Phase.DOWN, "shut down"
         self._world.note(ForeignData(self._world.now, node.name, True))
         node.boot()
         self._world.at(lasts, lambda: self._take_away(node))
@@ -291,8 +290,10 @@ class Injector:
         return any(line == latest for name, line in held.items() if name not in nofailover)
 
     def _take_away(self, node: Node) -> None:
-        """Removes what "replace data" brought. Data of another major version is left to the agents."""
-        if node.server.identifier == ANOTHER_CLUSTER:
+        """Removes another cluster's data, as an operator would. The data of an upgrade is left to the agents."""
+        cluster = self._admin.read(budget=SOON)
+        ours = (None, cluster.known_identifier, cluster.upgrade.old, cluster.upgrade.new, *node.server.made_of)
+        if cluster.known_identifier and node.server.identifier not in ours:
             node.server.empty()
             self._world.note(ForeignData(self._world.now, node.name, False))
         node.boot()
