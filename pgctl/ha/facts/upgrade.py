@@ -19,9 +19,12 @@ def show_plan(view: View) -> str:
 
 
 def of_this_cluster(view: View) -> bool:
-    """Whether data with another system identifier belong to this cluster, before or after an upgrade."""
-    found = view.stored.upgrade
-    return view.server.system_identifier in (found.old, found.new) or upgrades.made_live(view)
+    """Whether data with another system identifier belong to this cluster, before or after an upgrade.
+
+    A live upgrade that was given up may have made them, and a later plan no longer names this member.
+    """
+    found, server = view.stored.upgrade, view.server
+    return server.system_identifier in (found.old, found.new) or (found.old != "" and server.upgraded_from == found.old)
 
 
 def halfway(view: View) -> bool:
