@@ -66,6 +66,14 @@ def test_no_seed_breaks_an_invariant(start: int) -> None:
 
 
 @pytest.mark.sim
+def test_callbacks_hear_that_a_standby_leader_gives_up_in_its_second_cycle() -> None:
+    acts = (Act(5.0, "pause", "a", 20.0), Act(10.0, "kill agent", LEADER, 0.3), Act(10.5, "promote cluster", "a", 5.0))
+    outcome = run(1, Plan(5.0, "", acts, Mode.STANDBY))
+    assert any("paused.70" in line for line in outcome.story)
+    assert not outcome.violations, shorter(outcome)
+
+
+@pytest.mark.sim
 @pytest.mark.parametrize("mode", LIVE)
 def test_a_seed_replays_exactly(mode: Mode) -> None:
     assert run(7, mode=mode).story == run(7, mode=mode).story

@@ -30,7 +30,7 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
     told = memory.told
     if begun := next((effect for effect in effects if isinstance(effect, RunCallback)), None):  # of `first`
         # For a standby leader the next cycle calls on_role_change too.
-        return (), memory._replace(told=Told(REPLICA if begun.role == STANDBY_LEADER else begun.role, _run(view)))
+        return (), memory._replace(told=Told(begun.role, _run(view), change_due=begun.role == STANDBY_LEADER))
     gives_up = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, gives_up=gives_up)
     if not told.role and (view.cluster is not None or role != REPLICA):
@@ -69,7 +69,7 @@ def _role(view: View, *, gives_up: bool) -> str:
 
 def _action(view: View, told: Told, role: str) -> str:
     """A new role is a change of role, whatever caused it."""
-    if role != told.role:
+    if role != told.role or told.change_due:
         return "on_role_change" if told.role else "on_start"
     return "on_restart" if view.job is not None and isinstance(view.job.job, Restart | CopySlots) else "on_start"
 

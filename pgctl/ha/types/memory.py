@@ -55,6 +55,8 @@ class Told(NamedTuple):
 
     role: str = ""
     server_run: tuple[int, float] | None = None
+    change_due: bool = False
+    """on_role_change is to follow, even if the role stays."""
 
 
 class Memory(NamedTuple):
