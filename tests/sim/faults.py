@@ -251,6 +251,8 @@ class Injector:
         """Somebody restores a backup elsewhere and promotes it; it archives where this cluster does. By settings that were
         made by hand, a standby may follow it.
         """
+        if follower is not None and not self._others_may_lead(follower):
+            follower = None  # the cluster would have no data left to go on with
         taken = 1 + max(*self._world.foreign_timelines, *(node.server.timeline for node in self._nodes.values()), 0)
         self._world.foreign_timelines.add(taken)
         self._world.note(TimelineTaken(self._world.now, taken, follower.name if follower else ""))
