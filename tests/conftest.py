@@ -60,8 +60,8 @@ def pytest_timeout_set_timer(settings):
 
 
 def pytest_xdist_auto_num_workers() -> int:
-    """Much of the time tests wait for servers, so two processors bear four workers."""
-    return (os.cpu_count() or 1) + 2
+    """Much of the time tests wait for servers, so two processors bear three workers."""
+    return (os.cpu_count() or 1) + 1
 
 
 ORDER = ("unit", "scenarios", "laws", "docs", "mutants", "checks", "sim", "chaos", "contract", "e2e")
