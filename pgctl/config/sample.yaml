@@ -166,7 +166,7 @@ bootstrap:
     # check_timeline: false  # refuse candidates on an older timeline than the cluster's
     # max_timelines_history: 0  # lines kept in the history of leaders; 0: all
     # primary_start_timeout: 300  # time a primary has to come up after a crash, or to be promoted, then others lead; 0: none after a crash
-    # primary_stop_timeout: 0  # time to stop, after a checkpoint, before it is forced; 0: 30 s in a switchover, 60 s when the agent ends
+    # primary_stop_timeout: 0  # time to stop, after a checkpoint, before it is forced; 0: 30 s, and 60 s when the agent ends
     # primary_race_backoff: 0  # wait before a race while WAL still arrives
     # synchronous_mode: off  # keep synchronous standbys, and promote only them
     # synchronous_mode_strict: false  # block commits when there is no synchronous standby
