@@ -138,8 +138,7 @@ SEEDS = 12
 @pytest.mark.sim
 @pytest.mark.parametrize(("mutation", "plan", "law"), MUTATIONS)
 def test_a_broken_guard_is_found(mutation: Mutation, plan: Callable[[int], Plan], law: str) -> None:
-    found = {finding.law for seed in range(SEEDS) for finding in run(seed, plan(seed), mutation).violations}
-    assert law in found
+    assert any(finding.law == law for seed in range(SEEDS) for finding in run(seed, plan(seed), mutation).violations)
 
 
 @pytest.mark.sim

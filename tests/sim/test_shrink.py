@@ -41,6 +41,7 @@ def test_only_the_acts_are_left_that_break_the_law() -> None:
 
 
 @pytest.mark.sim
+@pytest.mark.slow
 def test_what_is_printed_plays_the_history_again() -> None:
     found = broken()
     printed = shorter(found)
