@@ -123,6 +123,39 @@ cache_directory() {
     esac
 }
 
+# conda_environment NAME SPEC...: installs packages of conda-forge as NAME in the cache, once, and prints that directory.
+conda_environment() (
+    prefix=$(cache_directory)/$1
+    shift
+    if [ ! -e "$prefix/installed" ]; then
+        command -v micromamba >/dev/null ||
+            fail "$* comes from conda-forge, and there is no micromamba" "Put micromamba into PATH, then try again."
+        say "installing $* from conda-forge"
+        umask 022
+        rm -rf "$prefix"
+        # Copies, for the packages' files may be group-writable, and an agent runs no such binaries.
+        micromamba create -q -y --always-copy --override-channels -c conda-forge -p "$prefix" "$@" </dev/null >&2 ||
+            fail "micromamba could not install $*" "Its reason stands above."
+        chmod -R go-w "$prefix"
+        : >"$prefix/installed"
+    fi
+    echo "$prefix"
+)
+
+# Where the tests find major versions side by side, as MAJOR/bin: an agent looks for a later one beside its own.
+postgresql_versions() { echo "$(cache_directory)/postgresql"; }
+
+# A later major version, to upgrade to and for what older ones lack. Prints the directory of its binaries.
+need_later_postgresql() (
+    own=$(dirname "$(realpath "$(postgresql_directory)/initdb")")
+    major=$("$own/initdb" --version | sed 's/^[^0-9]*\([0-9]*\).*/\1/')
+    later=$((major < 17 ? 17 : 18))
+    [ "$major" -lt "$later" ] || exit
+    prefix=$(conda_environment "postgresql/$later" "postgresql=$later") || exit
+    if [ "$(realpath "$(postgresql_versions)/$major")" != "${own%/*}" ]; then ln -sfnT "${own%/*}" "$(postgresql_versions)/$major"; fi
+    echo "$prefix/bin"
+)
+
 need_consul() { command -v consul >/dev/null || scripts/unpack.sh bullseye consul usr/bin/consul >/dev/null; }
 
 # A newer one beside it, for the tests of the stores: the oldest and the newest that can be had.

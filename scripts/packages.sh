@@ -13,6 +13,7 @@ cd "$(dirname "$0")/.."
 # Each in a shell of its own: one that fails has said why.
 failed=
 (need_postgresql) || failed=1
+later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_etcd) || failed=1
 (need_newer_etcd >/dev/null) || say "going on without a newer etcd"
 (need_consul) || say "going on without Consul"
@@ -40,6 +41,7 @@ PATH=$PATH:$(cache_directory):/usr/sbin
 zookeeper=
 ! has_zookeeper || zookeeper=/usr/share/java/zookeeper.jar
 tell PostgreSQL "$(postgresql_directory)" 'apt-get install postgresql'
+tell 'a later one' "$later" 'make services, with micromamba in PATH'
 tell etcd "$(command -v etcd || true)" 'apt-get install etcd-server'
 tell 'a newer etcd' "$(command -v etcd-3.5 || true)" 'scripts/unpack.sh trixie etcd-server usr/bin/etcd etcd-3.5'
 tell Consul "$(command -v consul || true)" 'scripts/unpack.sh bullseye consul usr/bin/consul, or put the program into PATH'

@@ -19,7 +19,6 @@ from tests.contract import services, services_kubernetes
 from tests.versions import later_version
 
 TESTS = Path(__file__).parent
-pytest_plugins = ["tests.again"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -143,27 +142,27 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture(scope="session")
 def newest_bindir() -> Path:
-    """The programs of the newest PostgreSQL here."""
+    """The binaries of the newest PostgreSQL here."""
     found = _servers("")
     if not found:
         pytest.skip("needs a PostgreSQL, and there is none on this host")
-    return found[max(found)]
+    return found[max(found)].resolve()
 
 
 @pytest.fixture
-def pg_bindir(request: pytest.FixtureRequest) -> Path:
-    """The programs of the newest PostgreSQL here that fits the test's `pg` marker, if it has one."""
+def bin_dir(request: pytest.FixtureRequest) -> Path:
+    """The binaries of the first PostgreSQL that fits the test's `pg` marker, by a path with later ones beside it."""
     marker = request.node.get_closest_marker("pg")
     found = _servers(marker.args[0] if marker else "")
     if not found:
         pytest.skip("needs a PostgreSQL, and there is none on this host")
-    return found[max(found)]
+    return next(iter(found.values()))
 
 
 @pytest.fixture
-def bin_dir(pg_bindir: Path) -> Path:
-    """As it was named: what it links to may have no other version beside it."""
-    return Path(os.environ.get("PGCTL_PG_BINDIR") or pg_bindir)
+def pg_bindir(bin_dir: Path) -> Path:
+    """The same without links."""
+    return bin_dir.resolve()
 
 
 @pytest.fixture
@@ -198,20 +197,22 @@ def _servers(spec: str) -> dict[int, Path]:
 
 @cache
 def _installed() -> dict[int, Path]:
-    """By major version. PATH comes first, then where Debian's and the project's own packages put them."""
-    places = [Path(each) for each in os.environ.get("PATH", "").split(os.pathsep)]
-    places += [*Path("/usr/lib/postgresql").glob("*/bin"), *Path("/usr").glob("pgsql-*/bin")]
+    """By major version. The one in PATH comes first, then those of `make services` and of packages, the oldest first."""
     if named := os.environ.get("PGCTL_PG_BINDIR"):
-        places = [Path(named)]
-    found: dict[int, Path] = {}
-    for place in places:
-        # A link in PATH leads to where all the programs are.
-        program = (place / "postgres").resolve()
-        if os.access(program, os.X_OK):
-            said = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
-            if version := re.search(r"\(PostgreSQL\) (\d+)", said):
-                found.setdefault(int(version[1]), program.parent)
-    return found
+        return {_major(Path(named)): Path(named)}
+    in_path = [Path(found).resolve().parent] if (found := shutil.which("postgres")) else []
+    beside = sorted(Path(versions).glob("*/bin")) if (versions := os.environ.get("PGCTL_PG_VERSIONS")) else []
+    packaged = sorted([*Path("/usr/lib/postgresql").glob("*/bin"), *Path("/usr").glob("pgsql-*/bin")])
+    by_major: dict[int, Path] = {}
+    for place in (*in_path, *beside, *packaged):
+        if os.access(place / "postgres", os.X_OK):
+            by_major.setdefault(_major(place), next((link for link in beside if link.samefile(place)), place))
+    return by_major
+
+
+def _major(place: Path) -> int:
+    said = subprocess.run([place / "postgres", "--version"], capture_output=True, text=True, check=True).stdout
+    return int(re.findall(r"\(PostgreSQL\) (\d+)", said)[0])
 
 
 _COMPARE: dict[str, Callable[[int, int], bool]] = {
