@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import CommandOutput, Format
@@ -232,10 +232,20 @@ class CommandContext:
 
     # --- output -------------------------------------------------------------------------------------------------------
 
+    @property
+    def message_stream(self) -> TextIO:
+        """Where progress and explanations go: to stdout in the pretty format, else to stderr."""
+        return sys.stdout if self.output_format is Format.PRETTY else sys.stderr
+
     def print_message(self, *lines: str) -> None:
-        """Prints progress and explanations: to stdout in the pretty format, else to stderr."""
+        """Prints progress and explanations, with their control characters escaped."""
         for line in () if self.quiet else lines:
-            messages.write_lines(sys.stdout if self.output_format is Format.PRETTY else sys.stderr, line)
+            messages.write_lines(self.message_stream, line)
+
+    def print_tables(self, output: CommandOutput) -> None:
+        """Prints tables as part of an explanation, such as the cluster before a question."""
+        stream = self.message_stream
+        messages.write(stream, "" if self.quiet else formats.format_output(output, Format.PRETTY, colours=stream.isatty()))
 
     def print_progress(self, member: str, text: str) -> None:
         """Prints a member's progress if it has changed."""

@@ -6,7 +6,7 @@ No other module knows these words. The commands, their exit codes, JSON and YAML
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, TextIO
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages, prompt
@@ -45,10 +45,15 @@ class PatronictlContext(CommandContext):
         self._command, self._parameters = command, parameters
         return parameters
 
+    @property
+    def message_stream(self) -> TextIO:
+        """Always stderr, because stdout holds only the result."""
+        return sys.stderr
+
     def print_message(self, *lines: str) -> None:
-        """Prints to stderr, because stdout holds only the result."""
+        """Prints without wrapping lines."""
         for line in () if self.quiet else lines:
-            messages.write(sys.stderr, escape_lines(line) + "\n")
+            messages.write(self.message_stream, escape_lines(line) + "\n")
 
     def print_output(self, output: CommandOutput) -> ExitCode:
         if self.output_format is Format.PRETTY and self._command in ANSWERS and not self._parameters.get("dry_run"):
@@ -106,7 +111,7 @@ def _of_members(done: str, *, action: str, scheduled: str = "", already: str = "
     def answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
         for result in output.value:
             member, status = result["member"], result.get("status")
-            lines = {"done": done, "started": done, "scheduled": scheduled, "already so": already}
+            lines = {"done": done, "scheduled": scheduled, "already so": already}
             if line := lines.get(result["result"]):
                 yield line.format(member)
             elif status == 409:

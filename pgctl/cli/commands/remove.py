@@ -25,7 +25,7 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
     """
     found = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
-        context.print_message(cluster_view.text(found))
+        context.print_tables(cluster_view.render((found,)))
     check_names(found, *(_ask_names(found) if confirm is None else (confirm, confirm_leader)))
     context.sent_requests.append(f"removal of {found.scope}")
     count = context.store(found.scope).remove_cluster(budget=context.budget())

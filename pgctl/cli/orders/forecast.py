@@ -30,7 +30,8 @@ def render(scope: str, forecast: Forecast) -> CommandOutput:
 
 def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str) -> None:
     """Shows the cluster and the steps, and asks. Raises Declined, and UsageError when there is no answer to read."""
-    context.print_message(cluster_view.text(cluster), *steps)
+    context.print_tables(cluster_view.render((cluster,)))
+    context.print_message(*steps)
     prompt.confirm(question)
 
 

@@ -176,25 +176,25 @@ def single_result(line: str, value: Mapping[str, object], code: ExitCode = ExitC
     return CommandOutput((), table, value, (line,), code) if code else CommandOutput((line,), table, value)
 
 
-def format_output(output: CommandOutput, output_format: Format) -> str:
-    """Returns the text for stdout, which is empty or ends with a newline."""
+def format_output(output: CommandOutput, output_format: Format, *, colours: bool = True) -> str:
+    """Returns the text for stdout, which is empty or ends with a newline. Users' text in it is escaped already."""
     if output_format is Format.TSV:
         return to_tsv(output.rows) if output.rows is not None else ""
     if output_format is Format.JSON:
         return escape_json(json.dumps(output.value, ensure_ascii=False, default=json_values.plain)) + "\n"
     if output_format is Format.YAML:
         return to_yaml(output.value)
-    return "".join(_block(block) for block in output.pretty)
+    return "".join(_block(block, colours) for block in output.pretty)
 
 
-def _block(block: Table | str) -> str:
+def _block(block: Table | str, colours: bool) -> str:
     """Formats a table or a line to fit the terminal."""
     block = escape(block) if isinstance(block, str) else block
     if width := terminal_width():
         block = messages.wrap_line(block, width) if isinstance(block, str) else fit(block, width)
     if isinstance(block, str):
         return f"{block}\n"
-    coloured = width and messages.redraws() and not load.environment().get("NO_COLOR")  # see no-color.org
+    coloured = colours and width and messages.redraws() and not load.environment().get("NO_COLOR")  # see no-color.org
     return highlight(draw(block)) if coloured else draw(block)
 
 
