@@ -48,8 +48,8 @@ def reinit(
             member for member, result in zip(members, results, strict=True) if result.outcome in member_orders.SUCCESSFUL
         ]
         final = member_orders.follow(context, started, lambda now, told: compare(before[now.name], now, told))
-        results = [final.get(result.member, result) for result in results]
-    return context.print_output(member_orders.render(results))
+        return context.print_output(member_orders.render([final.get(result.member, result) for result in results]))
+    return context.print_output(member_orders.render(results)._replace(pretty=tuple(map(_describe_request, results))))
 
 
 def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]:
@@ -66,12 +66,16 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
 
 
 def explain_result(result: MemberResult) -> MemberResult:
-    """Reports an accepted order as started, because the copy may still fail."""
-    if result.outcome is RequestOutcome.DONE:
-        return MemberResult(result.member, RequestOutcome.STARTED, "--wait tells how it ends", result.status)
+    """Reports a busy member as a refusal, with the option that overrides it."""
     if result.outcome is RequestOutcome.FAILED and result.text.endswith("already in progress"):
         return MemberResult(result.member, RequestOutcome.REFUSED, f"{result.text}; --force cancels it", result.status)
     return result
+
+
+def _describe_request(result: MemberResult) -> str:
+    """Tells people that the clone has only started, as it may still fail. For programs the request is `done`."""
+    accepted = result.outcome is RequestOutcome.DONE
+    return f"{result.member}: started (--wait tells how it ends)" if accepted else member_orders.describe(result)
 
 
 def compare(before: PeerStatus, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
