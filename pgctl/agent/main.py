@@ -17,7 +17,7 @@ from pgctl import __version__
 from pgctl.agent.system import init, logs
 from pgctl.agent.wiring import Agent, store_section
 from pgctl.clock import SystemClock
-from pgctl.config import check, check_access, load, local, machine, sample
+from pgctl.config import check, check_access, load, local, machine, sample, table
 from pgctl.config.reader import Fault
 from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
@@ -136,8 +136,11 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
     except ConfigError as error:
         yield Fault("log", f"{error.message}: {error.detail}" if error.detail else error.message)
     section = store_section(configuration)
+    missing = [path for path in table.named_files(section.options) if not os.access(os.path.expanduser(path), os.R_OK)]
     try:
-        if section.kind != "sqlite" or os.path.exists(str(section.options.get("path"))):
+        if missing and section.kind != "sqlite":  # whose file the first agent creates
+            yield Fault(section.kind, f"was not tried, because {missing[0]} cannot be read yet", error=False)
+        elif not missing:
             with closing(factory.open_store(section, SystemClock())) as store:
                 store.snapshot(budget=_STORE_TRIAL)
     except StoreUnreachable as error:

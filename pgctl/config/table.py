@@ -4,6 +4,7 @@
 settings need them too.
 """
 
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from pgctl.model.values import postgresql_section
@@ -137,3 +138,17 @@ TABLE: tuple[ConfigKey, ...] = (
     *_keys("pgctl", text="run_dir"),
 )
 OLDER_VARIABLES = {"LOGLEVEL": "log.level", "LOGFORMAT": "log.format", "LOG_DATEFMT": "log.dateformat"}
+
+_FILES = frozenset({
+    "cacert", "cert", "key", "cafile", "certfile", "keyfile", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir",
+    "path", "kubeconfig", "dir", "bin_dir", "data_dir", "config_dir", "run_dir",
+})  # fmt: skip
+
+
+def named_files(section: object) -> Iterator[str]:
+    """Yields the paths of the files and directories that a section names, at any depth."""
+    for key, value in section.items() if isinstance(section, Mapping) else ():
+        if key in _FILES and value and isinstance(value, str):
+            yield from filter(None, value.split(":")) if key == "kubeconfig" else (value,)
+        else:
+            yield from named_files(value)
