@@ -31,6 +31,8 @@ _PLATFORM = {
     "KUBECONFIG": "kubeconfig",
 }
 """Variable → option of the section `kubernetes`."""
+_ACCOUNTS = {"restapi": ("authentication", "operator", "reader"), "ctl": ("authentication",)}
+"""Section → its accounts. They survive a repetition of the section, which would otherwise leave the REST API open."""
 _FOR_PEOPLE = ("EDITOR", "VISUAL", "PAGER", "HOME", "SHELL", "TERM", "COLUMNS", "LINES", "NO_COLOR", "TZ", "LOGLEVEL")
 
 
@@ -188,10 +190,15 @@ def _mapping(text: str, source: str, faults: list[Fault]) -> dict[str, Any]:
         raise ConfigError(f"{source} is not valid YAML", detail=str(error)) from error
     if not isinstance(value, dict):
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
-    for place, (first, again) in repeated:
-        message = f"occurs twice in {source}, in lines {first} and {again}: where they differ, the last one wins"
-        faults.append(Fault(place, message, error=False))
-    return {str(key): _with_account(inner) if key in ("restapi", "ctl") else inner for key, inner in value.items()}
+    sections = {str(key): _with_account(inner) if key in _ACCOUNTS else inner for key, inner in value.items()}
+    for each in repeated:
+        more = ", except for accounts that it lacks" if each.place in _ACCOUNTS else ""
+        faults.append(Fault(each.place, each.warning(source) + more, error=False))
+    for place, _, dropped in reversed(repeated):
+        earlier, last = _with_account(dropped), sections.get(place)
+        if place in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
+            sections[place] = last | {key: earlier[key] for key in _ACCOUNTS[place] if key in earlier and key not in last}
+    return sections
 
 
 def _with_account(section: Any) -> Any:

@@ -5,6 +5,7 @@
 - A repeated key is reported. PyYAML would silently drop the first value.
 """
 
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import yaml
@@ -22,6 +23,12 @@ class Repeated(NamedTuple):
 
     place: str
     lines: tuple[int, int]
+    dropped: Any
+    """The earlier value, which has no effect."""
+
+    def warning(self, source: str) -> str:
+        """The sentence that follows `place`."""
+        return f"occurs twice in {source}, in lines {self.lines[0]} and {self.lines[1]}: the last one wins"
 
 
 class _Refused(ValueError):
@@ -35,8 +42,7 @@ class _Refused(ValueError):
 def load(text: str, repeated: list[Repeated] | None = None) -> Any:
     """Parses the text. Raises ValueError with the line and the column.
 
-    A repeated key is an error, unless `repeated` is given. Then it is added to that list: two mappings are merged, and of
-    other values the last wins.
+    Of a repeated key the last value wins, as in Patroni. Each repetition is added to `repeated`.
     """
     try:
         _check_depth(text)
@@ -45,7 +51,9 @@ def load(text: str, repeated: list[Repeated] | None = None) -> Any:
             return None
         if _size(node, {}) > len(text) + _LARGEST:
             raise _Refused(f"its aliases stand for more than {_LARGEST} letters")
-        _join_repeated(node, "", repeated, set())
+        found = list(_repeated(node, "", set()))  # first, because constructing a node expands its `<<`
+        if repeated is not None:
+            repeated += [each._replace(dropped=_LOADER("").construct_document(each.dropped)) for each in found]
         return _LOADER("").construct_document(node)
     except (yaml.YAMLError, ValueError) as error:
         raise ValueError(text_files.explain_yaml(error, text)) from error
@@ -74,27 +82,21 @@ def _size(node: Any, sizes: dict[Any, int]) -> int:
     return sizes[node]
 
 
-def _join_repeated(node: Any, place: str, repeated: list[Repeated] | None, seen: set[Any]) -> None:
-    """Merges or refuses repeated keys, in this node and below it."""
+def _repeated(node: Any, place: str, seen: set[Any]) -> Iterator[Repeated]:
+    """Yields the repeated keys in this node and below it. `dropped` is still a node."""
     if node in seen or node.id == "scalar":
         return
     seen.add(node)
     if node.id == "sequence":
         for item in node.value:
-            _join_repeated(item, place, repeated, seen)
+            yield from _repeated(item, place, seen)
         return
     pairs: dict[Any, tuple[Any, Any]] = {}
     for key, value in node.value:
         name = (key.tag, key.value) if key.id == "scalar" and key.value != "<<" else key
         if name in pairs:
-            before, first = pairs[name]
-            lines = before.start_mark.line + 1, key.start_mark.line + 1
-            if repeated is None:
-                raise _Refused(f'"{key.value}" occurs twice, first in line {lines[0]}', key.start_mark)
-            repeated.append(Repeated(f"{place}{key.value}", lines))
-            if first.id == value.id == "mapping":
-                value = type(value)(value.tag, [*first.value, *value.value], value.start_mark)
+            before, dropped = pairs[name]
+            yield Repeated(f"{place}{key.value}", (before.start_mark.line + 1, key.start_mark.line + 1), dropped)
         pairs[name] = key, value
-    node.value = list(pairs.values())
-    for key, value in node.value:
-        _join_repeated(value, f"{place}{key.value}.", repeated, seen)
+    for key, value in pairs.values():
+        yield from _repeated(value, f"{place}{key.value}.", seen)

@@ -24,18 +24,20 @@ from pgctl.model.values import merge, parameter_names, postgresql_section
 _PARAMETERS = ("postgresql", "parameters")
 
 
-def document(text: str, source: str) -> dict[str, object]:
-    """Parses a YAML mapping. Raises ConfigError."""
-    value = parse(text, source)
+def document(context: CommandContext, text: str, source: str) -> dict[str, object]:
+    """Parses a YAML mapping, and warns of repeated keys. Raises ConfigError."""
+    repeated: list[yaml_text.Repeated] = []
+    value = parse(text, source, repeated)
+    context.warn(*(f"{each.place} {each.warning(source)}" for each in repeated))
     if not isinstance(value, Mapping):
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
     return {str(key): inner for key, inner in value.items()}
 
 
-def parse(text: str, source: str) -> Any:
+def parse(text: str, source: str, repeated: list[yaml_text.Repeated] | None = None) -> Any:
     """Parses any YAML value. Raises ConfigError with the line and the column."""
     try:
-        return yaml_text.load(text)
+        return yaml_text.load(text, repeated)
     except ValueError as error:
         raise ConfigError(f"{source} is not valid YAML", detail=str(error)) from error
 
@@ -119,13 +121,14 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     Without --set, --pg, --apply or --replace they are opened in $EDITOR. For example:
     `pgctl edit-config --set loop_wait=5 --pg work_mem=8MB`.
     """
+    edits |= {name: _read_document(context, edits[name]) if edits[name] else None for name in ("replace", "apply")}
     found = context.read_cluster(cluster)
-    if found.config is None and not edits["replace"]:
+    if found.config is None and edits["replace"] is None:
         raise PgctlError(f"{found.scope} has no settings in the store", hint="Write them all with --replace FILE.")
     stored = found.config or {}
-    text = None if any(edits.values()) else _open_editor(stored)
+    text = _open_editor(stored) if all(edit in (None, ()) for edit in edits.values()) else None
     try:
-        changed = apply_edits(stored, **edits) if text is None else document(text, "the edited text")
+        changed = apply_edits(stored, **edits) if text is None else document(context, text, "the edited text")
         return _store(context, found, settings.plain_numbers(changed), quiet, force)
     except PgctlError as error:
         if text is not None:
@@ -153,13 +156,13 @@ def apply_edits(
     stored: Mapping[str, object],
     assignments: Sequence[str],
     parameters: Sequence[str],
-    apply: str | None,
-    replace: str | None,
+    apply: Mapping[str, object] | None,
+    replace: Mapping[str, object] | None,
 ) -> dict[str, object]:
-    """Applies the edits in this order: replace, apply, set, parameters. Raises ConfigError, and PgctlError for files."""
-    changed = _read_document(replace) if replace else dict(stored)
+    """Applies the edits in this order: replace, apply, set, parameters. Raises ConfigError, UsageError."""
+    changed = dict(stored if replace is None else replace)
     if apply:
-        changed = merge.patch_settings(changed, _read_document(apply))[0]
+        changed = merge.patch_settings(changed, apply)[0]
     for assignment in assignments:
         changed = assign(changed, assignment)
     for assignment in parameters:
@@ -169,9 +172,9 @@ def apply_edits(
     return changed
 
 
-def _read_document(path: str) -> dict[str, object]:
+def _read_document(context: CommandContext, path: str) -> dict[str, object]:
     text = options.read_file(path, limit=_LONGEST_TEXT)
-    return document(text, "stdin" if path == "-" else path)
+    return document(context, text, "stdin" if path == "-" else path)
 
 
 def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, object], quiet: bool, force: bool) -> ExitCode:

@@ -91,6 +91,6 @@ def _mapping(value: object, path: str) -> Section:
 def _yaml(path: str) -> object:
     """Parses a file. An empty file, which kubectl may create, gives an empty document."""
     try:
-        return yaml_text.load(text_of(path), []) or {}
+        return yaml_text.load(text_of(path)) or {}
     except ValueError as error:
         raise ConfigError(f"{path} is not valid YAML") from error

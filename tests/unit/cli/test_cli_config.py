@@ -223,3 +223,12 @@ def test_that_nobody_checked_the_parameters_is_said(prod: FakeCluster) -> None:
         unchecked = prod.run("edit-config", "-p", f"work_mem={answer[0]}MB", "--force").stderr
         assert "did not check" in unchecked and why in unchecked
     assert "did not check" not in prod.run("edit-config", "-s", "ttl=60", "--force").stderr
+
+
+@pytest.mark.parametrize("option", ["--apply", "--replace"])
+def test_of_a_repeated_key_the_last_one_is_stored_with_a_warning(prod: FakeCluster, option: str) -> None:
+    text = "postgresql:\n  parameters: {synchronous_commit: 'off'}\n  parameters: {work_mem: 8MB}\n"
+    result = prod.run("edit-config", option, "-", "--force", input=text)
+    assert result.exit_code == 0, result.stderr
+    assert prod.get("config")["postgresql"] == {"parameters": {"work_mem": "8MB"}}
+    assert "warning: postgresql.parameters occurs twice in stdin, in lines 2 and 3: the last one wins" in result.stderr

@@ -100,20 +100,32 @@ def test_the_older_form_of_an_account_counts(tmp_path: Path, section: str) -> No
         local.read(path, {})
 
 
-def test_of_a_section_that_stands_twice_nothing_is_lost_and_it_is_named(tmp_path: Path) -> None:
-    text = f"""{SMALL}restapi:
-  listen: 127.0.0.1:8007
-  authentication: {{username: admin, password: secret}}
-restapi:
-  listen: 127.0.0.1:8008
-"""
-    found = local.read(written(tmp_path / "x.yml", text), {})
-    assert (found.rest.administrator.username, found.rest.listen_port) == ("admin", 8008)
-    assert [warning.split(",")[0] for warning in found.warnings] == [
-        f"restapi occurs twice in {tmp_path}/x.yml",
-        f"restapi.listen occurs twice in {tmp_path}/x.yml",
+def test_of_a_section_that_occurs_twice_the_last_one_wins_with_a_warning(tmp_path: Path) -> None:
+    twice = "  parameters: {synchronous_commit: 'off'}\n  parameters: {work_mem: 8MB}\n"
+    path = written(tmp_path / "x.yml", f"postgresql:\n{twice}tags: {{nofailover: true}}\ntags: {{}}\n")
+    document, _, faults = load.document(path, {})
+    assert document == {"postgresql": {"parameters": {"work_mem": "8MB"}}, "tags": {}}
+    assert sorted((fault.place, fault.message, fault.error) for fault in faults) == [
+        ("postgresql.parameters", f"occurs twice in {path}, in lines 2 and 3: the last one wins", False),
+        ("tags", f"occurs twice in {path}, in lines 4 and 5: the last one wins", False),
     ]
-    assert "in lines 5 and 8" in found.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "administrator"),
+    [
+        ("authentication: {username: admin, password: p}", "", "admin"),
+        ("auth: 'admin:p'", "", "admin"),
+        ("authentication: {username: admin, password: p}", "auth: 'other:q'", "other"),
+        ("auth: 'admin:p'", "authentication: {username: other, password: q}", "other"),
+    ],
+)
+def test_a_repeated_section_does_not_open_the_api(tmp_path: Path, first: str, last: str, administrator: str) -> None:
+    reader = "reader: {username: prometheus, password: r}"
+    sections = f"restapi: {{certfile: /gone, {reader}, {first}}}\nrestapi: {{}}\n"
+    found = local.read(written(tmp_path / "x.yml", f"{SMALL}{sections}restapi: {{listen: '127.0.0.1:8008', {last}}}\n"), {})
+    assert (found.rest.administrator.username, found.rest.reader.username) == (administrator, "prometheus")
+    assert not found.rest.certfile and "except for accounts" in found.warnings[0]
 
 
 def test_a_file_that_anybody_may_write_is_refused_and_one_with_passwords_is_its_owners(tmp_path: Path) -> None:
