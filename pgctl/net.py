@@ -10,7 +10,6 @@ The client repeats no request, follows no redirect, asks for no compression, and
 import base64
 import json
 import logging
-import os
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Mapping
@@ -23,6 +22,7 @@ from urllib.parse import unquote, urlsplit
 from urllib3 import BaseHTTPResponse, PoolManager
 from urllib3.exceptions import HTTPError, ReadTimeoutError
 
+from pgctl import linux
 from pgctl.clock import Clock, SystemClock
 from pgctl.errors import CertificateRefused, ConfigError, NoReply, NotSent
 from pgctl.http_connection import Exchange, new_pools
@@ -63,7 +63,7 @@ class Tls:
             if self.cert:
                 context.load_cert_chain(self.cert, self.key or None, lambda: self.key_password)
             if self.cert_text:
-                with open(os.memfd_create("certificate"), "wb") as file:  # OpenSSL takes a key from a file only
+                with open(linux.memfd_create("certificate"), "wb") as file:  # OpenSSL takes a key from a file only
                     file.write(self.cert_text.encode())
                     file.flush()
                     context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

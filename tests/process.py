@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from pgctl import linux
 from pgctl.clock import Clock
 from pgctl.units import Instant
 
@@ -36,7 +37,7 @@ def alive(process: Process) -> bool:
 def open_fd(process: Process) -> int | None:
     """A descriptor that becomes readable when the process ends; None when it has. The caller closes it."""
     try:
-        descriptor = os.pidfd_open(process.pid)
+        descriptor = linux.pidfd_open(process.pid)
     except OSError:
         return None
     if alive(process):
@@ -51,7 +52,7 @@ def send(process: Process, number: signal.Signals) -> bool:
     if descriptor is None:
         return False
     try:
-        signal.pidfd_send_signal(descriptor, number)
+        linux.pidfd_send_signal(descriptor, number)
     except ProcessLookupError:
         return False
     finally:

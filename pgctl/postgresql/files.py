@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
+from pgctl import linux
 from pgctl.errors import ServerError, explained
 from pgctl.model.server import DiskRoom
 from pgctl.units import Wall
@@ -93,7 +94,7 @@ def memory_file(text: str) -> Iterator[Path]:
     It exists only in memory and inside the block, so a killed agent leaves nothing behind.
     """
     with explained("could not make a file in memory"):
-        fd = os.memfd_create("pgctl", os.MFD_CLOEXEC)
+        fd = linux.memfd_create("pgctl")
     try:
         os.fchmod(fd, 0o600)
         with open(fd, "w", encoding="utf-8", errors="surrogateescape", closefd=False) as out:

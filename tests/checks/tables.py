@@ -58,6 +58,11 @@ RESTRICTED = (
         "a kubeconfig may name a program for logging in, and a host is set up by programs of its own",
     ),
     Restricted(
+        ("os.pidfd_open", "signal.pidfd_send_signal", "_signal.pidfd_send_signal", "os.memfd_create", "os.copy_file_range"),
+        ("linux.py",),
+        "a Python that was built for an old C library lacks them",
+    ),
+    Restricted(
         ("os.environ", "os.environb", "os.getenv", "os.putenv", "os.unsetenv"),
         ("config/load.py", "dcs/kubernetes/exec_plugin.py"),
         "the environment is read in one place; the program of a kubeconfig gets all of it, but for what is pgctl's",
@@ -186,6 +191,7 @@ HIDDEN_IMPORTS = {
     "agent/main.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "postgresql/server/jobs.py": "most agents never upgrade, and would keep what a live upgrade needs in memory",
     "postgresql/server/running.py": "the same",
+    "linux.py": "the fence would keep ctypes in memory, which few Pythons need",
     "spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",
     "agent/system/logs.py": "a file that rotates brings a queue and pickle with it, and most agents log to standard error",
     "cli/output/formats.py": "a formatter is imported when its format is asked for, and only a terminal has a width",

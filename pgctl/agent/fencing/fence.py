@@ -169,7 +169,7 @@ class Fence:
             (os.POSIX_SPAWN_OPEN, 2, log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600),
         ]
         try:
-            self._child = os.posix_spawn(sys.executable, command, {}, file_actions=files, setsid=True)
+            self._child = os.posix_spawn(sys.executable, command, {}, file_actions=files)
         except OSError as error:
             raise ServerError("could not start the fence process", detail=str(error)) from error
         finally:

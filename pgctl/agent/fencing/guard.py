@@ -29,8 +29,8 @@ again before it acts, and at least once a second. A disarmed fence sleeps longer
 * SIGINT, SIGHUP and SIGTERM are ignored: a closed terminal or a stopped service unit must not end the fence. A fence of an
   older version, which does not expect SIGCONT, ignores that too.
 
-`process` is the fence's main program. To stay small, this module imports only `record`, `signals` and `disk_record` of
-pgctl, and little else. That is why it names signals by number and uses no dataclasses.
+`process` is the fence's main program. To stay small, this module imports only `record`, `signals`, `disk_record` and
+`linux` of pgctl, and little else. That is why it names signals by number and uses no dataclasses.
 """
 
 import _signal  # type: ignore[import-not-found]  # the signal module costs a megabyte for its enums
@@ -38,6 +38,7 @@ import fcntl
 import os
 import select
 
+from pgctl import linux
 from pgctl.agent.fencing.record import (
     LOCK,
     RECORD,
@@ -192,7 +193,7 @@ class Agent:
             self.let_go()
         if self.handle < 0 and record.agent_pid:
             try:
-                self.handle, self.named = os.pidfd_open(record.agent_pid), named
+                self.handle, self.named = linux.pidfd_open(record.agent_pid), named
             except OSError:
                 return False
             self.waiter.register(self.handle, select.POLLIN)
@@ -280,6 +281,8 @@ def main(arguments: list[str]) -> int:
     """Takes the lock, reports on standard output that it is ready, and guards. Returns 3 if another fence has the lock."""
     run_dir, data_dir = arguments
     os.chdir("/")
+    if os.getpgrp() != os.getpid():  # leaves the agent's session; not every Python's posix_spawn can do that
+        os.setsid()
     for number in (1, SIGINT, 15):
         _signal.signal(number, _signal.SIG_IGN)
     lock = os.open(f"{run_dir}/{LOCK}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

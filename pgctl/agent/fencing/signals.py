@@ -3,13 +3,14 @@
 Law: a signal reaches the intended process or none. Pids are reused, so it goes through a pidfd, and a known start time
 is compared after the pidfd was opened.
 
-The fence process imports this module, so it imports nothing of pgctl and little else.
+The fence process imports this module, so it imports little.
 """
 
-import _signal  # type: ignore[import-not-found]  # the signal module costs a megabyte for its enums
 import os
 import select
 import time
+
+from pgctl import linux
 
 SIGINT, SIGQUIT, SIGKILL, SIGCONT, SIGSTOP = 2, 3, 9, 18, 19
 
@@ -94,13 +95,13 @@ def _is_server(exe: str, program: str) -> bool:
 def send(pid: int, number: int, start: int = 0) -> bool:
     """Signals a process; with `start` only if it started then. False when it is gone or may not be signalled."""
     try:
-        handle = os.pidfd_open(pid)
+        handle = linux.pidfd_open(pid)
     except OSError:
         return False
     try:
         if start and started(pid) != start:
             return False
-        _signal.pidfd_send_signal(handle, number)
+        linux.pidfd_send_signal(handle, number)
         return True
     except OSError as error:
         say(f"could not send signal {number} to process {pid}: {error.strerror}")
@@ -112,7 +113,7 @@ def send(pid: int, number: int, start: int = 0) -> bool:
 def wait_gone(pid: int, longest: int) -> bool:
     """Waits until a process has ended, at most `longest` nanoseconds."""
     try:
-        handle = os.pidfd_open(pid)
+        handle = linux.pidfd_open(pid)
     except OSError:
         return True
     waiter = select.poll()

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from pgctl import linux
 from pgctl.clock import Clock
 from pgctl.errors import ServerError
 from pgctl.model.server import ControlData, Postmaster
@@ -205,7 +206,7 @@ def exited(fd: int, milliseconds: float) -> bool:
 
 def _send(fd: int, number: signal.Signals) -> None:
     with suppress(ProcessLookupError):
-        signal.pidfd_send_signal(fd, number)
+        linux.pidfd_send_signal(fd, number)
 
 
 def send(postmaster: Postmaster | None, number: signal.Signals) -> None:
@@ -348,5 +349,5 @@ def _pidfds(pids: Iterable[int]) -> list[int]:
     fds = []
     for pid in pids:
         with suppress(OSError):
-            fds.append(os.pidfd_open(pid))
+            fds.append(linux.pidfd_open(pid))
     return fds

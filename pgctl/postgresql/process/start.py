@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from pgctl import linux
 from pgctl.errors import ServerError, StillEnding
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files, run
@@ -119,7 +120,7 @@ def ready(
     pid.
     """
     try:
-        fd = os.pidfd_open(pid)
+        fd = linux.pidfd_open(pid)
     except OSError:
         return False
     awaited = ("ready", "standby") if recovering is None else ("ready",)

@@ -432,7 +432,15 @@ def test_the_signals_of_a_terminal_do_not_lift_it(fenced: FencedServer) -> None:
     assert os.getsid(fenced.fence_pid()) != os.getsid(0)
 
 
-def test_it_is_built_on_three_modules_that_stand_alone() -> None:
+def test_it_gets_a_session_of_its_own_where_posix_spawn_cannot_make_one(fenced: FencedServer, monkeypatch) -> None:
+    """As on conda-forge's Python."""
+    spawn = os.posix_spawn
+    monkeypatch.setattr(os, "posix_spawn", lambda *given, file_actions: spawn(*given, file_actions=file_actions))
+    Fence(str(fenced.run), str(fenced.data)).start()
+    assert os.getsid(fenced.fence_pid()) == fenced.fence_pid()
+
+
+def test_it_is_built_on_few_modules_that_stand_alone() -> None:
     """Whatever else it imported could keep it from starting, or make it large."""
     root = str(Path(guard.__file__).parents[3])
     code = f"import sys; sys.path.append({root!r}); import pgctl.agent.fencing.guard; print(*sys.modules)"
@@ -446,6 +454,7 @@ def test_it_is_built_on_three_modules_that_stand_alone() -> None:
         "pgctl.agent.fencing.signals",
         "pgctl.agent.shared",
         "pgctl.agent.shared.disk_record",
+        "pgctl.linux",
     ]
 
 

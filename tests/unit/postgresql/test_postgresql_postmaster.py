@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from pgctl import linux
 from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server import Postmaster
@@ -152,7 +153,7 @@ def test_another_directory_of_the_same_path_is_not_taken_for_it(tmp_path: Path) 
 def test_what_works_below_a_directory_is_ended(instance: Instance, tmp_path: Path) -> None:
     (below := instance.data_dir / "a" / "b").mkdir(parents=True)
     with program(below) as inside, program(instance.data_dir) as there, program(tmp_path) as above:
-        fds = [os.pidfd_open(pid) for pid in (inside, there, above)]
+        fds = [linux.pidfd_open(pid) for pid in (inside, there, above)]
         postmasters.end_all_in(instance, instance.data_dir)
         assert [postmasters.exited(fd, 0) for fd in fds] == [True, True, False]
         for fd in fds:
@@ -173,7 +174,7 @@ def test_killing_takes_the_children_along(instance: Instance) -> None:
     ) as parent:
         assert parent.stdout is not None
         child = int(parent.stdout.readline())
-        fd = os.pidfd_open(child)
+        fd = linux.pidfd_open(child)
         assert postmasters.children(parent.pid) == [child]
         ticks = int(Path(f"/proc/{parent.pid}/stat").read_text().rpartition(")")[2].split()[19])
         postmasters.kill_tree(instance, Postmaster(parent.pid, ticks / os.sysconf("SC_CLK_TCK")))

@@ -1,0 +1,44 @@
+"""System calls that a Python built for an old C library lacks, such as conda-forge's, although the kernel has them.
+
+The fence process imports this module, so it imports nothing of pgctl, and ctypes only on such a Python.
+"""
+
+import _signal  # type: ignore[import-not-found]  # the signal module costs a megabyte for its enums
+import os
+
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+"""The same on every architecture but Alpha and MIPS: asm-generic/unistd.h."""
+_MFD_CLOEXEC = 1
+
+
+def pidfd_open(pid: int) -> int:
+    """A descriptor of the process, readable once it has exited. Raises OSError."""
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    return _call("syscall", _PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(pidfd: int, number: int) -> None:
+    """Signals that very process, even if its pid is in use again. Raises OSError."""
+    if hasattr(_signal, "pidfd_send_signal"):
+        _signal.pidfd_send_signal(pidfd, number)
+    else:
+        _call("syscall", _PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def memfd_create(name: str) -> int:
+    """A descriptor of a new file in memory, which children do not inherit. Raises OSError."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name)
+    return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
+
+
+def _call(function: str, *arguments: int | bytes) -> int:
+    """Calls a function of this host's C library. Raises OSError."""
+    import ctypes
+
+    words = (ctypes.c_long(each) if isinstance(each, int) else each for each in arguments)
+    result: int = ctypes.CDLL(None, use_errno=True)[function](*words)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
