@@ -10,7 +10,7 @@ BENCH_ARGS =
 PEER =
 # make demo: NODES=5, DCS=etcd3, DETACH=1, FRESH=1
 DEMO = $(if $(NODES),--nodes $(NODES)) $(if $(DCS),--dcs $(DCS)) $(if $(DETACH),--detach) $(if $(FRESH),--fresh)
-# make services: more, such as SERVICES="kube-apiserver", which is built
+# make services: more, such as SERVICES="kube-apiserver", from conda-forge
 SERVICES =
 # make simulate: which seeds, in which modes (all that are live, when none is named), on how many processors
 SEEDS = 1000

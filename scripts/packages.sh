@@ -1,7 +1,7 @@
 #!/bin/sh
 # packages.sh [NAME...]: PostgreSQL, etcd (this release's, and 3.5), Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest, Barman,
 # Prometheus, a browser, and the packages NAME..., by apt. Starts no server of its own.
-# kube-apiserver is in no package any more: it is built when it is named, and else taken only if it is at hand.
+# kube-apiserver is in no package of Debian: it comes from conda-forge when it is named, and else taken only if it is at hand.
 #
 # Says at the end what is there and what is missing, with the command that brings it. What cannot be had does not keep the
 # rest away: the tests that need it are skipped. Fails when anything is missing that it was to bring, but for Consul, the
@@ -53,5 +53,5 @@ tell Barman "$(command -v barman || true)" 'apt-get install barman'
 tell promtool "$(command -v promtool || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/promtool'
 tell Prometheus "$(command -v prometheus || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/prometheus'
 tell 'a browser' "$(browser || true)" 'apt-get install chromium'
-tell kube-apiserver "$kube" 'make services SERVICES=kube-apiserver builds it in 5 minutes'
+tell kube-apiserver "$kube" 'make services SERVICES=kube-apiserver'
 [ -z "$failed" ]

@@ -1,13 +1,18 @@
 """A namespace of a Kubernetes API server, with stores and pods in it, for the tests of what only Kubernetes does."""
 
 import json
+import threading
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Rejected, Store
+from pgctl.errors import StoreUnreachable
+from pgctl.model.cluster import Revision
 from pgctl.units import Seconds
 from tests.contract import services_kubernetes
 from tests.contract.services_kubernetes import KubeApi
@@ -56,6 +61,33 @@ class Namespace:
 def applied(answer: Applied | Rejected) -> Applied:
     assert isinstance(answer, Applied), answer
     return answer
+
+
+@contextmanager
+def watching(store: Store, since: Revision) -> Iterator[list[frozenset[str]]]:
+    """What watches report while the block runs. They follow each other, so a slow server only makes them later."""
+    heard: list[frozenset[str]] = []
+    done = threading.Event()
+
+    def watch() -> None:
+        while not done.is_set():
+            store.watch(since, heard.append, budget=Seconds(1))
+
+    with ThreadPoolExecutor(1) as pool:
+        watcher = pool.submit(watch)
+        try:
+            yield heard
+        finally:
+            done.set()
+        watcher.result()
+
+
+def works(store: Store) -> bool:
+    try:
+        store.snapshot(budget=SOON)
+    except StoreUnreachable:
+        return False
+    return True
 
 
 def values(store: Store) -> Mapping[str, str]:

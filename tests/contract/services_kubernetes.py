@@ -5,6 +5,7 @@ Pods are documents here: nobody runs them, so a test makes those it needs, and t
 
 import json
 import os
+import shutil
 import signal
 import ssl
 import subprocess
@@ -25,14 +26,16 @@ from tests.contract import services
 from tests.contract.services import Etcd, etcd_program, free_ports, wait_for
 from tests.signals import send
 
-HINT = "needs kube-apiserver: make services SERVICES=kube-apiserver builds it in 5 minutes (or set PGCTL_KUBE_APISERVER)"
+HINT = "needs kube-apiserver: scripts/kube-apiserver.sh installs it (or set PGCTL_KUBE_APISERVER)"
 LABELS = {"application": "pgctl"}
 
 
 def find() -> str:
-    """The program: PGCTL_KUBE_APISERVER, PATH, or where scripts/kube-apiserver.sh put it; empty when there is none."""
+    """The program: PGCTL_KUBE_APISERVER, the one of scripts/kube-apiserver.sh, or PATH; empty when there is none."""
     named = os.environ.get("PGCTL_KUBE_APISERVER", "")
-    return named if os.access(named, os.X_OK) else services.find("kube-apiserver")
+    if os.access(named, os.X_OK):
+        return named
+    return services.find("kube-apiserver-1.34") or shutil.which("kube-apiserver") or ""
 
 
 def program() -> str:
@@ -146,7 +149,7 @@ class KubeApi:
 
 
 def command(directory: Path, address: str, port: int, etcd: str, *arguments: str) -> list[str]:
-    """What starts an API server there, with the keys of `make_keys`; by default it lets everybody do everything."""
+    """What starts an API server there, with the keys of `make_keys`; the token `admin` may do everything."""
     file = directory.joinpath
     return [
         program(),
@@ -166,7 +169,7 @@ def command(directory: Path, address: str, port: int, etcd: str, *arguments: str
         "--service-cluster-ip-range=10.96.0.0/16",
         "--endpoint-reconciler-type=none",
         "--profiling=false",
-        *(arguments or ("--authorization-mode=AlwaysAllow",)),
+        *(arguments or ("--authorization-mode=RBAC",)),
     ]
 
 

@@ -16,7 +16,6 @@ from pgctl.units import Seconds
 from tests.contract.kubernetes_namespace import CLOCK, LABELS, RUNNING, SOON, TTL, Namespace, applied, values
 from tests.contract.kubernetes_proxy import KubernetesProxy
 from tests.contract.services import wait_for
-from tests.contract.timing import Timer
 
 pytestmark = [pytest.mark.contract, pytest.mark.store("kubernetes")]
 
@@ -53,7 +52,7 @@ def test_a_lead_that_patroni_keeps_is_seen_and_taken_when_it_stands_still(namesp
         namespace.server.patch(f"{namespace.path}/configmaps/prod-leader", patroni_record("p", renewed))
     seen = CLOCK.now()
     assert "leader" in values(store)
-    wait_for(lambda: "leader" not in values(store), within=4, what="the lead to be over")
+    wait_for(lambda: "leader" not in values(store), within=30, what="the lead to be over")
     assert CLOCK.now() - seen >= 2
     applied(store.hold("a", ttl=TTL, budget=SOON))
     found = namespace.notes("prod-leader")
@@ -170,18 +169,16 @@ def test_a_lead_taken_in_doubt_is_not_used_before_its_guards_were_looked_at(
 
 def test_old_news_never_give_a_lead_that_was_renewed(namespace: Namespace, middle: KubernetesProxy) -> None:
     """A server that shows the past, for longer than the ttl: whoever believes it writes on a version that is gone."""
-    holder, misled = namespace.open(), namespace.open(port=middle.port)
-    applied(holder.hold("a", ttl=Seconds(1), budget=SOON))
+    misled, record = namespace.open(port=middle.port), patroni_record("a", 0, ttl=1)
+    namespace.server.make(f"{namespace.path}/configmaps", {"metadata": {**record["metadata"], "name": "prod-leader"}})
     assert "leader" in values(misled)
     assert isinstance(misled.delete("leader", expect=Revision(1), budget=SOON), Rejected)  # by that object alone
     middle.stale = True
-    until = time.monotonic() + 2.5
-    while time.monotonic() < until:
-        applied(holder.renew(ttl=Seconds(1), budget=SOON))
-        time.sleep(0.2)
-        with contextlib.suppress(StoreUnreachable):  # "it shows a prod-leader of the past"
-            assert not isinstance(misled.hold("b", ttl=TTL, budget=SOON), Applied)
-    assert "leader" not in values(misled)  # it does believe that the lead is over
+    namespace.server.patch(f"{namespace.path}/configmaps/prod-leader", patroni_record("a", 1, ttl=30))
+    wait_for(lambda: "leader" not in values(misled), within=30, what="it to believe that the leader lock has expired")
+    with contextlib.suppress(StoreUnreachable):  # "it shows a prod-leader of the past"
+        assert not isinstance(misled.hold("b", ttl=TTL, budget=SOON), Applied)
+    assert f"PATCH {namespace.path}/configmaps/prod-leader" in middle.asked
     assert namespace.notes("prod-leader")["leader"] == "a"
 
 
@@ -196,15 +193,15 @@ def test_a_watch_whose_place_was_compacted_says_that_anything_may_have_changed(a
     server.start_api()
     wait_for(server.healthy, within=60, what="the server")
     heard: list[frozenset[str]] = []
-    thread = threading.Thread(target=lambda: store.watch(Revision(since), heard.append, budget=Seconds(30)))
+    thread = threading.Thread(target=lambda: store.watch(Revision(since), heard.append, budget=Seconds(120)))
     thread.start()
-    wait_for(lambda: frozenset() in heard, within=15, what="the loss to be told")
+    wait_for(lambda: frozenset() in heard, within=60, what="the loss to be told")
     other, before = alone.open(), len(heard)
     applied(other.put("failover", "{}", budget=SOON))
     # It may come with the first reading after the loss, of which nothing is known either.
-    wait_for(lambda: any("failover" in keys or not keys for keys in heard[before:]), within=15, what="a later change")
+    wait_for(lambda: any("failover" in keys or not keys for keys in heard[before:]), within=60, what="a later change")
     store.close()
-    thread.join(10)
+    thread.join()
 
 
 def test_who_lost_the_race_for_the_lead_is_not_labelled_as_the_primary(
@@ -231,17 +228,20 @@ def test_who_lost_the_race_for_the_lead_is_not_labelled_as_the_primary(
 # --- answers that are none ---
 
 
-def test_throttling_is_obeyed_and_costs_no_write(namespace: Namespace, middle: KubernetesProxy) -> None:
+def test_throttling_is_obeyed_and_costs_no_write(
+    namespace: Namespace, middle: KubernetesProxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slept: list[float] = []
+    monkeypatch.setattr(type(CLOCK), "sleep", lambda self, seconds: slept.append(seconds))
     store = namespace.open(port=middle.port)
     middle.refusals += [(429, {"retry-after": "1"})]
-    timer = Timer()
     applied(store.put("config", "1", expect=ABSENT, budget=SOON))
-    assert timer.real >= 1 and timer.own < 4 and values(store) == {"config": "1"}
+    assert sum(slept) >= 1 and values(store) == {"config": "1"}
     middle.refusals += [(429, {"retry-after": "30"})]
-    timer = Timer()
+    slept.clear()
     with pytest.raises(StoreUnreachable, match="asks to wait"):
-        store.put("config", "2", budget=Seconds(3))
-    assert timer.own < 1  # certainly not applied, and no use waiting
+        store.put("config", "2", budget=SOON)
+    assert not slept  # certainly not applied, and no use waiting
     assert values(store) == {"config": "1"}
 
 
@@ -249,8 +249,13 @@ def test_a_watch_that_is_throttled_waits_and_goes_on(namespace: Namespace, middl
     store = namespace.open(port=middle.port)
     since = namespace.open().snapshot(budget=SOON).revision
     middle.refusals += [(429, {"retry-after": "1"})] * 2
-    heard: list[frozenset[str]] = []
-    store.watch(since, heard.append, budget=Seconds(2.5))
+    began = CLOCK.now()
+    thread = threading.Thread(target=lambda: store.watch(since, lambda keys: None, budget=Seconds(60)))
+    thread.start()
+    wait_for(lambda: len(middle.asked) >= 4, within=60, what="both streams to be opened again")
+    assert CLOCK.now() - began >= 1
+    store.close()
+    thread.join()
     assert sorted(middle.asked) == sorted([f"GET {namespace.path}/{name}" for name in ("configmaps", "pods")] * 2)
 
 

@@ -7,7 +7,8 @@ import pytest
 from pgctl.dcs.store import Rejected, Store
 from pgctl.units import Seconds
 from tests.contract.kubernetes_controller import EndpointsController
-from tests.contract.kubernetes_namespace import LABELS, SOON, TTL, Namespace, applied, values
+from tests.contract.kubernetes_namespace import LABELS, SOON, TTL, Namespace, applied, values, watching, works
+from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.store("kubernetes")]
 
@@ -49,15 +50,16 @@ def test_what_patroni_made_is_kept_too(namespace: Namespace, controller: Endpoin
     assert values(store) == {"leader": "a", "sync": '{"leader":"a"}'}
 
 
-def test_who_may_make_no_service_is_told_what_that_means(alone: Namespace, caplog: pytest.LogCaptureFixture) -> None:
+def test_who_may_make_no_service_is_told_what_that_means(namespace: Namespace, caplog: pytest.LogCaptureFixture) -> None:
     rules = [{"apiGroups": [""], "resources": ["endpoints", "pods"], "verbs": ["*"]}]
-    rights = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{alone.name}"
-    alone.server.make(f"{rights}/roles", {"metadata": {"name": "few"}, "rules": rules})
+    rights = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace.name}"
+    namespace.server.make(f"{rights}/roles", {"metadata": {"name": "few"}, "rules": rules})
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "few"}
     binding = {"metadata": {"name": "few"}, "roleRef": role, "subjects": [{"kind": "User", "name": "ha"}]}
-    alone.server.make(f"{rights}/rolebindings", binding)
-    alone.pod("a", "10.1.2.3")
-    store = alone.open("a", token="ha", use_endpoints=True)
+    namespace.server.make(f"{rights}/rolebindings", binding)
+    namespace.pod("a", "10.1.2.3")
+    store = namespace.open("a", token="ha", use_endpoints=True)
+    wait_for(lambda: works(store), within=60, what="the rights to be known")
     applied(store.hold("a", ttl=TTL, budget=SOON))
     for _ in range(2):
         applied(store.renew(ttl=TTL, budget=SOON))
@@ -106,11 +108,12 @@ def test_a_lead_whose_object_is_removed_is_not_given_up(namespace: Namespace, co
 def test_a_removed_lead_can_be_taken_when_its_ttl_is_over(namespace: Namespace, controller: EndpointsController) -> None:
     store, other = leading(namespace), namespace.open("b", use_endpoints=True, pod_ip="10.9.9.9")
     applied(store.renew(ttl=Seconds(1), budget=SOON))
-    assert values(other) == {"leader": "a"}
+    seen = other.snapshot(budget=SOON)
+    assert set(seen.items) == {"leader"}
     controller.delete_service("prod")
-    heard: list[frozenset[str]] = []
-    other.watch(other.snapshot(budget=SOON).revision, heard.append, budget=Seconds(1.5))
-    assert frozenset({"leader"}) in heard and values(other) == {}
+    with watching(other, seen.revision) as heard:
+        wait_for(lambda: frozenset({"leader"}) in heard, within=30, what="the watch to report the expiry")
+    assert values(other) == {}
     applied(other.hold("b", ttl=TTL, budget=SOON))
     assert isinstance(store.renew(ttl=TTL, budget=SOON), Rejected)
 

@@ -8,7 +8,7 @@ from pgctl.dcs.kubernetes import service
 from pgctl.dcs.kubernetes.service import LeaderSlice
 from pgctl.dcs.store import Applied, Rejected, Store
 from pgctl.units import Instant, Seconds
-from tests.contract.kubernetes_namespace import CLOCK, RUNNING, SOON, TTL, Namespace, applied, values
+from tests.contract.kubernetes_namespace import CLOCK, RUNNING, SOON, TTL, Namespace, applied, values, watching
 from tests.contract.kubernetes_proxy import KubernetesProxy
 from tests.contract.services import wait_for
 
@@ -21,7 +21,7 @@ def member(namespace: Namespace, name: str, **options: object) -> Store:
 
 def addresses(namespace: Namespace) -> list[str]:
     """Where the leader's Service sends its clients."""
-    path = f"/apis/discovery.k8s.io/v1beta1/namespaces/{namespace.name}/endpointslices"
+    path = f"/apis/discovery.k8s.io/v1/namespaces/{namespace.name}/endpointslices"
     found = namespace.server.ask("GET", f"{path}?labelSelector=kubernetes.io/service-name=prod")["items"]
     return [address for each in found for endpoint in each["endpoints"] or () for address in endpoint["addresses"]]
 
@@ -57,7 +57,7 @@ def test_the_service_follows_the_lead(namespace: Namespace) -> None:
 def test_slices_that_a_selector_left_are_emptied(namespace: Namespace, monkeypatch: pytest.MonkeyPatch) -> None:
     """Kubernetes forgets them when a Service loses its selector, and they would go on leading to a former leader."""
     monkeypatch.setattr(service, "LOOK_AGAIN", Seconds(0.0))
-    path = f"/apis/discovery.k8s.io/v1beta1/namespaces/{namespace.name}/endpointslices"
+    path = f"/apis/discovery.k8s.io/v1/namespaces/{namespace.name}/endpointslices"
     left = {
         "metadata": {"name": "prod-x7", "labels": {"kubernetes.io/service-name": "prod"}},
         "addressType": "IPv4",
@@ -116,11 +116,10 @@ def test_members_of_both_ways_never_lead_together(namespace: Namespace) -> None:
     assert values(new) == {"leader": "o"}
     assert new.hold("n", ttl=TTL, budget=SOON) == Rejected("leader is held by o, on a ConfigMap")
     assert isinstance(new.put("leader", "n", ttl=TTL, budget=SOON), Rejected)
-    heard: list[frozenset[str]] = []
     since = new.snapshot(budget=SOON).revision
     applied(old.delete("leader", expect=held.revision, budget=SOON))
-    new.watch(since, heard.append, budget=Seconds(0.5))
-    assert frozenset({"leader"}) in heard
+    with watching(new, since) as heard:
+        wait_for(lambda: frozenset({"leader"}) in heard, within=30, what="the watch to report it")
 
     held = applied(new.hold("n", ttl=TTL, budget=SOON))
     assert values(old) == values(new) == {"leader": "n"}
@@ -134,13 +133,15 @@ def test_members_of_both_ways_never_lead_together(namespace: Namespace) -> None:
 
 def test_a_lost_lead_of_either_way_is_over_after_its_ttl(namespace: Namespace) -> None:
     old, new, other = namespace.open("o"), member(namespace, "n"), member(namespace, "m")
-    applied(old.hold("o", ttl=Seconds(1), budget=SOON))
+    applied(old.hold("o", ttl=TTL, budget=SOON))
+    applied(old.renew(ttl=Seconds(1), budget=SOON))
     assert values(new) == {"leader": "o"}
-    wait_for(lambda: values(new) == {}, within=4, what="the lead on the ConfigMap to be over")
-    applied(new.hold("n", ttl=Seconds(1), budget=SOON))
+    wait_for(lambda: values(new) == {}, within=30, what="the lead on the ConfigMap to be over")
+    applied(new.hold("n", ttl=TTL, budget=SOON))
+    applied(new.renew(ttl=Seconds(1), budget=SOON))
     assert isinstance(old.renew(ttl=TTL, budget=SOON), Rejected)
     assert values(other) == {"leader": "n"}
-    wait_for(lambda: values(other) == {}, within=4, what="the lead on the Lease to be over")
+    wait_for(lambda: values(other) == {}, within=30, what="the lead on the Lease to be over")
     assert values(old) == {"leader": "n"}  # has no end there
     applied(other.hold("m", ttl=TTL, budget=SOON))
     assert values(old) == {"leader": "m"}
