@@ -117,7 +117,8 @@ spec:
                   matchLabels: {application: pgctl, cluster-name: prod}
       containers:
         - name: pgctl
-          image: pgctl
+          image: pgctl  # built from the Dockerfile; name your registry's here
+          imagePullPolicy: IfNotPresent  # an image without a tag would always be pulled
           envFrom: [{configMapRef: {name: prod-store}}]
           env:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}

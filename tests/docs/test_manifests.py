@@ -18,6 +18,11 @@ def test_the_rights_by_themselves_are_those_of_the_cluster():
     assert all(alone[each] == cluster[each] for each in ("ServiceAccount/pgctl", "RoleBinding/pgctl"))
 
 
+def test_an_image_that_was_built_locally_is_used():
+    (container,) = manifests("cluster.yaml")["StatefulSet/prod"]["spec"]["template"]["spec"]["containers"]
+    assert container["imagePullPolicy"] == "IfNotPresent"
+
+
 def test_a_mount_does_not_open_the_data_directory_to_its_group():
     context = manifests("cluster.yaml")["StatefulSet/prod"]["spec"]["template"]["spec"]["securityContext"]
     assert context["fsGroupChangePolicy"] == "OnRootMismatch"
