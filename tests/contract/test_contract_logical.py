@@ -1,6 +1,7 @@
 """Logical slots on real servers: how each version lets a standby have one, and that it gives what its consumer lacks."""
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,7 +10,11 @@ import pytest
 from pgctl.errors import ServerError
 from pgctl.model.server import Slot
 from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, WantedSlot
+from pgctl.postgresql import options as pg_options
+from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import logical as logical_slots
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection
 from pgctl.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, Member, member, soon
 
@@ -98,6 +103,72 @@ def test_a_slot_is_copied_with_a_restart_and_survives_a_failover(pair: tuple[Mem
     fail_over(alpha, beta)
     beta.sql("INSERT INTO public.t VALUES (3)")
     assert changes(beta) == ["2", "3"]
+
+
+def session(one: Member) -> Connection:
+    instance = Instance(one.section, "test", one.name, CLOCK, {}, options=pg_options.merge(one.section.local, DYNAMIC))
+    return connection.local(instance, "test", soon())
+
+
+@contextmanager
+def overlapping(alpha: Member) -> Iterator[None]:
+    """The slot `feed` restarts at a record that lists a running transaction. Row 2 is committed when the block ends."""
+    keep(alpha, LogicalPlan(create=(FEED,)))
+    with session(alpha) as short, session(alpha) as long:
+        short.rows("BEGIN; INSERT INTO public.t VALUES (1)", None, soon())
+        alpha.sql("CHECKPOINT")
+        long.rows("BEGIN; INSERT INTO public.t VALUES (2)", None, soon())
+        short.rows("COMMIT", None, soon())
+        alpha.sql("CHECKPOINT")
+        created = slot_of(alpha).restart_lsn
+        assert changes(alpha) == ["1"] and changes(alpha) == [] and slot_of(alpha).restart_lsn != created
+        yield
+        long.rows("COMMIT", None, soon())
+
+
+def snapshots(one: Member) -> list[Path]:
+    return list((Path(one.section.data_dir) / "pg_logical" / "snapshots").iterdir())
+
+
+@pytest.mark.pg("< 16")
+def test_a_slot_that_is_copied_while_transactions_overlap_skips_none(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+    with overlapping(alpha):
+        assert beta.caught_up(alpha)
+        beta.server.restart(conf_of(beta, alpha), deadline=soon())
+    alpha.sql("INSERT INTO public.t VALUES (3)")
+    fail_over(alpha, beta)
+    beta.sql("INSERT INTO public.t VALUES (4)")
+    assert changes(beta)[-3:] == ["2", "3", "4"]
+
+
+@pytest.mark.pg("< 16")
+def test_a_copy_without_its_snapshot_gets_it_from_the_leader_or_is_not_ready(pair: tuple[Member, Member]) -> None:
+    """Earlier releases and Patroni copy the state file alone."""
+    alpha, beta = pair
+    ask = LogicalPlan(read_xmins=("feed",), leader=alpha.upstream())
+    with overlapping(alpha):
+        assert beta.caught_up(alpha)
+        beta.server.restart(conf_of(beta, alpha), deadline=soon())
+    (snapshot,) = snapshots(beta)
+    snapshot.unlink()
+    assert "feed" in dict(keep(beta, ask).xmins) and snapshots(beta) == [snapshot]
+
+    snapshot.unlink()
+    for _ in range(2):  # the leader's slot moves on, and a checkpoint removes the snapshot
+        alpha.sql("CHECKPOINT")
+        changes(alpha)
+    found, failed = beta.server.maintain_logical_slots(ask, lambda: False)
+    assert found.xmins == () and "lacks the snapshot" in failed[0]
+
+    for _ in range(2):  # the copy writes a snapshot of its own, and then restarts there
+        alpha.sql("CHECKPOINT")
+        changes(alpha)
+        follow(alpha, beta)
+    assert "feed" in dict(keep(beta, ask).xmins)
+    alpha.sql("INSERT INTO public.t VALUES (3)")
+    fail_over(alpha, beta)
+    assert changes(beta) == ["3"]
 
 
 @pytest.mark.pg("< 16")

@@ -3,8 +3,12 @@
 A slot is one file, pg_replslot/NAME/state, with a checksum, which the server reads when it starts. It is written into
 NAME.tmp, which a starting server removes, and renamed when it is whole: so a crash leaves a whole slot or none.
 
+Decoding begins at the slot's restart_lsn, with the snapshot that was saved there: pg_logical/snapshots/LSN.snap, which is
+not in the WAL. Without it the server builds a new one, and silently skips every transaction that began before the new one
+is complete. So the snapshot is copied first. Only a slot that still restarts where it was created has none and needs none.
+
 A slot is useless if this standby no longer has its WAL. It is copied later, when its consumer has advanced to WAL that the
-standby has. Source: PostgreSQL 15, slot.c (SaveSlotToPath).
+standby has. Source: PostgreSQL 15, slot.c (SaveSlotToPath) and snapbuild.c (SnapBuildFindSnapshot).
 """
 
 import logging
@@ -14,6 +18,7 @@ from typing import NamedTuple
 
 from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import LogicalSlotMethod, ServerConfig, Upstream, logical_slot_method
 from pgctl.postgresql import files, version
 from pgctl.postgresql.instance import Instance
@@ -28,6 +33,10 @@ _READ = """
 SELECT slot_name, restart_lsn, pg_read_binary_file('pg_replslot/' || slot_name || '/state', 0, %s, false),
        (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
 FROM pg_replication_slots WHERE slot_type = 'logical' AND slot_name = ANY(%s) AND NOT temporary ORDER BY slot_name
+"""
+_LARGEST_SNAPSHOT = 1 << 24
+_SNAPSHOT = """
+SELECT pg_read_binary_file(%s, 0, %s, true), (SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = %s)
 """
 _HINT = "Grant the rewind role EXECUTE on pg_read_binary_file(text, bigint, bigint, boolean) on the leader."
 
@@ -78,10 +87,29 @@ def copy_missing(instance: Instance, conf: ServerConfig) -> None:
         return
     try:
         for state in read(instance, conf.leader, names):
+            ensure_snapshot(instance, conf.leader, state.name, lsns.parse(state.restart_lsn))
             _write(instance, state)
             log.info("copied logical slot %s from %s  restart_lsn=%s", state.name, conf.leader.name, state.restart_lsn)
     except ServerError as error:
         log.warning("%s", error.with_hint)
+
+
+def ensure_snapshot(instance: Instance, leader: Upstream, name: str, restart_lsn: Lsn) -> bool:
+    """Copies the snapshot at a slot's restart_lsn, if it is missing. Returns whether decoding can begin there.
+
+    The leader keeps a snapshot while its slot restarts there. So none is needed if the file is absent and the slot, which is
+    read afterwards, has not moved. Raises ServerError.
+    """
+    relative = f"pg_logical/snapshots/{restart_lsn >> 32:X}-{restart_lsn & 0xFFFFFFFF:X}.snap"
+    if (instance.data_dir / relative).exists():
+        return True
+    ((content, at),) = connection.ask(
+        instance, leader, _SNAPSHOT, [relative, _LARGEST_SNAPSHOT, name], instance.after(_WITHIN)
+    )
+    if content is None:
+        return at is not None and lsns.parse(at) == restart_lsn
+    files.write(instance.data_dir / relative, bytes(content), files.mode_below(instance.data_dir))
+    return True
 
 
 def _directory(instance: Instance) -> Path:

@@ -1,5 +1,7 @@
 """Creates, advances and marks logical slots of the local server; reads the catalog_xmin of the leader's.
 
+A copy counts as ready by that catalog_xmin, so it is not reported while the copy lacks its snapshot (see `slots.copy`).
+
 Each step can take long: creating a slot waits for all running transactions, and advancing one decodes WAL. So this runs in a
 thread of its own, and every statement has a time limit. Each step may be repeated.
 
@@ -31,12 +33,17 @@ _CREATE = "SELECT pg_create_logical_replication_slot(%s, %s)"
 _CREATE_FAILOVER = "SELECT pg_create_logical_replication_slot(%s, %s, false, false, true)"
 _CONFIRMED = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = %s"
 _SLOTS = "SELECT row_to_json(s) FROM pg_replication_slots s WHERE slot_name = ANY(%s)"
+_RESTARTS = """
+SELECT slot_name, restart_lsn FROM pg_replication_slots
+WHERE slot_type = 'logical' AND restart_lsn IS NOT NULL AND slot_name = ANY(%s)
+"""
 _SNAPSHOT = "SELECT pg_log_standby_snapshot()"
 _CREATE_WITHIN, _ADVANCE_WITHIN, _ASK_WITHIN = 60.0, 20.0, 3.0
 _ADVANCE_BY = 64 * 1024**2
 """Bytes that are decoded in one step."""
 _NUDGE_EVERY = Seconds(0.5)
 _BEYOND_USE = ("58P01", "55000")
+_UNTIL_ADVANCED = "it is not ready for a promotion until it has advanced"
 
 Stopped = Callable[[], bool]
 
@@ -59,7 +66,9 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
     if names and plan.leader is not None and not stopped():
         try:
             rows = connection.ask(instance, plan.leader, _SLOTS, [list(names)], instance.after(_ASK_WITHIN))
-            there = queries.slots([row for (row,) in rows])
+            lacking = _without_snapshot(instance, plan.leader, plan.read_xmins)
+            there = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in lacking)
+            failed += [f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}" for name in lacking]
         except ServerError as error:
             failed.append(f"read the logical slots of {plan.leader.name}: {error}")
     copyable: tuple[str, ...] = ()
@@ -83,6 +92,16 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
         not_failover=tuple(slot.name for slot in asked if not slot.failover),
     )
     return found, tuple(failed)
+
+
+def _without_snapshot(instance: Instance, leader: Upstream, names: tuple[str, ...]) -> list[str]:
+    """The copied slots whose snapshot is neither here nor on the leader any more. Raises ServerError."""
+    if not names:
+        return []
+    conn, deadline = _here(instance, None, _ASK_WITHIN)
+    with conn:
+        rows = conn.rows(_RESTARTS, [list(names)], deadline)
+    return [name for name, at in rows if not slot_copy.ensure_snapshot(instance, leader, name, lsns.parse(at))]
 
 
 def _here(instance: Instance, database: str | None, within: float) -> tuple[Connection, Instant]:
