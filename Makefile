@@ -30,13 +30,17 @@ FIRST = 0
 # make mutate: RULES="lead down.60", and how many seeds the simulator plays against each mutant
 RULES =
 
-.PHONY: help demo demo-stop test check docs simulate chaos mutate fuzz bench services deb deb-test hosts-test venv clean
+# make release-check: PARTS="deb hosts"; by default those that have not passed
+PARTS =
+
+.PHONY: help demo demo-stop test check release-check docs simulate chaos mutate fuzz bench services deb deb-test hosts-test venv clean
 
 help:
 	@echo 'make demo       a cluster to try things on, until Ctrl-C (NODES=3, DCS=sqlite|etcd3|consul, FRESH=1, DETACH=1)'
 	@echo 'make demo-stop  stop a demo that was left running'
-	@echo 'make check      the fast checks: linters, types, layers, unit tests'
-	@echo 'make test       the tests, with one store end to end: minutes (ALL=1: every test that can run here; PYTEST_ARGS="-k word")'
+	@echo 'make check      linters, types, layers and unit tests: 2 minutes'
+	@echo 'make test       also the simulator, and a real cluster on one DCS: 6 minutes (ALL=1: what CI runs; PYTEST_ARGS="-k word")'
+	@echo 'make release-check  what CI has no time for: slow tests, the package, three hosts, chaos (as root; PARTS="deb hosts")'
 	@echo 'make docs       write the generated pages of docs/ again'
 	@echo 'make simulate   seeded histories with faults (SEEDS=1000, START=0, MODE="pause ...", JOBS=1)'
 	@echo 'make chaos      a real cluster on three hosts, and all that may happen to it (MINUTES=30, SEED=1, DCS=etcd3, SYNC=1, FIRST=0)'
@@ -60,7 +64,10 @@ test:
 
 # ruff, mypy and import-linter are tests too (tests/checks).
 check: venv
-	@PATH="$(CURDIR)/.venv/bin:$$PATH" python -m pytest -q tests/checks tests/unit $(PYTEST_ARGS)
+	@PATH="$(CURDIR)/.venv/bin:$$PATH" python -m pytest -q -n auto -m "not pg" tests/checks tests/unit $(PYTEST_ARGS)
+
+release-check:
+	@scripts/release-check.sh $(PARTS)
 
 docs: venv
 	@PATH="$(CURDIR)/.venv/bin:$$PATH" python -m pytest -q tests/docs --rewrite
@@ -78,7 +85,7 @@ fuzz: venv
 	@PGCTL_LAWS=$(EXAMPLES) .venv/bin/python -m pytest -q -n 0 --timeout 0 tests/laws/test_law_parsers.py tests/laws/test_law_codec.py $(PYTEST_ARGS)
 
 bench:
-	@$(if $(PEER),PGCTL_PATRONI=$$(scripts/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)
+	@$(if $(PEER),(. scripts/lib.sh; command -v wrk >/dev/null || install_packages wrk) && PGCTL_PATRONI=$$(scripts/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)
 
 services:
 	@scripts/packages.sh $(SERVICES)

@@ -60,8 +60,6 @@ else
     fi
 fi
 
-fingerprint() { find "$@" -type f ! -name '*.pyc' -exec cksum {} + | LC_ALL=C sort | cksum | tr ' ' -; }
-
 foundation="$venv $("$python" -VV | tr '\n' ' ') $python $(fingerprint setup.cfg pyproject.toml)"
 sources="the checkout"
 [ -z "$switch" ] || sources="a copy $(fingerprint pgctl)"

@@ -40,6 +40,8 @@ interpreter() {
     "$1" -c 'import os, sys; print(os.path.realpath(getattr(sys, "_base_executable", "") or sys.executable))' 2>/dev/null
 }
 
+fingerprint() { find "$@" -type f ! -name '*.pyc' -exec cksum {} + | LC_ALL=C sort | cksum | tr ' ' -; }
+
 home_of() { getent passwd "$1" | cut -d: -f6; }
 
 # _same A B: whether both files hold the same; one that is not there is empty.

@@ -21,6 +21,7 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_balancers) || failed=1
 (need_backups) || failed=1
 (need_prometheus >/dev/null) || say "going on without Prometheus"
+patroni=$(scripts/peer.sh) || say "going on without Patroni"
 (need_browser >/dev/null) || say "going on without a browser"
 packages=
 how=--at-hand
@@ -52,6 +53,7 @@ tell pgBackRest "$(command -v pgbackrest || true)" 'apt-get install pgbackrest'
 tell Barman "$(command -v barman || true)" 'apt-get install barman'
 tell promtool "$(command -v promtool || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/promtool'
 tell Prometheus "$(command -v prometheus || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/prometheus'
+tell Patroni "$patroni" scripts/peer.sh
 tell 'a browser' "$(browser || true)" 'apt-get install chromium'
 tell kube-apiserver "$kube" 'make services SERVICES=kube-apiserver'
 [ -z "$failed" ]

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 need_postgresql
 found=$(scripts/env.sh)
 eval "$found"
-export PGCTL_RUN_AS PATH="$PGCTL_VENV/bin:$PATH:$(cache_directory)" PGCTL_PG_VERSIONS="$(postgresql_versions)"
+export PGCTL_RUN_AS PATH="$PGCTL_VENV/bin:$PATH:$(cache_directory):$(cache_directory)/patroni/bin" PGCTL_PG_VERSIONS="$(postgresql_versions)"
 switch=$(switch_to "$PGCTL_RUN_AS")
 [ -n "$switch" ] || exec "$@"
 
@@ -45,8 +45,7 @@ apart() {
     fi
 }
 status=0
-# A short base for pytest's directories: the path of a Unix socket below it has 107 bytes and no more.
 # Bytecode is kept, whatever the caller's habit: hundreds of agents and commands start from this copy.
 apart $switch env HOME="$place/home" TMPDIR="$place/tmp" USER="$PGCTL_RUN_AS" LOGNAME="$PGCTL_RUN_AS" PYTHONDONTWRITEBYTECODE= \
-    PYTEST_ADDOPTS="--basetemp=$place/t ${PYTEST_ADDOPTS:-}" "$@" || status=$?
+    "$@" || status=$?
 exit $status

@@ -8,8 +8,9 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 import hypothesis
@@ -27,13 +28,27 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--all", action="store_true", help="every store and every end-to-end test that can run here")
 
 
-def pytest_configure() -> None:
+@pytest.hookimpl(tryfirst=True)  # before pytest chooses a temporary directory
+def pytest_configure(config: pytest.Config) -> None:
     # A shell has what it runs in the background ignore Ctrl-C; tests send it, and their processes inherit what we have.
     # To be told to end is as Ctrl-C: whatever the tests started is ended first.
     for each in (signal.SIGINT, signal.SIGTERM):
         signal.signal(each, signal.default_int_handler)
     _examples(os.environ.get("PGCTL_LAWS", ""))
     _use_postgresql()
+    if config.option.basetemp is None:
+        config.option.basetemp = _temporary_directory()
+        config.add_cleanup(partial(shutil.rmtree, config.option.basetemp, ignore_errors=True))
+
+
+def _temporary_directory() -> str:
+    """In memory if there is enough: an fsync on a disk that several clusters share can take longer than a lease.
+
+    Its path is short, for that of a Unix socket below it has 107 bytes at most.
+    """
+    memory = os.statvfs("/dev/shm")
+    usable = memory.f_bavail * memory.f_frsize > 4 * 2**30 and not memory.f_flag & os.ST_NOEXEC
+    return tempfile.mkdtemp(dir="/dev/shm" if usable else "/var/tmp")
 
 
 def _examples(more: str) -> None:
@@ -70,10 +85,9 @@ ORDER = ("unit", "scenarios", "laws", "docs", "mutants", "checks", "sim", "chaos
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(config, items):
     """The quick tests come first; without `--all` or a choice of tests, those of one store are enough."""
-    if _is_short(config):
-        out = [item for item in items if _needs_all(item)]
-        items[:] = [item for item in items if not _needs_all(item)]
-        config.hook.pytest_deselected(items=out)
+    wanted = [item for item in items if _is_in_tier(item, config)]
+    config.hook.pytest_deselected(items=[item for item in items if not _is_in_tier(item, config)])
+    items[:] = wanted
     items.sort(key=lambda item: ORDER.index(item.path.relative_to(TESTS).parts[0]))
     for item in items:
         group = _group(item)
@@ -81,13 +95,17 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.xdist_group(group))
 
 
+def _is_in_tier(item, config):
+    if item.get_closest_marker("slow") and not config.option.slow:
+        return False
+    return not (_is_short(config) and _needs_all(item))
+
+
 def _group(item):
     """Tests of a group share a worker, and so the servers that last for the session: idle ones take processor time, too.
 
     One large group would end long after the others, on a single worker.
     """
-    if item.get_closest_marker("e2e"):
-        return "shared cluster" if "shared" in item.fixturenames else item.path.stem
     served = sorted(_named_stores(item) - {"inproc", "sqlite"}) if item.get_closest_marker("contract") else []
     return served[0] if served else None
 
@@ -103,7 +121,7 @@ def pytest_terminal_summary(terminalreporter, config):
     if _is_short(config):
         terminalreporter.write_line(
             f"\nLeft out: stores other than {_one_store()}, and most tests with real PostgreSQL servers. "
-            "All that can run on this machine: make test ALL=1"
+            "What CI runs: make test ALL=1"
         )
 
 
@@ -174,8 +192,6 @@ def to(bin_dir: Path) -> int:
 
 def _missing(item: pytest.Item) -> str:
     """What the test needs and this host has not; empty when there is nothing."""
-    if item.get_closest_marker("slow") and not item.config.getoption("--slow"):
-        return "slow: runs with --slow"
     server = item.get_closest_marker("pg")
     if server or item.get_closest_marker("e2e"):
         spec = server.args[0] if server else ""

@@ -151,6 +151,9 @@ class HostsCluster(ServedCluster):
             return self.query(name, RECEIVES) == [("streaming",)]
         return False
 
+    query_timeout = 3
+    """A host that is cut off does not even refuse a connection."""
+
     def connect(self, name: str, database: str = "postgres", *, timeout: int = 3, password: str = "") -> Connection:
         session = psycopg2.connect(
             host=self.hosts[name].address,

@@ -34,9 +34,13 @@ from tests import process
 from tests.process import Process
 from tests.signals import send
 
-QUICK: Mapping[str, object] = {"ttl": 5, "loop_wait": 1, "retry_timeout": 1}
-"""A short lease: what waits for its end must not make the suite long."""
+STEADY: Mapping[str, object] = {"ttl": 120, "loop_wait": 1, "retry_timeout": 10}
+"""A lease that outlasts every wait of a test: no stall ends it, and what waits for its end by mistake fails."""
+QUICK: Mapping[str, object] = {"ttl": 10, "loop_wait": 1, "retry_timeout": 3}
+"""The lease of a new cluster, for tests that wait for its end."""
 
+PATIENCE = 60.0
+"""Seconds after which a wait fails. It is there to end a test that hangs, and says nothing about speed."""
 START = 240.0
 """Seconds a cluster of three may take to come up on a machine that is busy with other work."""
 HEALTHY = "one primary, and everyone else streams"
@@ -47,17 +51,22 @@ class Cluster:
     passwords, so that one can follow the other, and with member names of its own.
     """
 
+    query_timeout = 30
+
     def __init__(
         self,
         directory: str,
         *,
         nodes: int = 3,
         dcs: str = "sqlite",
-        settings: Mapping[str, object] = QUICK,
+        settings: Mapping[str, object] = STEADY,
         beside: "Cluster | None" = None,
+        bin_dir: str = "",
     ) -> None:
         self.clock = SystemClock()
         self.plan: Plan = replace(plans.new(directory, nodes, dcs), dcs_settings={"failsafe_mode": False, **settings})
+        if bin_dir:
+            self.plan = replace(self.plan, bin_dir=bin_dir)
         if beside is not None:
             members = tuple(replace(node, name=f"dr{place + 1}") for place, node in enumerate(self.plan.nodes))
             self.plan = replace(self.plan, nodes=members, passwords=beside.plan.passwords, scope=f"{self.plan.scope}-dr")
@@ -115,7 +124,7 @@ class Cluster:
         for name in self.names:
             self.kill_server(name)
 
-    def heal(self, timeout: float = 45) -> None:
+    def heal(self, timeout: float = PATIENCE) -> None:
         """Starts again whatever a test left dead or frozen, and waits until all is well."""
         dead = set(self.agents)
         for agent in self.agents.values():
@@ -174,6 +183,12 @@ class Cluster:
         self.kill_server(name)
         self.kill_agent(name)
 
+    def end_lease(self, name: str) -> None:
+        """Deletes the keys of a member whose host is lost, for a test that has no need to wait until they expire."""
+        self.raw_delete(f"members/{name}")
+        if self.leader() == name:
+            self.raw_delete("leader")
+
     def kill_fence(self, name: str) -> None:
         for fence in fences(self.plan.path(name, "run")):
             process.send(fence, signal.SIGKILL)
@@ -194,6 +209,7 @@ class Cluster:
         self.wait("nobody receives any more", lambda: self.query(leader, streams) == [(0,)])
         self.query(leader, "INSERT INTO diverged SELECT generate_series(1, 1000)")
         self.lose_host(leader)
+        self.end_lease(leader)
         for name in others:
             self.signal_agent(name, signal.SIGCONT)
         self.wait_leader(other_than=leader)
@@ -252,16 +268,19 @@ class Cluster:
         leader = self.leader()
         return tuple(name for name in self.names if name != leader)
 
-    def wait(self, what: str, reached: Callable[[], bool], timeout: float = 40.0) -> float:
+    def wait(self, what: str, reached: Callable[[], bool], timeout: float = PATIENCE) -> float:
         """Waits until `reached`; returns how long it took. Raises AssertionError with the agents' last words."""
         begun = time.monotonic()
-        while not reached():
+        while True:
+            asked = time.monotonic()
+            if reached():
+                return time.monotonic() - begun
             if time.monotonic() - begun > timeout:
                 raise AssertionError(f"after {timeout:.0f} s still not so: {what}\n{self.last_words()}")
-            time.sleep(0.02)
-        return time.monotonic() - begun
+            # A probe that starts a process must leave the processors to what it waits for.
+            time.sleep(min(max(time.monotonic() - asked, 0.02), 0.5))
 
-    def wait_healthy(self, timeout: float = 60.0, names: Iterable[str] | None = None) -> None:
+    def wait_healthy(self, timeout: float = PATIENCE, names: Iterable[str] | None = None) -> None:
         """Waits for one running primary and everyone else (or `names`) streaming from it on its timeline."""
         wanted = frozenset(names if names is not None else self.names)
         self.wait(HEALTHY, lambda: self._healthy(wanted), timeout)
@@ -269,7 +288,7 @@ class Cluster:
     def _healthy(self, wanted: frozenset[str]) -> bool:
         return (state := self.read()) is not None and health.complete(state, wanted)
 
-    def wait_leader(self, other_than: str | None = None, timeout: float = 40.0) -> str:
+    def wait_leader(self, other_than: str | None = None, timeout: float = PATIENCE) -> str:
         """Waits until a member other than that one holds the lease and its server is writable; returns its name."""
         found: list[str] = []
 
@@ -293,7 +312,7 @@ class Cluster:
             dbname=database,
             connect_timeout=timeout,
             password=password or self.plan.passwords["superuser"],
-            options="-c statement_timeout=3000",
+            options=f"-c statement_timeout={timeout}s",
             application_name="e2e",
         )
         session.autocommit = True
@@ -301,7 +320,7 @@ class Cluster:
 
     def query(self, name: str, sql: str, database: str = "postgres") -> list[tuple[object, ...]]:
         """Rows of one statement on one member."""
-        session = self.connect(name, database)
+        session = self.connect(name, database, timeout=self.query_timeout)
         try:
             with session.cursor() as cursor:
                 cursor.execute(sql)

@@ -1,14 +1,14 @@
-"""Clusters for the end-to-end tests: one for each store, built when first asked for, shared while it heals."""
+"""Clusters for the end-to-end tests. Each test gets a new one, so none depends on what ran before it."""
 
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.e2e import cluster as clusters
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import QUICK, STEADY, Cluster
 
 Build = Callable[..., Cluster]
 
@@ -26,53 +26,42 @@ def each_store(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-@pytest.fixture(scope="session")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Cluster]]:
-    """Running clusters by store."""
-    known: dict[str, Cluster] = {}
-    yield known
-    for one in known.values():
-        one.stop()
+@pytest.fixture
+def timing(request: pytest.FixtureRequest) -> Mapping[str, object]:
+    """A short lease for a test with the marker `expiry`, else one that never ends by itself."""
+    return QUICK if request.node.get_closest_marker("expiry") else STEADY
 
 
-def _store(request: pytest.FixtureRequest) -> str:
-    """The store that the test's marker `store(name)` asks for."""
+@pytest.fixture
+def build(request: pytest.FixtureRequest, tmp_path: Path, bin_dir: Path, timing: Mapping[str, object]) -> Iterator[Build]:
+    """Makes a cluster, not started, on the DCS and the PostgreSQL that the test's markers name; it is stopped afterwards."""
     marker = request.node.get_closest_marker("store")
-    return str(marker.args[0]) if marker else "sqlite"
-
-
-def _skip_unless_possible(dcs: str) -> None:
-    reason = clusters.why_not(dcs)
-    if reason:
+    dcs = str(marker.args[0]) if marker else "sqlite"
+    if reason := clusters.why_not(dcs):
         pytest.skip(reason)
-
-
-@pytest.fixture
-def cluster(request: pytest.FixtureRequest, shared: dict[str, Cluster], tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    """A healthy cluster of three. The same one as before, if it is healthy again; a test may leave it hurt."""
-    dcs = _store(request)
-    _skip_unless_possible(dcs)
-    if dcs in shared:
-        try:
-            shared[dcs].heal()
-        except AssertionError:
-            shared.pop(dcs).stop()
-    if dcs not in shared:
-        shared[dcs] = Cluster(str(tmp_path_factory.mktemp(dcs)), dcs=dcs)
-        shared[dcs].start()
-    return shared[dcs]
-
-
-@pytest.fixture
-def build(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Build]:
-    """Makes a cluster of the test's own, not started; it is stopped afterwards."""
-    dcs = _store(request)
-    _skip_unless_possible(dcs)
     with ExitStack() as stack:
 
-        def make(**arguments: object) -> Cluster:
-            made = Cluster(str(tmp_path / "cluster"), dcs=dcs, **arguments)
+        def make(settings: Mapping[str, object] | None = None, **arguments: object) -> Cluster:
+            settings = {**timing, **(settings or {})}
+            made = Cluster(str(tmp_path / "cluster"), dcs=dcs, settings=settings, bin_dir=str(bin_dir), **arguments)
             stack.callback(made.stop)
             return made
 
         yield make
+
+
+@pytest.fixture
+def cluster(build: Build) -> Cluster:
+    """A healthy cluster of three."""
+    return build().start()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    """The report of a failure has the end of each agent's log, for CI keeps no files."""
+    report = yield
+    if report.failed and (place := getattr(item, "funcargs", {}).get("tmp_path")):
+        for log in sorted(place.glob("*/*/agent.log")):
+            lines = log.read_text(encoding="utf-8", errors="replace").splitlines()
+            report.sections.append((str(log.relative_to(place)), "\n".join(lines[-60:])))
+    return report

@@ -39,4 +39,4 @@ def tag(cluster: Cluster, name: str, **tags: object) -> None:
         member = cluster.member(name)
         return member is not None and member.tags.published == tags
 
-    cluster.wait(f"{name} has the tags {tags}", published, 10)
+    cluster.wait(f"{name} has the tags {tags}", published)

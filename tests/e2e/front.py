@@ -82,16 +82,9 @@ def pooler(cluster: Cluster, directory: Path) -> Iterator[Pooler]:
         try:
             found = Pooler(cluster, port)
             cluster.wait("PgBouncer answers", found.answers)
-            _name_poolers(cluster, f'["127.0.0.1:{port}/app"]')
+            done = cluster.pgctl("edit-config", "--force", "-s", f'postgresql.poolers=["127.0.0.1:{port}/app"]')
+            assert done.returncode == 0, done.stderr
             yield found
-            _name_poolers(cluster, "null")
         finally:
             process.kill()
             process.wait(timeout=10)
-
-
-def _name_poolers(cluster: Cluster, value: str) -> None:
-    done = cluster.pgctl("edit-config", "--force", "-s", f"postgresql.poolers={value}")
-    assert done.returncode == 0, done.stderr
-    seen = cluster.read()
-    assert seen is not None and bool(seen.settings.postgresql.get("poolers")) is (value != "null")

@@ -48,10 +48,12 @@ class ServedCluster(Cluster):
 
 
 @contextmanager
-def served(directory: Path, kind: str, more: Mapping[str, object]) -> Iterator[ServedCluster]:
+def served(
+    directory: Path, kind: str, more: Mapping[str, object], settings: Mapping[str, object]
+) -> Iterator[ServedCluster]:
     """A healthy cluster with its store, whose section has `more` options; both end with it."""
     with (
         outside(directory / "store", kind, "e2e", more) as store,
-        ServedCluster(str(directory / "cluster"), store).running() as cluster,
+        ServedCluster(str(directory / "cluster"), store, settings=settings).running() as cluster,
     ):
         yield cluster

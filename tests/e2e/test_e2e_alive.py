@@ -10,7 +10,6 @@ import pytest
 
 from pgctl.cli.demo import plan as plans
 from pgctl.units import Seconds
-from tests.e2e import cluster as clusters
 from tests.e2e.cluster import Cluster
 
 SETTINGS = {"ttl": 20, "loop_wait": 2, "retry_timeout": 5}
@@ -18,14 +17,13 @@ SETTINGS = {"ttl": 20, "loop_wait": 2, "retry_timeout": 5}
 pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("mode", "role"), [("off", "Replica"), ("quorum", "Quorum Standby")])
-def test_agents_that_cannot_log_in_keep_the_cluster_up(tmp_path_factory, mode, role):
+@pytest.mark.parametrize(
+    ("mode", "role"), [pytest.param("off", "Replica", marks=pytest.mark.slow), ("quorum", "Quorum Standby")]
+)
+def test_agents_that_cannot_log_in_keep_the_cluster_up(build, mode, role):
     """In quorum mode a promotion would ask the server which names are in force."""
-    if reason := clusters.why_not("sqlite"):
-        pytest.skip(reason)
     settings = {**SETTINGS, "synchronous_mode": mode}
-    with Cluster(str(tmp_path_factory.mktemp("refused")), nodes=2, settings=settings).running() as cluster:
+    with build(nodes=2, settings=settings).running() as cluster:
         first = cluster.wait_leader()
         (second,) = cluster.replicas()
         cluster.wait("the standby has its role", lambda: role in cluster.pgctl("list").stdout)
@@ -58,14 +56,12 @@ def accepts(cluster, name, password):
     return False
 
 
-def test_commits_do_not_wait_for_ever_where_the_agent_cannot_log_in(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_commits_do_not_wait_for_ever_where_the_agent_cannot_log_in(build):
     """The agent cannot ask which names are in force. It still releases each synchronous standby whose host is lost."""
-    if reason := clusters.why_not("sqlite"):
-        pytest.skip(reason)
     settings = {**SETTINGS, "ttl": 10, "retry_timeout": 3, "synchronous_mode": True, "synchronous_node_count": 2}
     with (
         ThreadPoolExecutor() as pool,  # ends last, so that a commit that still waits ends with its server
-        Cluster(str(tmp_path_factory.mktemp("refused")), settings=settings).running() as cluster,
+        build(settings=settings).running() as cluster,
     ):
         first, standbys = cluster.wait_leader(), cluster.replicas()
         waits_for = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
@@ -80,7 +76,7 @@ def test_commits_do_not_wait_for_ever_where_the_agent_cannot_log_in(tmp_path_fac
         for standby in standbys:
             cluster.lose_host(standby)
             commit = pool.submit(cursor.execute, "INSERT INTO t DEFAULT VALUES")
-            cluster.wait(f"a commit is done without {standby}", commit.done, 3 * settings["ttl"])
+            cluster.wait(f"a commit is done without {standby}", commit.done)
             commit.result()
         client.close()
         assert cluster.leader() == first
@@ -92,11 +88,9 @@ def problems(cluster: Cluster) -> str:
 
 
 @pytest.mark.slow
-def test_a_hanging_archive_command_does_not_hold_a_switchover_up(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_a_hanging_archive_command_does_not_hold_a_switchover_up(build):
     """The server is shut down, and its archiver never ends: writes go on elsewhere long before it is killed."""
-    if reason := clusters.why_not("sqlite"):
-        pytest.skip(reason)
-    with Cluster(str(tmp_path_factory.mktemp("archive")), nodes=2, settings=SETTINGS).running() as cluster:
+    with build(nodes=2, settings=SETTINGS).running() as cluster:
         first = cluster.wait_leader()
         (second,) = cluster.replicas()
         cluster.query(first, "ALTER SYSTEM SET archive_command = 'sleep 1000'")
@@ -114,11 +108,9 @@ def test_a_hanging_archive_command_does_not_hold_a_switchover_up(tmp_path_factor
 
 
 @pytest.mark.slow
-def test_a_long_checkpoint_does_not_hold_writes_up(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_a_long_checkpoint_does_not_hold_writes_up(build):
     """A switchover waits for it, longer than a stop may take, and the primary takes writes meanwhile."""
-    if reason := clusters.why_not("sqlite"):
-        pytest.skip(reason)
-    with Cluster(str(tmp_path_factory.mktemp("checkpoint")), nodes=2, settings=SETTINGS).running() as cluster:
+    with build(nodes=2, settings=SETTINGS).running() as cluster:
         first = cluster.wait_leader()
         (second,) = cluster.replicas()
         cluster.query(first, "CREATE TABLE t ()")
@@ -137,12 +129,10 @@ def test_a_long_checkpoint_does_not_hold_writes_up(tmp_path_factory: pytest.Temp
 
 
 @pytest.mark.slow
-def test_a_server_that_serves_nobody_gives_way(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_a_server_that_serves_nobody_gives_way(build):
     """It starts, and every session ends at a catalogue that cannot be read."""
-    if reason := clusters.why_not("sqlite"):
-        pytest.skip(reason)
     settings = {**SETTINGS, "primary_start_timeout": 10}
-    with Cluster(str(tmp_path_factory.mktemp("catalogue")), nodes=2, settings=settings).running() as cluster:
+    with build(nodes=2, settings=settings).running() as cluster:
         first = cluster.wait_leader()
         ((path,),) = cluster.query(first, "SELECT pg_relation_filepath('pg_database')")
         os.chmod(os.path.join(cluster.plan.data_dir(cluster.plan.node(first)), str(path)), 0)

@@ -9,9 +9,8 @@ import psycopg2
 import pytest
 
 from tests.e2e import archive
-from tests.e2e.cluster import QUICK
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.expiry]
 
 
 def rows(cluster, name):
@@ -33,7 +32,7 @@ def restore(cluster, name, backup, *settings):
 
 def pair_with_newer_rows(build, place):
     """A leader and a standby, a backup, and 100 rows that the backup lacks."""
-    cluster = build(nodes=2, settings={**QUICK, **archive.settings(place)}).start()
+    cluster = build(nodes=2, settings=archive.settings(place)).start()
     former, (standby,) = cluster.leader(), cluster.replicas()
     archive.back_up(cluster, former, place / "backups/monday")
     cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
@@ -44,7 +43,7 @@ def pair_with_newer_rows(build, place):
 def test_a_backup_restored_by_hand_is_recovered_and_leads(build, tmp_path, within_lease):
     """All agents were stopped, and its own starts first; or the leader's host was lost, and is back within its lease."""
     place = tmp_path / "archive"
-    settings = {**QUICK, **archive.settings(place), **({"ttl": 60} if within_lease else {})}
+    settings = {**archive.settings(place), **({"ttl": 60} if within_lease else {})}
     command = settings["postgresql"].pop("recovery_conf")["restore_command"]  # it stands with the backup alone
     cluster = build(nodes=2, settings=settings).start()
     former, (standby,) = cluster.leader(), cluster.replicas()
@@ -68,7 +67,7 @@ def test_a_backup_restored_by_hand_is_recovered_and_leads(build, tmp_path, withi
     cluster.wait("it has the lead", lambda: cluster.leader() == name)
     if not within_lease:
         cluster.start_agent(former)
-    cluster.wait("the restored member leads", lambda: cluster.leader() == name and cluster.writable(name), 60)
+    cluster.wait("the restored member leads", lambda: cluster.leader() == name and cluster.writable(name))
     assert rows(cluster, name) == 100
     cluster.wait_healthy(90)
     assert cluster.leader() == name
@@ -90,7 +89,7 @@ def test_a_backup_whose_wal_is_missing_lets_another_member_lead(build, tmp_path)
     cluster.start_agent(standby)
     cluster.wait("it has the lead", lambda: cluster.leader() == standby)
     cluster.start_agent(former)
-    cluster.wait("the member with the rows leads", lambda: cluster.leader() == former and cluster.writable(former), 60)
+    cluster.wait("the member with the rows leads", lambda: cluster.leader() == former and cluster.writable(former))
     cluster.wait_healthy(90)
     assert [rows(cluster, each) for each in cluster.names] == [100, 100]
     assert "backup.25" in cluster.log(standby)
@@ -99,7 +98,7 @@ def test_a_backup_whose_wal_is_missing_lets_another_member_lead(build, tmp_path)
 def test_a_running_member_leads_when_those_with_every_commit_lost_their_data(build, tmp_path):
     """A backup is restored on the leader's host, and the synchronous standby's host is replaced."""
     place = tmp_path / "archive"
-    cluster = build(nodes=3, settings={**QUICK, **archive.settings(place), "synchronous_mode": True}).start()
+    cluster = build(nodes=3, settings={**archive.settings(place), "synchronous_mode": True}).start()
     former = cluster.leader()
     archive.back_up(cluster, former, place / "backups/monday")
     cluster.query(former, "CREATE TABLE lost AS SELECT generate_series(1, 100) AS id")
@@ -112,7 +111,7 @@ def test_a_running_member_leads_when_those_with_every_commit_lost_their_data(bui
     shutil.rmtree(cluster.plan.data_dir(cluster.plan.node(standby)))
     for name in (former, standby):
         cluster.start_agent(name)
-    cluster.wait("the member with the rows leads", lambda: cluster.leader() == other and cluster.writable(other), 60)
+    cluster.wait("the member with the rows leads", lambda: cluster.leader() == other and cluster.writable(other))
     cluster.wait_healthy(90)
     assert [rows(cluster, each) for each in cluster.names] == [100, 100, 100]
 
@@ -139,7 +138,7 @@ def test_a_restart_in_a_pause_does_not_drop_the_recovery(build, tmp_path):
 def test_a_backup_does_not_pass_for_the_synchronous_standby(build, tmp_path):
     """The leader's host is off, and its key lasts. The position in the store is older than the backup."""
     place = tmp_path / "archive"
-    settings = {**QUICK, **archive.settings(place), "synchronous_mode": True, "ttl": 20}
+    settings = {**archive.settings(place), "synchronous_mode": True, "ttl": 20}
     cluster = build(nodes=2, settings=settings).start()
     former, (standby,) = cluster.leader(), cluster.replicas()
     cluster.wait("the standby is synchronous", lambda: bool((state := cluster.read()) and state.sync.standbys))
@@ -151,7 +150,7 @@ def test_a_backup_does_not_pass_for_the_synchronous_standby(build, tmp_path):
     cluster.raw_put("status", status)
     restore(cluster, standby, place / "backups/monday", "restore_command = 'false'")
     cluster.start_agent(standby)
-    cluster.wait("it decides", lambda: "backup.90" in cluster.log(standby) or cluster.writable(standby), 60)
+    cluster.wait("it decides", lambda: "backup.90" in cluster.log(standby) or cluster.writable(standby))
     cluster.start_agent(former)
     cluster.wait_healthy(90)
     assert [rows(cluster, each) for each in cluster.names] == [100, 100]

@@ -15,7 +15,7 @@ import pytest
 from pgctl.cli.demo.plan import Plan
 from pgctl.model.values import merge
 from pgctl.units import Seconds
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.editing import edit, section
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
@@ -52,6 +52,7 @@ def test_a_wrong_configuration_ends_the_agent_with_every_fault_named(build: Buil
 
 
 @pytest.mark.slow
+@pytest.mark.expiry
 def test_a_name_that_postgresql_cuts(build: Build) -> None:
     """Refused for a new member. One that is there follows and takes over, and is told why it cannot be synchronous."""
     cluster, name = build(nodes=2), "n" * 70
@@ -68,14 +69,14 @@ def test_a_name_that_postgresql_cuts(build: Build) -> None:
     cluster.kill_agent(standby)
     rename(standby, name)
     cluster.start_agent(standby)
-    cluster.wait("it streams", lambda: getattr(cluster.member(name), "replication_state", "") == "streaming", 60)
+    cluster.wait("it streams", lambda: getattr(cluster.member(name), "replication_state", "") == "streaming")
     assert "it could never be synchronous" in cluster.log(standby)
 
     def synchronous(mode: str) -> None:
         assert cluster.pgctl("edit-config", "--force", "-s", f"synchronous_mode={mode}").returncode == 0
 
     synchronous("on")
-    cluster.wait("the name is blamed", lambda: "its name has 70 bytes" in cluster.pgctl("list", "--check").stderr, 60)
+    cluster.wait("the name is blamed", lambda: "its name has 70 bytes" in cluster.pgctl("list", "--check").stderr)
     synchronous("off")
     moved = cluster.pgctl("switchover", "--force", "--candidate", name, timeout=120)
     assert moved.returncode == 0 and cluster.leader() == name, moved.stderr
@@ -107,7 +108,7 @@ def test_a_server_port_in_use_is_named_and_the_member_comes_up_once_it_is_free(b
         taken.bind(("127.0.0.1", one.plan.nodes[0].port))
         taken.listen()
         one.start_agent("pg1")
-        one.wait("the log names the port", lambda: str(one.plan.nodes[0].port) in one.log("pg1"), 30)
+        one.wait("the log names the port", lambda: str(one.plan.nodes[0].port) in one.log("pg1"))
     one.wait_leader(timeout=60)
 
 
@@ -118,18 +119,19 @@ def test_a_foreign_data_directory_is_left_alone(build: Build) -> None:
     data.mkdir(mode=0o700)
     (data / "thesis.txt").write_text("three years of work", encoding="utf-8")
     one.start_agent("pg1")
-    one.wait("the log says what is in the way", lambda: str(data) in one.log("pg1"), 30)
+    one.wait("the log says what is in the way", lambda: str(data) in one.log("pg1"))
     one.clock.sleep(Seconds(3.0))
     assert (data / "thesis.txt").read_text(encoding="utf-8") == "three years of work"
     assert not (data / "PG_VERSION").exists()
 
 
-def test_a_member_of_another_cluster_is_refused(build: Build, cluster: Cluster, tmp_path: Path) -> None:
+def test_a_member_of_another_cluster_is_refused(build: Build, tmp_path: Path) -> None:
     """Another system identifier: the agent ends and says so; its server's data are untouched."""
-    other = build(nodes=1).start()
+    cluster = build(nodes=1).start()
+    with Cluster(str(tmp_path / "other"), nodes=1).running() as other:
+        other.signal_agent("pg1", signal.SIGTERM)
+        other.agents["pg1"].wait(timeout=30)
     plan = other.plan
-    other.signal_agent("pg1", signal.SIGTERM)
-    other.agents["pg1"].wait(timeout=30)
     edit(
         plan,
         "pg1",
@@ -140,24 +142,24 @@ def test_a_member_of_another_cluster_is_refused(build: Build, cluster: Cluster, 
     assert "system identifier" in done.stderr
     assert "Traceback" not in done.stderr
     cluster.wait_healthy()
-    cluster.pgctl("forget", "stranger", "--force")  # its slot is kept, so it would be a silent member of this cluster
 
 
 @pytest.mark.slow
+@pytest.mark.expiry
 def test_a_cluster_that_others_made_meanwhile_is_not_made_to_the_end(build: Build) -> None:
     """The host stood still in the midst of it. The copy without a leader is stopped and removed; one of theirs is made."""
     pair = build(nodes=2)
     endless = {"post_init": "sh -c 'sleep 600'"}
     edit(pair.plan, "pg1", lambda document: section(document, "bootstrap").update(endless))
     pair.start_agent("pg1")
-    pair.wait("the new server takes writes", lambda: pair.writable("pg1"), 60)
+    pair.wait("the new server takes writes", lambda: pair.writable("pg1"))
     pair.signal_agent("pg1", signal.SIGSTOP)
     pair.raw_delete("initialize")
     pair.start_agent("pg2")
     assert pair.wait_leader(timeout=60) == "pg2"
     assert pair.writable("pg1")
     pair.signal_agent("pg1", signal.SIGCONT)
-    pair.wait("nobody else takes writes", lambda: not pair.writable("pg1"), 20)
+    pair.wait("nobody else takes writes", lambda: not pair.writable("pg1"))
     pair.wait_healthy()
     assert "job.22" in pair.log("pg1")
 
@@ -173,7 +175,7 @@ def test_a_wrong_replication_password_is_said_and_healed_by_the_right_one(build:
     pair.start_agent("pg1")
     pair.wait_leader(timeout=60)
     pair.start_agent("pg2")
-    pair.wait("the log says why the clone fails", lambda: "password authentication failed" in pair.log("pg2"), 40)
+    pair.wait("the log says why the clone fails", lambda: "password authentication failed" in pair.log("pg2"))
     assert "mistyped" not in pair.log("pg2")
     edit(
         pair.plan,
@@ -250,7 +252,7 @@ def test_an_emptied_store_is_filled_again(cluster: Cluster) -> None:
     cluster.empty_store()
     cluster.wait_healthy()
     assert cluster.query(cluster.wait_leader(), IDENTIFIER) == identifier
-    assert json.loads(cluster.raw_get("config")).get("ttl") == 5
+    assert json.loads(cluster.raw_get("config")).get("ttl") == STEADY["ttl"]
 
 
 def test_the_settings_outlive_the_store(build: Build) -> None:
@@ -281,12 +283,13 @@ def test_the_settings_outlive_the_store(build: Build) -> None:
 
 
 @pytest.mark.store("etcd3")
+@pytest.mark.expiry
 def test_a_store_that_is_down_stops_the_writing_and_its_return_heals_all(cluster: Cluster) -> None:
     """Without the store nobody may write for longer than the lease; when it is back, so is the cluster."""
     assert cluster.store is not None
     cluster.store.kill()
     cluster.store.wait(timeout=10)
-    cluster.wait("nobody is writable", lambda: not any(cluster.writable(name) for name in cluster.names), 30)
+    cluster.wait("nobody is writable", lambda: not any(cluster.writable(name) for name in cluster.names))
     listed = cluster.pgctl("list")
     assert listed.returncode == 4
     assert "Traceback" not in listed.stderr

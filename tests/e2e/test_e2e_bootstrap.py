@@ -10,7 +10,7 @@ import pytest
 
 from pgctl.cli.demo.plan import SUPERUSER
 from pgctl.units import Seconds
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import QUICK, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.editing import edit, section
 
@@ -23,6 +23,7 @@ echo "no leader, and not told to do without"; exit 1
 
 
 @pytest.mark.slow
+@pytest.mark.expiry
 def test_a_lone_member_that_lost_its_data_begins_anew(build: Build, tmp_path: Path) -> None:
     one = build(nodes=1)
     data, backup, script = Path(one.plan.data_dir(one.plan.nodes[0])), tmp_path / "backup", tmp_path / "restore.sh"
@@ -51,6 +52,7 @@ def test_a_lone_member_that_lost_its_data_begins_anew(build: Build, tmp_path: Pa
     assert "bootstrap failed" not in one.log("pg1")
 
 
+@pytest.mark.expiry
 def test_a_restore_outlives_its_agent(build: Build, tmp_path: Path) -> None:
     """The agent is killed while the server replays. The next one goes on with it, and the restored cluster is complete.
     The member's key says how far it is.
@@ -74,13 +76,13 @@ def test_a_restore_outlives_its_agent(build: Build, tmp_path: Path) -> None:
     edit(one.plan, "pg1", lambda document: section(document, "bootstrap").update(method="mine", mine=method))
     told = len(one.log("pg1"))
     one.start_agent("pg1")
-    one.wait("the script runs", lambda: _state(one) == "running custom bootstrap script", 60)
+    one.wait("the script runs", lambda: _state(one) == "running custom bootstrap script")
     copy.touch()
-    one.wait("the restored server replays", lambda: one.server("pg1") is not None, 60)
-    one.wait("its member says so", lambda: _state(one) == "starting after custom bootstrap", 60)
+    one.wait("the restored server replays", lambda: one.server("pg1") is not None)
+    one.wait("its member says so", lambda: _state(one) == "starting after custom bootstrap")
     one.kill_agent("pg1")
     one.start_agent("pg1")
-    one.wait("the next agent goes on", lambda: "unrecorded.05" in one.log("pg1"), 60)
+    one.wait("the next agent goes on", lambda: "unrecorded.05" in one.log("pg1"))
     go.touch()
     one.wait_leader(timeout=90)
     assert one.query("pg1", "SELECT n FROM kept") == [(7,)]
@@ -96,6 +98,7 @@ def _state(one: Cluster) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.expiry
 def test_a_restore_that_is_given_up_is_done_by_another_member(build: Build, tmp_path: Path) -> None:
     """Its host is lost for more than two leases. It comes back as a standby of the cluster that was made meanwhile."""
     pair, backup = build(nodes=2), tmp_path / "backup"
@@ -115,7 +118,7 @@ def test_a_restore_that_is_given_up_is_done_by_another_member(build: Build, tmp_
         pair.start_agent(name)
 
     restore("pg1")
-    pair.wait("the restored server replays", lambda: pair.server("pg1") is not None, 60)
+    pair.wait("the restored server replays", lambda: pair.server("pg1") is not None)
     pair.lose_host("pg1")
     for name in pair.names:  # also for the command that the lost server was running
         (tmp_path / name).touch()
@@ -172,18 +175,19 @@ def test_a_clone_tells_no_secret(build: Build) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.expiry
 def test_two_clusters_of_the_same_names_live_on_one_host(build: Build, tmp_path: Path) -> None:
     """They have the directory for run directories in common, as under systemd. When an agent dies its fence stops its own
     server, and no other.
     """
     with ExitStack() as stack:
-        one, other = build(nodes=1), Cluster(str(tmp_path / "other"), nodes=1)
+        one, other = build(nodes=1), Cluster(str(tmp_path / "other"), nodes=1, settings=QUICK)
         stack.callback(other.stop)
         for each in (one, other):
             edit(each.plan, "pg1", lambda document: document.update(pgctl={"run_dir": str(tmp_path / "run")}))
             each.start()
         kept = one.server("pg1")
         other.kill_agent("pg1")
-        other.wait("its fence stops its server", lambda: other.server("pg1") is None, 30)
+        other.wait("its fence stops its server", lambda: other.server("pg1") is None)
         one.clock.sleep(Seconds(2.0))
         assert kept is not None and one.server("pg1") == kept and one.writable("pg1")

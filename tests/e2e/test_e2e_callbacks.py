@@ -57,6 +57,7 @@ class Told:
         return self._file.read_text().splitlines()
 
 
+@pytest.mark.expiry
 def test_callbacks_are_told_what_becomes_of_each_server(build: Callable[..., Cluster], tmp_path: Path) -> None:
     pair = build(nodes=2)
     told = Told(pair, tmp_path)

@@ -16,7 +16,7 @@ from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("consul")]
 
-SETTINGS = {"ttl": 12, "loop_wait": 1, "retry_timeout": 1}
+SETTINGS = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3}
 """A Consul agent takes some seconds to leave and to be back."""
 
 
@@ -38,18 +38,15 @@ def leave(agent: Consul) -> None:
     agent.kill()
 
 
-@pytest.fixture(
-    scope="module", params=[{}, pytest.param({"checks": ["serfHealth"]}, marks=pytest.mark.slow)], ids=["", "with checks"]
-)
-def hosts(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[HostsWithConsul]:
+@pytest.fixture(params=[{}, pytest.param({"checks": ["serfHealth"]}, marks=pytest.mark.slow)], ids=["", "with checks"])
+def hosts(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[HostsWithConsul]:
     if reason := clusters.why_not("sqlite"):
         pytest.skip(reason)
-    directory = tmp_path_factory.mktemp("consul")
     with ExitStack() as stack:
-        server = stack.enter_context(services_consul.consul(directory))
+        server = stack.enter_context(services_consul.consul(tmp_path))
         names = ("pg1", "pg2", "pg3")
-        beside = {name: stack.enter_context(services_consul.client_agent(directory, [server])) for name in names}
-        yield stack.enter_context(HostsWithConsul(directory / "cluster", server, beside, request.param).running())
+        beside = {name: stack.enter_context(services_consul.client_agent(tmp_path, [server])) for name in names}
+        yield stack.enter_context(HostsWithConsul(tmp_path / "cluster", server, beside, request.param).running())
 
 
 def test_a_new_start_of_the_consul_agent_beside_the_primary(hosts: HostsWithConsul) -> None:

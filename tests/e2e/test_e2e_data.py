@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tests import process
-from tests.e2e.cluster import QUICK
 from tests.e2e.editing import edit
 
 pytestmark = pytest.mark.e2e
@@ -98,7 +97,7 @@ def test_rows_that_nobody_else_has_are_kept(build):
     assert cluster.query(former, ROWS) == [(0,)]
     (aside,) = kept(cluster, former)
     assert os.stat(aside / "PG_VERSION").st_ino == before and str(aside) in cluster.log(former)
-    cluster.wait("it is told what was lost", lambda: " transaction" in cluster.pgctl("history").stdout, 60)
+    cluster.wait("it is told what was lost", lambda: " transaction" in cluster.pgctl("history").stdout)
 
     # A server that cannot even recover proves nothing: it is kept until somebody orders a copy, and then beside it.
     leader = cluster.wait_leader()
@@ -135,6 +134,7 @@ def test_a_standby_promoted_by_hand_and_a_rewind_that_is_refused(build):
     assert identity(cluster, leader) == before
 
 
+@pytest.mark.expiry
 def test_a_standby_whose_wal_is_gone_says_so_and_gets_a_new_copy(build):
     """Its slot was dropped while it was away, as member_slots_ttl does, and the leader went on."""
     cluster = build(nodes=2).start()
@@ -157,7 +157,7 @@ def test_a_standby_whose_wal_is_gone_says_so_and_gets_a_new_copy(build):
     )
     assert identity(cluster, name) == before
     assert cluster.pgctl("edit-config", "--force", "-s", f"{off}=null").returncode == 0
-    cluster.wait("it has a new copy", lambda: is_new_copy(cluster, name, before), 60)
+    cluster.wait("it has a new copy", lambda: is_new_copy(cluster, name, before))
     cluster.wait_healthy()
     assert cluster.query(name, "SELECT count(*) FROM more") == [(5,)]
     assert identity(cluster, name) != before and kept(cluster, name) == []
@@ -182,7 +182,7 @@ def test_what_data_that_is_gone_left_in_other_places_keeps_no_copy_away(build, t
     shutil.rmtree(data_dir(cluster, "pg2"))
     assert os.listdir(copied) and os.listdir(wal)
     cluster.start_agent("pg2")
-    cluster.wait("it has a new copy", (data_dir(cluster, "pg2") / "PG_VERSION").exists, 60)
+    cluster.wait("it has a new copy", (data_dir(cluster, "pg2") / "PG_VERSION").exists)
     cluster.wait_healthy(120)
     assert cluster.query("pg2", "SELECT count(*) FROM there") == [(0,)]
     assert (data_dir(cluster, "pg2") / "pg_wal").resolve() == wal
@@ -232,7 +232,7 @@ def test_a_volume_of_its_own_is_not_set_aside(build):
     assert cluster.query("pg1", ROWS) == [(0,)]
 
 
-NO_RESTART = {**QUICK, "primary_start_timeout": 0}
+NO_RESTART = {"primary_start_timeout": 0}
 LOSSES = {
     "moved": lambda data: data.rename(data.with_name("moved")),
     "removed": lambda data: shutil.rmtree(data, ignore_errors=True),

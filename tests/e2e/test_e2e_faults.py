@@ -19,10 +19,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("each_store")]
 
 
 def test_a_crashed_primary_is_back_without_loss(cluster: Cluster) -> None:
-    """kill -9 of the postmaster: started again in place, or another leads. Either way no acknowledged write is lost
-
-    that reached the one who leads; in place none at all.
-    """
+    """kill -9 of the postmaster: it is started again in place, with every acknowledged write."""
     leader = cluster.wait_leader()
     with Witness(cluster) as witness, Writer(cluster) as writer:
         writer.wait_more(20)
@@ -31,21 +28,18 @@ def test_a_crashed_primary_is_back_without_loss(cluster: Cluster) -> None:
         cluster.wait_healthy()
     note("crash of the primary", writer)
     assert witness.overlaps == ()
-    if cluster.leader() == leader:
-        assert writer.lost() == ()
+    assert cluster.leader() == leader
+    assert writer.lost() == ()
 
 
 def test_a_stop_by_hand_that_waits_for_a_session_is_forced(cluster: Cluster) -> None:
     """SIGTERM asks for a smart shutdown: the server takes no new session, and waits for each open one."""
     leader = cluster.wait_leader()
     assert cluster.pgctl("edit-config", "--set", "primary_stop_timeout=3", "--force").returncode == 0
-    try:
-        with closing(cluster.connect(leader)):
-            process.send(cluster.server(leader), signal.SIGTERM)
-            cluster.wait("it refuses clients", lambda: not cluster.writable(leader))
-            cluster.wait("it takes writes again", lambda: cluster.writable(leader), 25)
-    finally:
-        cluster.pgctl("edit-config", "--set", "primary_stop_timeout=null", "--force")
+    with closing(cluster.connect(leader)):
+        process.send(cluster.server(leader), signal.SIGTERM)
+        cluster.wait("it refuses clients", lambda: not cluster.writable(leader))
+        cluster.wait("it takes writes again", lambda: cluster.writable(leader))
     assert cluster.leader() == leader
 
 
@@ -72,42 +66,31 @@ def _agent_dies(cluster: Cluster, number: signal.Signals) -> None:
     assert witness.overlaps == ()
 
 
+@pytest.mark.expiry
 def test_a_killed_agent_loses_the_lead_and_its_server_is_fenced(cluster: Cluster) -> None:
     _agent_dies(cluster, signal.SIGKILL)
 
 
+@pytest.mark.expiry
 def test_a_frozen_agent_loses_the_lead_and_its_server_is_fenced(cluster: Cluster) -> None:
     """SIGSTOP for good: the fence ends server and agent; the supervisor's part, a new agent, is played by `heal`."""
     _agent_dies(cluster, signal.SIGSTOP)
 
 
+@pytest.mark.expiry
 def test_an_agent_frozen_for_a_moment_costs_nothing(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
     session = cluster.connect(leader)
     cluster.signal_agent(leader, signal.SIGSTOP)
+    fenced_at = cluster.clock.now() + _lease_left(cluster, leader)
     cluster.clock.sleep(Seconds(1.0))
     cluster.signal_agent(leader, signal.SIGCONT)
-    cluster.clock.sleep(Seconds(6.0))
+    cluster.wait("the lease that it had then has ended", lambda: cluster.clock.now() > fenced_at + 2)
     with session.cursor() as cursor:
         cursor.execute("SELECT pg_is_in_recovery()")
         assert cursor.fetchone() == (False,)
     session.close()
     assert cluster.leader() == leader
-
-
-@pytest.fixture
-def long_lease(cluster):
-    """A lease that lasts longer than an agent takes to start on a busy machine."""
-    _set_ttl(cluster, 15)
-    yield
-    _set_ttl(cluster, 5)
-
-
-def _set_ttl(cluster, ttl):
-    done = cluster.pgctl("edit-config", "--set", f"ttl={ttl}", "--force")
-    assert done.returncode == 0, done.stdout + done.stderr
-    leader = cluster.wait_leader()
-    cluster.wait("the lease is as long", lambda: 0.6 * ttl < _lease_left(cluster, leader) <= ttl)
 
 
 def _lease_left(cluster, name):
@@ -118,10 +101,10 @@ def _lease_left(cluster, name):
     return (record.deadline - now_ns()) / SECOND if record else 0.0
 
 
-@pytest.mark.usefixtures("long_lease")
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM], ids=["killed", "stopped-in-pause"])
-def test_an_agent_that_comes_back_adopts_its_server(cluster, number):
+def test_an_agent_that_comes_back_adopts_its_server(build, number):
     """kill -9 and an immediate start, or an orderly restart in pause: not one connection is lost."""
+    cluster = build(nodes=2, settings={"ttl": 15, "retry_timeout": 5}).start()  # longer than an agent takes to start
     leader = cluster.wait_leader()
     if number is signal.SIGTERM:
         assert cluster.pgctl("pause", "--wait").returncode == 0
@@ -142,6 +125,7 @@ def test_an_agent_that_comes_back_adopts_its_server(cluster, number):
     assert cluster.leader() == leader
 
 
+@pytest.mark.expiry
 def test_a_lost_host_is_replaced_and_welcomed_back(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
     with Witness(cluster) as witness, Writer(cluster) as writer:
@@ -179,7 +163,7 @@ def test_a_diverged_primary_rejoins_by_rewind(cluster: Cluster) -> None:
     cluster.heal()
     assert cluster.query(leader, "SELECT count(*) FROM diverged") == [(0,)]
     assert "rewind" in cluster.log(leader)
-    cluster.wait("the journal says what was lost", lambda: re.search(r"; lost \d+ transaction", lost(cluster)), 60)
+    cluster.wait("the journal says what was lost", lambda: re.search(r"; lost \d+ transaction", lost(cluster)))
     assert re.search(r"\| \d+ transaction", cluster.pgctl("history").stdout)
     assert re.search(r"gives up what only this server has: \d+ transaction", cluster.log(leader))
 

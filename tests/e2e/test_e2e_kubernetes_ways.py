@@ -16,10 +16,10 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.store("kubernetes")
 
 
 @pytest.fixture
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedCluster]:
+def cluster(tmp_path) -> Iterator[ServedCluster]:
     if reason := clusters.why_not("sqlite"):
         pytest.skip(reason)
-    with served(tmp_path_factory.mktemp("ways"), "kubernetes", {}) as found:
+    with served(tmp_path, "kubernetes", {}, clusters.QUICK) as found:
         yield found
 
 

@@ -29,7 +29,6 @@ def test_a_new_cluster_is_born_and_streams(cluster: Cluster) -> None:
         cluster.wait(
             "the table is on the standby",
             lambda name=name: bool(cluster.query(name, "SELECT 1 FROM pg_class WHERE relname = 'born'")),
-            10,
         )
 
 
@@ -104,7 +103,7 @@ def test_switchover_right_after_a_burst_of_writes(cluster: Cluster) -> None:
 
 def test_a_changed_parameter_waits_for_a_restart(cluster: Cluster) -> None:
     """edit-config reaches every server; what needs a restart is announced, done on order, and then no more."""
-    wanted = "60" if cluster.query(cluster.names[0], "SHOW max_connections") != [("60",)] else "50"
+    wanted = "60"
     done = cluster.pgctl("edit-config", "--pg", f"max_connections={wanted}", "--pg", "work_mem=5MB", "--force")
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -117,14 +116,13 @@ def test_a_changed_parameter_waits_for_a_restart(cluster: Cluster) -> None:
         cluster.wait(
             "work_mem needs no restart",
             lambda name=name: cluster.query(name, "SHOW work_mem") == [("5MB",)],
-            10,
         )
     done = cluster.pgctl("restart", "--pending", "--force", timeout=120)
     assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words()
     cluster.wait_healthy()
     for name in cluster.names:
         assert cluster.query(name, "SHOW max_connections") == [(wanted,)]
-    cluster.wait("nothing is pending any more", lambda: not announced(), 10)
+    cluster.wait("nothing is pending any more", lambda: not announced())
     again = cluster.pgctl("restart", "--pending", "--force")
     assert again.returncode == 0, again.stderr
     assert again.stdout == ""
@@ -134,7 +132,8 @@ def test_pause_leaves_a_dead_server_alone_and_resume_takes_over(cluster: Cluster
     leader = cluster.wait_leader()
     assert cluster.pgctl("pause", "--wait").returncode == 0
     cluster.kill_server(leader)
-    cluster.clock.sleep(Seconds(7.0))  # longer than the lease: without pause somebody would have acted by now
+    cluster.wait("the leader lock is released", lambda: cluster.leader() is None)
+    cluster.clock.sleep(Seconds(3.0))  # three cycles: without a pause the first one would promote a standby
     assert not any(cluster.writable(name) for name in cluster.names)
     explained = cluster.pgctl("explain").stdout.splitlines()
     assert explained[0].startswith("The cluster is paused: ")
@@ -203,7 +202,7 @@ def test_the_journal_tells_what_happened_once(cluster: Cluster) -> None:
         moves = [event for event in told() if event["what"] == "switchover" and event.get("to") == wanted]
         return bool(moves) and isinstance(moves[-1].get("refused_s"), float)
 
-    cluster.wait("the former leader has said when it stopped", exact, 15)
+    cluster.wait("the former leader has said when it stopped", exact)
     events = told()
     assert {"bootstrap", "switchover", "demotion"} <= {event["what"] for event in events}
     move = next(event for event in reversed(events) if event["what"] == "switchover")

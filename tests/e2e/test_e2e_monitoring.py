@@ -79,7 +79,7 @@ def test_each_panel_of_the_dashboard_shows_something(cluster: Cluster, tmp_path:
             return [title for title, query in filled if not server.ask("query", query=query)["result"]]
 
         with suppress(AssertionError):  # what counts over time needs two readings
-            cluster.wait("each panel has data", lambda: not empty(), 20)
+            cluster.wait("each panel has data", lambda: not empty())
         assert empty() == []
         rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
         assert rules and [rule["name"] for rule in rules if rule["health"] == "err" or rule["state"] != "inactive"] == []

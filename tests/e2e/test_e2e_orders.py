@@ -1,7 +1,6 @@
 """Orders for later, with conditions, and in pause; each by the command line, as an administrator gives them. On etcd."""
 
 import json
-from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
@@ -19,152 +18,149 @@ pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
 STARTED = "SELECT pg_postmaster_start_time()"
 
 
-@pytest.fixture
-def ordered(cluster: Cluster) -> Iterator[Cluster]:
-    """A healthy cluster, which is not paused afterwards."""
-    cluster.wait_leader()
-    yield cluster
-    cluster.pgctl("resume", "--wait")
-
-
 def events(cluster: Cluster) -> list[dict[str, str]]:
     found: list[dict[str, str]] = json.loads(cluster.pgctl("history", "--events", "-f", "json").stdout)
     return found
 
 
-def test_a_switchover_for_later_is_shown_taken_back_and_done_in_time(ordered: Cluster) -> None:
-    leader, (wanted, _) = ordered.wait_leader(), ordered.replicas()
+def test_a_switchover_for_later_is_shown_taken_back_and_done_in_time(cluster: Cluster) -> None:
+    leader, (wanted, _) = cluster.wait_leader(), cluster.replicas()
     order = ("switchover", "--leader", leader, "--candidate", wanted, "--force", "--scheduled")
-    assert ordered.pgctl(*order, "+1h").returncode == 0
-    shown = ordered.pgctl("list").stdout
+    assert cluster.pgctl(*order, "+1h").returncode == 0
+    shown = cluster.pgctl("list").stdout
     assert f"from: {leader}" in shown and f"to: {wanted}" in shown
-    second = ordered.pgctl(*order, "+2h")
+    second = cluster.pgctl(*order, "+2h")
     assert second.returncode == 0 and "replaces the switchover" in second.stderr, second.stdout + second.stderr
-    assert ordered.pgctl("flush", ordered.plan.scope, "switchover").returncode == 0
-    assert "from:" not in ordered.pgctl("list").stdout
-    past = ordered.pgctl(*order, "2020-01-01T00:00+00:00")
+    assert cluster.pgctl("flush", cluster.plan.scope, "switchover").returncode == 0
+    assert "from:" not in cluster.pgctl("list").stdout
+    past = cluster.pgctl(*order, "2020-01-01T00:00+00:00")
     assert past.returncode != 0 and "past" in past.stderr, past.stdout + past.stderr
-    assert ordered.leader() == leader
-    given = ordered.clock.wall()
-    done = ordered.pgctl(*order, "+5s")
+    assert cluster.leader() == leader
+    given = cluster.clock.wall()
+    done = cluster.pgctl(*order, "+5s")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert ordered.wait_leader(other_than=leader) == wanted
-    assert ordered.clock.wall() >= given + 4.0
-    ordered.wait_healthy()
-    moved = [event for event in events(ordered) if event["what"] == "switchover" and event["to"] == wanted]
+    assert cluster.wait_leader(other_than=leader) == wanted
+    assert cluster.clock.wall() >= given + 4.0
+    cluster.wait_healthy()
+    moved = [event for event in events(cluster) if event["what"] == "switchover" and event["to"] == wanted]
     assert datetime.fromisoformat(moved[-1]["at"]).timestamp() >= given + 4.0
 
 
-def test_a_dry_run_changes_nothing_and_tells_what_the_last_one_cost(ordered: Cluster) -> None:
-    leader, (wanted, _) = ordered.wait_leader(), ordered.replicas()
-    assert ordered.pgctl("switchover", "--candidate", wanted, "--force").returncode == 0
-    ordered.wait_healthy()
-    before = [ordered.query(name, STARTED) for name in ordered.names]
-    measured = [event for event in events(ordered) if event["what"] == "switchover"][-1]["refused_s"]
+def test_a_dry_run_changes_nothing_and_tells_what_the_last_one_cost(cluster: Cluster) -> None:
+    leader, (wanted, _) = cluster.wait_leader(), cluster.replicas()
+    assert cluster.pgctl("switchover", "--candidate", wanted, "--force").returncode == 0
+    cluster.wait_healthy()
+    before = [cluster.query(name, STARTED) for name in cluster.names]
+    measured = [event for event in events(cluster) if event["what"] == "switchover"][-1]["refused_s"]
     for order in ("switchover",), ("failover", "--candidate", leader), ("restart",), ("reinit", leader):
-        tried = ordered.pgctl(*order, "--dry-run", "-f", "json")
+        tried = cluster.pgctl(*order, "--dry-run", "-f", "json")
         assert tried.returncode == 0, tried.stdout + tried.stderr
         if order == ("switchover",):
             assert json.loads(tried.stdout)["writes_wait_s"] == measured
-    ordered.clock.sleep(Seconds(1.5))
-    assert ordered.leader() == wanted and [ordered.query(name, STARTED) for name in ordered.names] == before
+    cluster.clock.sleep(Seconds(1.5))
+    assert cluster.leader() == wanted and [cluster.query(name, STARTED) for name in cluster.names] == before
 
 
-def test_a_restart_for_later_looks_at_its_conditions_in_its_time(ordered: Cluster) -> None:
+def test_a_restart_for_later_looks_at_its_conditions_in_its_time(cluster: Cluster) -> None:
     """Where one does not hold, nothing is restarted, and the log says which."""
-    one = ordered.replicas()[0]
-    before = ordered.query(one, STARTED)
-    order = ("restart", ordered.plan.scope, one, "--force", "--scheduled")
+    one = cluster.replicas()[0]
+    before = cluster.query(one, STARTED)
+    order = ("restart", cluster.plan.scope, one, "--force", "--scheduled")
     for condition, why in (("--pending",), "no restart is pending"), (("--pg-version", "9.5.0"), "is not below 9.5.0"):
-        assert ordered.pgctl(*order, "+2s", *condition).returncode == 0
-        ordered.wait(f"its time has come, and {why}", lambda why=why: why in ordered.log(one), 10)
-        assert ordered.query(one, STARTED) == before
-    assert ordered.pgctl(*order, "+8s").returncode == 0  # late enough for `list` to see it on a busy machine
-    assert "Scheduled restart" in ordered.pgctl("list").stdout
+        assert cluster.pgctl(*order, "+3s", *condition).returncode == 0
+        cluster.wait(f"its time has come, and {why}", lambda why=why: why in cluster.log(one))
+        assert cluster.query(one, STARTED) == before
+    assert cluster.pgctl(*order, "+1h").returncode == 0
+    cluster.wait("it is listed", lambda: "Scheduled restart" in cluster.pgctl("list").stdout)
+    assert cluster.pgctl("flush", cluster.plan.scope, one, "restart", "--force").returncode == 0
+    assert cluster.pgctl(*order, "+3s").returncode == 0
 
     def restarted() -> bool:
         with suppress(psycopg2.Error):
-            return ordered.query(one, STARTED) != before
+            return cluster.query(one, STARTED) != before
         return False
 
-    ordered.wait("it is restarted in time", restarted, 30)
-    ordered.wait_healthy()
+    cluster.wait("it is restarted in time", restarted)
+    cluster.wait_healthy()
 
 
-def test_the_lead_moves_and_the_leader_s_server_restarts_as_a_standby(ordered: Cluster) -> None:
-    leader = ordered.wait_leader()
-    before = ordered.query(leader, STARTED)
-    done = ordered.pgctl("restart", leader, "--switchover", "--force")
+def test_the_lead_moves_and_the_leader_s_server_restarts_as_a_standby(cluster: Cluster) -> None:
+    leader = cluster.wait_leader()
+    before = cluster.query(leader, STARTED)
+    done = cluster.pgctl("restart", leader, "--switchover", "--force")
     assert done.returncode == 0 and "writes waited" in done.stdout, done.stdout + done.stderr
-    assert ordered.leader() != leader and ordered.query(leader, STARTED) != before
+    assert cluster.leader() != leader and cluster.query(leader, STARTED) != before
 
 
-def test_orders_are_carried_out_in_pause_where_they_name_a_candidate(ordered: Cluster) -> None:
-    leader, (wanted, _) = ordered.wait_leader(), ordered.replicas()
-    assert ordered.pgctl("pause", "--wait").returncode == 0
-    nobody = ordered.pgctl("switchover", "--force")
+def test_orders_are_carried_out_in_pause_where_they_name_a_candidate(cluster: Cluster) -> None:
+    leader, (wanted, _) = cluster.wait_leader(), cluster.replicas()
+    assert cluster.pgctl("pause", "--wait").returncode == 0
+    nobody = cluster.pgctl("switchover", "--force")
     assert nobody.returncode != 0 and "candidate" in nobody.stderr, nobody.stdout + nobody.stderr
-    assert ordered.leader() == leader
-    done = ordered.pgctl("switchover", "--candidate", wanted, "--force", "--no-wait")
+    assert cluster.leader() == leader
+    done = cluster.pgctl("switchover", "--candidate", wanted, "--force", "--no-wait")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert ordered.wait_leader(other_than=leader) == wanted
-    ordered.clock.sleep(Seconds(0.5))
-    assert ordered.pgctl("resume", "--wait").returncode == 0
-    ordered.wait_healthy()
+    assert cluster.wait_leader(other_than=leader) == wanted
+    cluster.clock.sleep(Seconds(0.5))
+    assert cluster.pgctl("resume", "--wait").returncode == 0
+    cluster.wait_healthy()
 
 
 def health(address: str) -> int:
     return urllib3.request("GET", address, timeout=5.0, retries=False).status
 
 
-def test_a_restart_that_is_ordered_in_pause_starts_a_server_that_was_killed(ordered: Cluster) -> None:
+def test_a_restart_that_is_ordered_in_pause_starts_a_server_that_was_killed(cluster: Cluster) -> None:
     """The leader's as the primary that it was; and nobody is sent there once it has ended."""
-    leader, (standby, _) = ordered.wait_leader(), ordered.replicas()
-    assert ordered.pgctl("pause", "--wait").returncode == 0
+    leader, (standby, _) = cluster.wait_leader(), cluster.replicas()
+    assert cluster.pgctl("pause", "--wait").returncode == 0
     for name, path in ((standby, "/replica"), (leader, "/primary")):
-        address = f"http://127.0.0.1:{ordered.plan.node(name).rest_port}{path}"
+        address = f"http://127.0.0.1:{cluster.plan.node(name).rest_port}{path}"
         assert health(address) == 200
-        ordered.kill_server(name)
-        # A look at the process answers all health checks of the next 10 ms.
-        ordered.wait("health checks say so", partial(lambda address: health(address) == 503, address), 0.1)
-        done = ordered.pgctl("restart", name, "--force", timeout=60)
-        assert done.returncode == 0, done.stdout + done.stderr + ordered.last_words()
-        ordered.wait("it serves again", partial(lambda address: health(address) == 200, address), 10)
-    assert ordered.writable(leader) and ordered.leader() == leader
-    assert ordered.pgctl("resume", "--wait").returncode == 0
-    ordered.wait_healthy()
+        cluster.kill_server(name)
+        cluster.clock.sleep(Seconds(0.02))  # a probe of the process answers all health checks of the next 10 ms
+        assert health(address) == 503
+        done = cluster.pgctl("restart", name, "--force", timeout=60)
+        assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words()
+        cluster.wait("it serves again", partial(lambda address: health(address) == 200, address))
+    assert cluster.writable(leader) and cluster.leader() == leader
+    assert cluster.pgctl("resume", "--wait").returncode == 0
+    cluster.wait_healthy()
 
 
-def test_a_member_that_is_gone_for_good_is_forgotten_with_its_slots(ordered: Cluster) -> None:
+def test_a_member_that_is_gone_for_good_is_forgotten_with_its_slots(cluster: Cluster) -> None:
     """Not while its server runs; and when it comes back all the same, it is a member again."""
-    leader, (gone, left) = ordered.wait_leader(), ordered.replicas()
+    leader, (gone, left) = cluster.wait_leader(), cluster.replicas()
     slot = f"SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{gone}'"
-    refused = ordered.pgctl("forget", gone, "--force")
+    refused = cluster.pgctl("forget", gone, "--force")
     assert refused.returncode == 1 and "while it runs" in refused.stderr, refused.stdout + refused.stderr
-    assert ordered.query(leader, slot) == [(1,)]
-    ordered.lose_host(gone)
+    assert cluster.query(leader, slot) == [(1,)]
+    cluster.lose_host(gone)
+    cluster.end_lease(gone)
     # The leader may not yet have seen the end of its connection.
-    ordered.wait("it can be forgotten", lambda: ordered.pgctl("forget", gone, "--force").returncode == 0)
-    assert ordered.query(leader, slot) == [(0,)]
-    assert gone not in ordered.pgctl("list").stdout
-    ordered.wait("the other standby drops its slot, too", lambda: ordered.query(left, slot) == [(0,)], 10)
-    ordered.heal()
-    assert ordered.query(leader, slot) == [(1,)]
+    cluster.wait("it can be forgotten", lambda: cluster.pgctl("forget", gone, "--force").returncode == 0)
+    assert cluster.query(leader, slot) == [(0,)]
+    assert gone not in cluster.pgctl("list").stdout
+    cluster.wait("the other standby drops its slot, too", lambda: cluster.query(left, slot) == [(0,)])
+    cluster.heal()
+    assert cluster.query(leader, slot) == [(1,)]
 
 
-@pytest.mark.slow
-def test_the_lead_returns_to_the_preferred_leader_once_no_backup_runs(ordered: Cluster) -> None:
-    """After ten ttl."""
-    leader, (wanted, _) = ordered.wait_leader(), ordered.replicas()
-    tag(ordered, wanted, preferred_leader=True)
-    try:
-        with closing(ordered.connect(leader)) as backup, backup.cursor() as cursor:
-            old = backup.server_version < 150000
-            cursor.execute("SELECT pg_start_backup('e2e', true, false)" if old else "SELECT pg_backup_start('e2e', true)")
-            waits = "a backup runs: process"
-            ordered.wait("only the backup keeps it", lambda: waits in ordered.pgctl("explain", leader, "-v").stdout, 90)
-            assert ordered.leader() == leader
-        assert ordered.wait_leader(other_than=leader, timeout=20) == wanted
-        assert [event["by"] for event in events(ordered) if event["what"] == "switchover"][-1] == "the tag preferred_leader"
-    finally:
-        tag(ordered, wanted)
+@pytest.mark.expiry
+def test_the_lead_returns_to_the_preferred_leader_once_no_backup_runs(build) -> None:
+    """After ten ttl, so the lease is as short as it can be."""
+    cluster = build(nodes=2, settings={"ttl": 7}).start()
+    leader, (wanted,) = cluster.wait_leader(), cluster.replicas()
+    with closing(cluster.connect(leader)) as backup, backup.cursor() as cursor:
+        old = backup.server_version < 150000
+        cursor.execute("SELECT pg_start_backup('e2e', true, false)" if old else "SELECT pg_backup_start('e2e', true)")
+        tag(cluster, wanted, preferred_leader=True)
+        cluster.clock.sleep(Seconds(60))  # no use in asking before
+        cluster.wait(
+            "only the backup keeps it",
+            lambda: "a backup runs: process" in cluster.pgctl("explain", leader, "-v").stdout,
+            150,
+        )
+        assert cluster.leader() == leader
+    assert cluster.wait_leader(other_than=leader) == wanted
+    assert [event["by"] for event in events(cluster) if event["what"] == "switchover"][-1] == "the tag preferred_leader"

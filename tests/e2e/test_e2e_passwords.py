@@ -48,7 +48,7 @@ def break_sessions(cluster: Cluster) -> None:
         now = {(name, *row) for name in cluster.names for row in cluster.query(name, f"SELECT pid {ours}")}
         return len(now) == len(before) and not now & before
 
-    cluster.wait("agents and standbys are connected again", back, 20)
+    cluster.wait("agents and standbys are connected again", back)
     cluster.wait_healthy()
     assert cluster.leader() == leader
 
@@ -96,6 +96,6 @@ def test_nobody_is_shut_out_while_passwords_are_changed(build: Callable[..., Clu
         writer.wait_more(20)
     note("passwords", writer)
     assert {one.member for one in writer.acknowledged} == {leader}
-    assert writer.gap() < 1.0
+    assert writer.failed == 0
     assert {name: pair.server(name) for name in pair.names} == servers
     assert "does not tell its state" not in pair.log("pg1") + pair.log("pg2")

@@ -63,21 +63,14 @@ CHECKS = (
 )
 
 
-@pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
+@pytest.fixture
+def mixed(tmp_path) -> Iterator[MixedCluster]:
+    """A healthy cluster that a Patroni leads."""
     if reason := clusters.why_not("etcd3"):
         pytest.skip(reason)
-    with MixedCluster(str(tmp_path_factory.mktemp("mixed")), (PATRONI, PATRONI, PGCTL)).running() as made:
+    with MixedCluster(str(tmp_path / "cluster"), (PATRONI, PATRONI, PGCTL)).running() as made:
+        _make_leader(made, A_PATRONI)
         yield made
-
-
-@pytest.fixture
-def mixed(running: MixedCluster) -> MixedCluster:
-    """The cluster, healthy, led by a Patroni, its members of the kinds they began as."""
-    running.heal()
-    assert [running.kinds[name] for name in running.names] == [PATRONI, PATRONI, PGCTL]
-    _make_leader(running, A_PATRONI)
-    return running
 
 
 def _make_leader(mixed: MixedCluster, name: str) -> None:
@@ -124,6 +117,7 @@ def _listed(text: str) -> list[dict[str, Any]]:
 # --- living together ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_member_joins_a_patroni_cluster(mixed: MixedCluster) -> None:
     """It was cloned, streams through the slot that the Patroni leader made, and both tools show it alike."""
     rows = mixed.query(A_PATRONI, "SELECT slot_name FROM pg_replication_slots WHERE active ORDER BY 1")
@@ -134,6 +128,7 @@ def test_a_member_joins_a_patroni_cluster(mixed: MixedCluster) -> None:
     assert [{key: row[key] for key in theirs[index]} for index, row in enumerate(ours)] == theirs
 
 
+@pytest.mark.slow
 def test_both_keep_the_same_copy_of_the_settings(mixed: MixedCluster) -> None:
     """Beside the data, for a store that loses them: so either finds the other's."""
 
@@ -144,6 +139,7 @@ def test_both_keep_the_same_copy_of_the_settings(mixed: MixedCluster) -> None:
     mixed.wait("each member has a copy of /config", kept)
 
 
+@pytest.mark.slow
 def test_a_patroni_joins_our_cluster(tmp_path_factory: pytest.TempPathFactory) -> None:
     with MixedCluster(str(tmp_path_factory.mktemp("reverse")), (PGCTL, PATRONI)).running() as cluster:
         assert cluster.leader() == "pg1"
@@ -152,6 +148,7 @@ def test_a_patroni_joins_our_cluster(tmp_path_factory: pytest.TempPathFactory) -
         assert cluster.leader() == "pg2"
 
 
+@pytest.mark.slow
 def test_a_patroni_reads_where_a_reader_is_named(tmp_path_factory: pytest.TempPathFactory) -> None:
     """It sends its password when it asks for positions: a race without that answer might lose rows."""
     three = MixedCluster(str(tmp_path_factory.mktemp("reader")), (PGCTL, PATRONI, PATRONI))
@@ -189,6 +186,7 @@ def test_switchover_there_and_back(mixed: MixedCluster) -> None:
 
 
 @pytest.mark.parametrize("leader", [A_PATRONI, OURS])
+@pytest.mark.slow
 def test_a_lost_leader_is_followed_by_the_other_kind(mixed: MixedCluster, leader: str) -> None:
     """Its successor keeps a slot for its return."""
     _make_leader(mixed, leader)
@@ -206,6 +204,7 @@ def test_a_lost_leader_is_followed_by_the_other_kind(mixed: MixedCluster, leader
     )
 
 
+@pytest.mark.slow
 def test_our_leader_forgets_a_patroni_that_is_gone_and_theirs_says_that_it_cannot(mixed: MixedCluster) -> None:
     """What our leader retains no more, a Patroni that follows it drops as well."""
     slot = f"SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{OTHER_PATRONI}'"
@@ -215,9 +214,10 @@ def test_our_leader_forgets_a_patroni_that_is_gone_and_theirs_says_that_it_canno
     _done(mixed.pgctl("switchover", "--candidate", OURS, "--force"))
     _done(mixed.pgctl("forget", OTHER_PATRONI, "--force"))
     assert mixed.query(OURS, slot) == [(0,)]
-    mixed.wait("the Patroni drops its slot, too", lambda: mixed.query(A_PATRONI, slot) == [(0,)], 20)
+    mixed.wait("the Patroni drops its slot, too", lambda: mixed.query(A_PATRONI, slot) == [(0,)])
 
 
+@pytest.mark.slow
 def test_members_change_their_kind_one_at_a_time(mixed: MixedCluster) -> None:
     """Stop one program, start the other on the same file and data; all the way over, and all the way back."""
     identifier = mixed.raw_get("initialize")
@@ -228,6 +228,7 @@ def test_members_change_their_kind_one_at_a_time(mixed: MixedCluster) -> None:
     assert mixed.raw_get("initialize") == identifier
 
 
+@pytest.mark.slow
 def test_members_change_their_kind_and_no_server_stops(mixed: MixedCluster) -> None:
     """In maintenance mode the server outlives its agent, and the other kind adopts it, the leader's too."""
     servers = [mixed.server(name) for name in mixed.names]
@@ -266,6 +267,7 @@ LEADERS = pytest.mark.parametrize("leader", [A_PATRONI, OURS])
 
 @TOOLS
 @LEADERS
+@pytest.mark.slow
 def test_orders_for_the_cluster(mixed: MixedCluster, tool: Tool, leader: str) -> None:
     """Maintenance mode is seen by all, a setting reaches every server, a change that needs a restart is shown."""
     _make_leader(mixed, leader)
@@ -297,6 +299,7 @@ def test_orders_for_the_cluster(mixed: MixedCluster, tool: Tool, leader: str) ->
 
 
 @TOOLS
+@pytest.mark.slow
 def test_a_member_is_made_anew(mixed: MixedCluster, tool: Tool) -> None:
     for name in (OTHER_PATRONI, OURS):
         before = mixed.server(name)
@@ -307,6 +310,7 @@ def test_a_member_is_made_anew(mixed: MixedCluster, tool: Tool) -> None:
 
 @TOOLS
 @LEADERS
+@pytest.mark.slow
 def test_what_is_scheduled_is_shown_and_flushed(mixed: MixedCluster, tool: Tool, leader: str) -> None:
     _make_leader(mixed, leader)
     other = OURS if leader == A_PATRONI else A_PATRONI
@@ -322,21 +326,21 @@ def test_what_is_scheduled_is_shown_and_flushed(mixed: MixedCluster, tool: Tool,
             lambda name=name: (
                 _json(mixed, name, "/cluster").get("scheduled_switchover") == {"at": at, "from": leader, "to": other}
             ),
-            10,
         )
     _done(run("flush", "demo", "switchover", "--force"))
     assert mixed.document("failover") == {}
 
     _done(run("restart", "demo", leader, "--scheduled", at, "--force"))
-    mixed.wait("it is shown", lambda: "scheduled_restart" in mixed.document(f"members/{leader}"), 10)
+    mixed.wait("it is shown", lambda: "scheduled_restart" in mixed.document(f"members/{leader}"))
     assert mixed.document(f"members/{leader}")["scheduled_restart"]["schedule"] == at
     _done(run("flush", "demo", "restart", "--force"))
-    mixed.wait("it is gone", lambda: "scheduled_restart" not in mixed.document(f"members/{leader}"), 10)
+    mixed.wait("it is gone", lambda: "scheduled_restart" not in mixed.document(f"members/{leader}"))
 
 
 # --- field by field -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_health_checks_say_the_same(mixed: MixedCluster) -> None:
     """Two standbys, then two leaders one after the other; then by OPTIONS and HEAD, whose odd answers we do not share."""
 
@@ -357,13 +361,13 @@ def test_health_checks_say_the_same(mixed: MixedCluster) -> None:
 
 
 @pytest.mark.parametrize("path", ["/patroni", "/cluster", "/history", "/config"])
+@pytest.mark.slow
 def test_bodies_have_the_same_fields(mixed: MixedCluster, path: str) -> None:
     """Ours says more only under the key `pgctl`."""
     if path == "/history":  # a Patroni says what it read at its last cycle
         mixed.wait(
             "both have read of the last switchover",
             lambda: _json(mixed, OTHER_PATRONI, path) == _json(mixed, OURS, path),
-            10,
         )
     theirs, ours = _json(mixed, OTHER_PATRONI, path), _json(mixed, OURS, path)
     if path == "/patroni":
@@ -371,7 +375,7 @@ def test_bodies_have_the_same_fields(mixed: MixedCluster, path: str) -> None:
         assert _shape(ours) == _shape(theirs)
         theirs = _json(mixed, A_PATRONI, path)
         _make_leader(mixed, OURS)
-        mixed.wait("it has seen its standbys", lambda: len(_json(mixed, OURS, path).get("replication", [])) == 2, 10)
+        mixed.wait("it has seen its standbys", lambda: len(_json(mixed, OURS, path).get("replication", [])) == 2)
         ours = _json(mixed, OURS, path)
         del ours["pgctl"]
     assert _shape(ours) == _shape(theirs)
@@ -379,6 +383,7 @@ def test_bodies_have_the_same_fields(mixed: MixedCluster, path: str) -> None:
         assert ours == theirs
 
 
+@pytest.mark.slow
 def test_metrics_hold_all_of_theirs(mixed: MixedCluster) -> None:
     """Same names, labels and types, the leader's and a standby's."""
 
@@ -392,6 +397,7 @@ def test_metrics_hold_all_of_theirs(mixed: MixedCluster) -> None:
     assert of_leader <= series(OURS)
 
 
+@pytest.mark.slow
 def test_documents_have_the_same_fields(mixed: MixedCluster) -> None:
     """Every key of the store, written by a leader of each kind. Ours says more only under the key `pgctl`."""
 
@@ -399,7 +405,7 @@ def test_documents_have_the_same_fields(mixed: MixedCluster) -> None:
         return {key: value for key, value in mixed.document(f"members/{name}").items() if key != "pgctl"}
 
     def look() -> dict[str, Any]:
-        mixed.wait("the status is whole", lambda: len(mixed.document("status").get("slots", {})) == 3, 10)
+        mixed.wait("the status is whole", lambda: len(mixed.document("status").get("slots", {})) == 3)
         leader = mixed.wait_leader()
         found = {key: mixed.document(key) for key in ("status", "history", "config", "failover")}
         found["status"]["slots"] = dict(sorted(found["status"]["slots"].items()))
@@ -423,6 +429,7 @@ def test_documents_have_the_same_fields(mixed: MixedCluster) -> None:
 
 
 @pytest.mark.parametrize("leader", [A_PATRONI, OURS])
+@pytest.mark.slow
 def test_failsafe_mode_keeps_a_leader_of_either_kind(mixed: MixedCluster, leader: str) -> None:
     """The store is gone for more than a lease: members of both kinds agree, and the leader stays."""
     _make_leader(mixed, leader)
@@ -439,7 +446,7 @@ def test_failsafe_mode_keeps_a_leader_of_either_kind(mixed: MixedCluster, leader
         )
         mixed.clock.sleep(Seconds(15.0))
         mixed.start_store()
-        mixed.wait("the store names the leader", lambda: mixed.leader() == leader, 30)
+        mixed.wait("the store names the leader", lambda: mixed.leader() == leader)
         writer.wait_more(20)
     note("mixed cluster without the store", writer)
     assert {one.member for one in writer.acknowledged} == {leader}

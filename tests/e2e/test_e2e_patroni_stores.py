@@ -17,7 +17,7 @@ from tests.e2e.served import outside
 from tests.e2e.witness import Witness
 from tests.e2e.writer import Writer, note
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
 
 THEIRS, OURS = "pg1", "pg2"
 
@@ -42,25 +42,18 @@ CASES = [
 ]
 
 
-@pytest.fixture(scope="module", params=CASES)
-def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
+@pytest.fixture(params=CASES)
+def mixed(request: pytest.FixtureRequest, tmp_path) -> Iterator[MixedCluster]:
     """A Patroni, which bootstraps, and a pgctl member, which joins it."""
     why = patroni_peer.why_not() or clusters.why_not("sqlite")
     if why:
         pytest.skip(why)
     case: Case = request.param
-    place = tmp_path_factory.mktemp(case.kind)
     with (
-        outside(place / "store", case.kind, "mixed", case.options) as store,
-        MixedCluster(str(place / "cluster"), (PATRONI, PGCTL), store=store).running() as made,
+        outside(tmp_path / "store", case.kind, "mixed", case.options) as store,
+        MixedCluster(str(tmp_path / "cluster"), (PATRONI, PGCTL), store=store).running() as made,
     ):
         yield made
-
-
-@pytest.fixture
-def mixed(running: MixedCluster) -> MixedCluster:
-    running.heal()
-    return running
 
 
 def _done(result: Any) -> str:
@@ -100,7 +93,6 @@ def test_switchover_there_and_back(mixed: MixedCluster) -> None:
     assert histories[0] == histories[1] and [row["New Leader"] for row in histories[0][-2:]] == [OURS, THEIRS]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("leader", [THEIRS, OURS])
 def test_a_lost_leader_is_followed_by_the_other_kind(mixed: MixedCluster, leader: str) -> None:
     """The lease of one kind ends for the other too; slow, for a Patroni's takes twenty seconds and more."""

@@ -11,7 +11,7 @@ from tests.e2e.patroni_peer import PATRONI, PGCTL, SETTINGS, MixedCluster
 from tests.e2e.test_e2e_synchronous import standbys, synchronous
 from tests.e2e.writer import Writer
 
-pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.store("etcd3"), pytest.mark.timeout(400)]
 log = logging.getLogger("e2e")
 
 
@@ -40,7 +40,7 @@ def test_each_kind_reads_the_others_sync(mixed: MixedCluster) -> None:
         writer.wait_more(20)
         done = mixed.pgctl("switchover", "--candidate", theirs, "--force")
         assert done.returncode == 0, done.stdout + done.stderr
-        mixed.wait("both others are synchronous", synchronous(mixed, 2), 60)
+        mixed.wait("both others are synchronous", synchronous(mixed, 2))
         ours = standbys(mixed)[0]
         mixed.wait("ours says that it is synchronous", lambda: mixed.get(ours, path).status == 200)
         writer.wait_more(20)
@@ -48,7 +48,7 @@ def test_each_kind_reads_the_others_sync(mixed: MixedCluster) -> None:
         assert mixed.pgctl("restart", ours, "--force", timeout=90).returncode == 0
         writer.wait_more(20)
         log.info("restart of ours under their lead: %.0f ms without a write", writer.gap(since) * 1000)
-        mixed.wait("both others are synchronous", synchronous(mixed, 2), 60)
+        mixed.wait("both others are synchronous", synchronous(mixed, 2))
         listed = standbys(mixed)
         mixed.lose_host(theirs)
         successor = mixed.wait_leader(other_than=theirs, timeout=60)

@@ -83,13 +83,11 @@ def test_the_doctor_tries_the_login_at_the_pooler(cluster: Cluster, pooler: Pool
 
 def test_a_pooler_with_the_previous_password_is_paused_too(cluster: Cluster, pooler: Pooler) -> None:
     login = {"username": "postgres", "password": "new", "previous_password": pooler.password}
-    for change in ({"pooler": login}, {"pooler": None}):
-        for name in cluster.names:
-            edit(cluster.plan, name, lambda file, new=change: section(file, "postgresql", "authentication").update(new))
-        assert cluster.pgctl("reload", "--force").returncode == 0
-        if change["pooler"]:
-            moved = cluster.pgctl("switchover", "--force")
-            assert f"poolers: 127.0.0.1:{pooler.port}/app paused" in moved.stdout, moved.stdout + moved.stderr
+    for name in cluster.names:
+        edit(cluster.plan, name, lambda file: section(file, "postgresql", "authentication").update(pooler=login))
+    assert cluster.pgctl("reload", "--force").returncode == 0
+    moved = cluster.pgctl("switchover", "--force")
+    assert f"poolers: 127.0.0.1:{pooler.port}/app paused" in moved.stdout, moved.stdout + moved.stderr
 
 
 def test_no_pooler_stays_paused_when_the_agent_that_did_it_is_killed(cluster: Cluster, pooler: Pooler) -> None:

@@ -11,7 +11,6 @@ import psycopg2
 import pytest
 
 from tests.e2e import archive
-from tests.e2e.cluster import QUICK
 from tests.e2e.editing import edit
 
 pytestmark = pytest.mark.e2e
@@ -43,12 +42,11 @@ def drop_a_table(cluster):
 @pytest.fixture
 def archived(build, tmp_path):
     """A running cluster with a plain archive, and a moment after its backup, before a table was dropped."""
-    cluster = build(nodes=2, settings={**QUICK, **archive.settings(tmp_path / "archive")}).start()
+    cluster = build(nodes=2, settings=archive.settings(tmp_path / "archive")).start()
     archive.back_up(cluster, cluster.leader(), tmp_path / "archive/backups/monday")
     return cluster, drop_a_table(cluster)
 
 
-@pytest.mark.slow
 def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
     cluster, moment = archived
     leader, (name,) = cluster.leader(), cluster.replicas()
@@ -73,7 +71,7 @@ def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
     begun = cluster.begin("recover", "--to", moment, "--member", name, "--only", "--force")
     assert any(line.startswith(f"{name}: ") for line in begun.stdout)  # it has begun
     begun.send_signal(signal.SIGINT)
-    assert "--only` goes on from there" in begun.communicate(timeout=10)[1] and begun.returncode == 1
+    assert "--only` goes on from there" in begun.communicate(timeout=60)[1] and begun.returncode == 1
 
     assert restored().returncode == 0
     assert rows(cluster, name) == 100
@@ -96,7 +94,7 @@ def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
 
 def test_the_whole_cluster_goes_back_and_todays_data_is_kept(build, tmp_path):
     """A synchronous one: the member that is restored has no vote, and leads all the same."""
-    settings = {**QUICK, **archive.settings(tmp_path / "archive"), "synchronous_mode": True}
+    settings = {**archive.settings(tmp_path / "archive"), "synchronous_mode": True}
     cluster = build(nodes=3, settings=settings).start()
     former = cluster.leader()
     archive.back_up(cluster, former, tmp_path / "archive/backups/monday")
@@ -134,7 +132,7 @@ def test_what_the_archive_lacks_is_waited_for_and_the_cluster_goes_on(archived, 
 
 
 def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
-    cluster = build(nodes=1, settings={**QUICK, **archive.settings(tmp_path / "archive")}).start()
+    cluster = build(nodes=1, settings=archive.settings(tmp_path / "archive")).start()
     (name,) = cluster.names
     archive.back_up(cluster, name, tmp_path / "archive/backups/monday", "-Ft", "-z")
     moment = drop_a_table(cluster)
@@ -152,7 +150,7 @@ def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
 def test_an_incremental_backup_is_made_whole(build, tmp_path):
     settings, backups = archive.settings(tmp_path / "archive"), tmp_path / "archive/backups"
     settings["postgresql"]["parameters"]["summarize_wal"] = "on"
-    cluster = build(nodes=2, settings={**QUICK, **settings}).start()
+    cluster = build(nodes=2, settings=settings).start()
     leader, (name,) = cluster.leader(), cluster.replicas()
     archive.back_up(cluster, leader, backups / "sunday")
     cluster.query(leader, "CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id")
@@ -169,11 +167,10 @@ def open_socket(directory, document):
     document["postgresql"]["pg_hba"].append("local all all scram-sha-256")
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgBackRest is not installed")
 def test_pgbackrest_brings_them_as_its_replica_method_is_configured(build, tmp_path):
     backrest = archive.PgBackRest(tmp_path / "archive")
-    cluster = build(nodes=2, settings={**QUICK, **backrest.settings})
+    cluster = build(nodes=2, settings=backrest.settings)
     for name in cluster.names:
         edit(cluster.plan, name, partial(open_socket, cluster.plan.path(name)))
     cluster.start()
@@ -188,7 +185,7 @@ def test_pgbackrest_brings_them_as_its_replica_method_is_configured(build, tmp_p
 @pytest.mark.skipif(shutil.which("barman") is None, reason="Barman is not installed")
 def test_barman_brings_them_as_its_replica_method_is_configured(build, tmp_path):
     barman = archive.Barman(tmp_path / "archive")
-    cluster = build(nodes=2, settings={**QUICK, **barman.settings}).start()
+    cluster = build(nodes=2, settings=barman.settings).start()
     leader, (name,) = cluster.leader(), cluster.replicas()
     cluster.query(leader, "SELECT pg_switch_wal()")
     cluster.wait("it gets WAL", lambda: any(barman.incoming.iterdir()))

@@ -5,10 +5,10 @@ import signal
 
 import pytest
 
-from tests.e2e.cluster import QUICK, Cluster
+from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 
-pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
+pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.expiry]
 
 ROWS = "SELECT count(*) FROM kept"
 RECEIVED = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_lsn()"
@@ -32,7 +32,7 @@ def lose_commits(cluster: Cluster, leader: str, *also_lost: str) -> None:
 
 def waiting_alone(build: Build) -> tuple[Cluster, str, str]:
     """A synchronous cluster whose leader is back as a snapshot, while the standby is off."""
-    cluster = build(nodes=2, settings={**QUICK, "synchronous_mode": "on"}).start()
+    cluster = build(nodes=2, settings={"synchronous_mode": "on"}).start()
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()
     cluster.wait("the standby is synchronous", lambda: bool((state := cluster.read()) and state.sync.standbys))
     lose_commits(cluster, leader, standby)
@@ -44,7 +44,7 @@ def waiting_alone(build: Build) -> tuple[Cluster, str, str]:
 
 
 def test_a_leader_that_is_back_within_its_lease_lets_a_standby_with_more_wal_lead(build: Build) -> None:
-    cluster = build(nodes=2, settings={**QUICK, "ttl": 60}).start()
+    cluster = build(nodes=2, settings={"ttl": 60}).start()
     leader = cluster.wait_leader()
     lose_commits(cluster, leader)
     cluster.start_agent(leader)
@@ -53,7 +53,7 @@ def test_a_leader_that_is_back_within_its_lease_lets_a_standby_with_more_wal_lea
 
 
 def test_so_does_one_that_started_its_server_while_the_store_was_away(build: Build) -> None:
-    cluster = build(nodes=2, settings={**QUICK, "ttl": 120}).start()
+    cluster = build(nodes=2, settings={"ttl": 120}).start()
     leader = cluster.wait_leader()
     lose_commits(cluster, leader)
     cluster.store.send_signal(signal.SIGSTOP)
@@ -81,7 +81,7 @@ def test_a_failover_ends_the_wait(build: Build) -> None:
 @pytest.mark.parametrize("snapshot", ["before", "after"])
 def test_a_leader_that_is_put_back_before_the_store_shows_its_promotion(build: Build, snapshot: str) -> None:
     """The snapshot is from before or after the promotion. `/history` still names the former leader."""
-    cluster = build(nodes=2, settings={**QUICK, "ttl": 60}).start()
+    cluster = build(nodes=2, settings={"ttl": 60}).start()
     leader, (other,) = cluster.wait_leader(), cluster.replicas()
     data = cluster.plan.data_dir(cluster.plan.node(leader))
     for candidate in (other, leader):
@@ -103,7 +103,7 @@ def test_a_leader_that_is_put_back_before_the_store_shows_its_promotion(build: B
 @pytest.mark.slow
 def test_a_leader_that_is_back_alone_opens_a_new_timeline(build: Build) -> None:
     """The standby has other WAL at the positions that the leader writes next."""
-    cluster = build(nodes=2, settings={**QUICK, "ttl": 60}).start()
+    cluster = build(nodes=2, settings={"ttl": 60}).start()
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()
     lose_commits(cluster, leader, standby)
     cluster.start_agent(leader)
@@ -117,7 +117,7 @@ def test_a_leader_that_is_back_alone_opens_a_new_timeline(build: Build) -> None:
 
 
 def test_a_restart_in_a_pause_does_not_let_an_older_copy_lead(build: Build) -> None:
-    cluster = build(nodes=2, settings=QUICK).start()
+    cluster = build(nodes=2).start()
     leader = cluster.wait_leader()
     assert cluster.pgctl("pause", "--wait").returncode == 0
     lose_commits(cluster, leader)
@@ -131,7 +131,7 @@ def test_a_restart_in_a_pause_does_not_let_an_older_copy_lead(build: Build) -> N
 
 @pytest.mark.slow
 def test_a_restart_in_a_pause_starts_a_leader_whose_host_was_only_reset(build: Build) -> None:
-    cluster = build(nodes=2, settings={**QUICK, "synchronous_mode": "on"}).start()
+    cluster = build(nodes=2, settings={"synchronous_mode": "on"}).start()
     leader = cluster.wait_leader()
     cluster.wait("the standby is synchronous", lambda: bool((state := cluster.read()) and state.sync.standbys))
     assert cluster.pgctl("pause", "--wait").returncode == 0
@@ -145,7 +145,7 @@ def test_a_restart_in_a_pause_starts_a_leader_whose_host_was_only_reset(build: B
 @pytest.mark.slow
 def test_a_standby_that_is_ahead_on_the_same_timeline_gets_a_new_copy(build: Build) -> None:
     """In a pause an operator restarts the leader while the standby is off. Without `/sync` nothing speaks against that."""
-    cluster = build(nodes=2, settings=QUICK).start()
+    cluster = build(nodes=2).start()
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()
     assert cluster.pgctl("pause", "--wait").returncode == 0
     lose_commits(cluster, leader, standby)
@@ -154,6 +154,6 @@ def test_a_standby_that_is_ahead_on_the_same_timeline_gets_a_new_copy(build: Bui
     for order in (("restart", leader, "--force"), ("resume",)):
         assert cluster.pgctl(*order).returncode == 0
     cluster.start_agent(standby)
-    cluster.wait("it is copied", lambda: "reinitialize done" in cluster.log(standby), 60)
+    cluster.wait("it is copied", lambda: "reinitialize done" in cluster.log(standby))
     cluster.wait_healthy(90)
     assert cluster.query(standby, ROWS) == [(0,)], cluster.last_words()

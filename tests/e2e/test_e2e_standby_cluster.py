@@ -9,7 +9,7 @@ import pytest
 import urllib3
 
 from tests.e2e import cluster as clusters
-from tests.e2e.cluster import QUICK, Cluster
+from tests.e2e.cluster import STEADY, Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("each_store")]
 
@@ -25,11 +25,11 @@ def pair(each_store: str, tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
     if reason:
         pytest.skip(reason)
     with ExitStack() as stack:
-        settings: dict[str, object] = {**QUICK, "slots": {"dr": {"type": "physical"}}}
+        settings: dict[str, object] = {**STEADY, "slots": {"dr": {"type": "physical"}}}
         main = Cluster(str(tmp_path / "main"), nodes=1, dcs=each_store, settings=settings)
         stack.enter_context(main.running())
         main.query("pg1", "CREATE TABLE told (what text)")
-        settings = {**QUICK, "standby_cluster": follow(main, "pg1", slot="dr")}
+        settings = {**STEADY, "standby_cluster": follow(main, "pg1", slot="dr")}
         standby = Cluster(str(tmp_path / "dr"), nodes=2, dcs=each_store, settings=settings, beside=main)
         stack.enter_context(standby.running())
         yield main, standby
@@ -45,10 +45,10 @@ def tell(cluster: Cluster, name: str, what: str) -> None:
     cluster.query(name, f"INSERT INTO told VALUES ('{what}')")
 
 
-def hears(cluster: Cluster, what: str, timeout: float = 20.0) -> None:
+def hears(cluster: Cluster, what: str) -> None:
     """Every member of the cluster has the row, soon."""
     for name in cluster.names:
-        cluster.wait(f"{name} has heard {what}", lambda name=name: (what,) in _told(cluster, name), timeout)
+        cluster.wait(f"{name} has heard {what}", lambda name=name: (what,) in _told(cluster, name))
 
 
 def _told(cluster: Cluster, name: str) -> list[tuple[object, ...]]:
@@ -89,7 +89,7 @@ def test_a_standby_cluster_lives_takes_over_and_steps_back(pair: tuple[Cluster, 
     assert main.pgctl("edit-config", "--force", "-p", "max_connections=150").returncode == 0
     assert main.pgctl("restart", "--force", main.plan.scope).returncode == 0
     tell(main, "pg1", "raised")
-    hears(standby, "raised", timeout=90.0)
+    hears(standby, "raised")
     assert standby.query(other, "SHOW max_connections") == [("150",)]
     standby.wait_healthy()
     assert standby.leader() == first
@@ -107,6 +107,7 @@ def test_a_standby_cluster_lives_takes_over_and_steps_back(pair: tuple[Cluster, 
 
     # The standby leader's host is lost.
     standby.lose_host(other)
+    standby.end_lease(other)
     assert leader_other_than(standby, other) == first
     tell(main, "pg1", "lost a host")
     standby.heal()

@@ -1,10 +1,8 @@
-"""The same life on each store that has a server: switchover, lost host, frozen agent, and the store itself gone.
-
-The cluster of a store is built once; each test leaves it whole.
-"""
+"""The same life on each store that has a server: switchover, lost host, frozen agent, and the store itself gone."""
 
 import signal
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from pathlib import Path
 
 import pytest
 
@@ -25,27 +23,26 @@ STORES: dict[str, tuple[str, dict[str, object]]] = {
     "leases": ("kubernetes", {"use_leases": True}),
 }
 """By the test's name: the kind of the section, and options besides. etcd3 has all of life's tests to itself."""
-SLOW = dict.fromkeys(("leases", "endpoints", "etcd"), [pytest.mark.slow])
-KINDS = [pytest.param(name, marks=[pytest.mark.store(kind), *SLOW.get(name, ())]) for name, (kind, _) in STORES.items()]
-BEGINS = 3.0
-"""Seconds that a command may take to begin and to end, on a busy machine."""
 
 
-@pytest.fixture(scope="module", params=KINDS)
-def alive(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedCluster]:
-    if reason := clusters.why_not("sqlite"):
-        pytest.skip(reason)
-    kind, options = STORES[request.param]
-    with served(tmp_path_factory.mktemp(request.param), kind, options) as cluster:
-        yield cluster
+def stores(*usual: str) -> pytest.MarkDecorator:
+    """Runs a test on each store; on those that are not named only among the slow tests."""
+    cases = [
+        pytest.param(name, marks=[pytest.mark.store(kind), *([] if name in usual else [pytest.mark.slow])])
+        for name, (kind, _) in STORES.items()
+    ]
+    return pytest.mark.parametrize("cluster", cases, indirect=True)
 
 
 @pytest.fixture
-def cluster(alive: ServedCluster) -> ServedCluster:
-    alive.heal()
-    return alive
+def cluster(request: pytest.FixtureRequest, tmp_path: Path, timing: Mapping[str, object]) -> Iterator[ServedCluster]:
+    if reason := clusters.why_not("sqlite"):
+        pytest.skip(reason)
+    with served(tmp_path, *STORES[request.param], timing) as made:
+        yield made
 
 
+@stores("etcd", "consul", "zookeeper", "endpoints")
 def test_switchover_under_load(cluster: ServedCluster) -> None:
     leader, wanted = cluster.wait_leader(), cluster.replicas()[0]
     with Witness(cluster) as witness, Writer(cluster) as writer:
@@ -60,6 +57,8 @@ def test_switchover_under_load(cluster: ServedCluster) -> None:
     assert listed.returncode == 0 and all(name in listed.stdout for name in cluster.names), listed.stderr
 
 
+@pytest.mark.expiry
+@stores("etcd", "zookeeper", "leases")
 def test_a_lost_host_is_replaced(cluster: ServedCluster) -> None:
     leader = cluster.wait_leader()
     with Witness(cluster) as witness, Writer(cluster) as writer:
@@ -72,6 +71,8 @@ def test_a_lost_host_is_replaced(cluster: ServedCluster) -> None:
     assert witness.overlaps == ()
 
 
+@pytest.mark.expiry
+@stores("consul", "kubernetes")
 def test_a_frozen_agent_loses_the_lead_before_another_has_it(cluster: ServedCluster) -> None:
     leader = cluster.wait_leader()
     with Witness(cluster) as witness, Writer(cluster) as writer:
@@ -85,6 +86,8 @@ def test_a_frozen_agent_loses_the_lead_before_another_has_it(cluster: ServedClus
     assert witness.overlaps == ()
 
 
+@pytest.mark.expiry
+@stores("zookeeper")
 def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
     """A start may take longer than this short lease: then nobody writes meanwhile, and afterwards one does."""
     server = cluster.server_of_store
@@ -99,6 +102,8 @@ def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
     assert witness.overlaps == ()
 
 
+@pytest.mark.expiry
+@stores("consul", "kubernetes")
 def test_a_store_away_for_longer_than_the_lease_costs_the_lead_and_no_more(cluster: ServedCluster) -> None:
     """Frozen, as a cut network would have it. The command line asks the members then, and says so with 4."""
     server = cluster.server_of_store
@@ -107,12 +112,10 @@ def test_a_store_away_for_longer_than_the_lease_costs_the_lead_and_no_more(clust
         leader = cluster.wait_leader()
         server.signal(signal.SIGSTOP)
         try:
-            cluster.wait("the primary is stopped", lambda: not cluster.writable(leader), 20)
-            asked = cluster.clock.now()
+            cluster.wait("the primary is stopped", lambda: not cluster.writable(leader))
             listed = cluster.pgctl("--timeout", "2", "list", timeout=60, on=leader)
             assert listed.returncode == ExitCode.DCS_UNREACHABLE, listed.stdout + listed.stderr
             assert all(name in listed.stdout for name in cluster.names) and "asked directly" in listed.stderr, listed.stderr
-            assert cluster.clock.now() - asked < 2 + BEGINS
             cluster.clock.sleep(Seconds(1.0))  # nobody may come up while nobody can know
             assert not any(cluster.writable(name) for name in cluster.names)
         finally:

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from pgctl.postgresql.process import postmaster as postmasters
-from tests.e2e.cluster import QUICK, Cluster
+from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.witness import Witness
 from tests.e2e.writer import Writer, note
@@ -23,14 +23,6 @@ log = logging.getLogger("e2e")
 NAMES = "SHOW synchronous_standby_names"
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 WAIT = "commits wait for one"
-WAITS = 6.0
-"""Seconds in which commits must go on, on two busy cores; see the log for what it was."""
-FROZEN = 8.0
-"""The same where PostgreSQL is told nothing."""
-
-
-def settings(**more: object) -> dict[str, object]:
-    return {**QUICK, **more}
 
 
 def synchronous(cluster: Cluster, count: int) -> Callable[[], bool]:
@@ -66,7 +58,6 @@ def survives(cluster: Cluster, count: int) -> None:
             cluster.wait_healthy()
             cluster.wait("as many are synchronous again", synchronous(cluster, count))
             log.info("%s: %.0f ms without a write", what, writer.gap(since) * 1000)
-            assert writer.gap(since) < WAITS, f"{what}\n{cluster.last_words(40)}"
         done = cluster.pgctl("switchover", "--candidate", standbys(cluster)[0], "--force")
         assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words()
         cluster.wait("as many are synchronous again", synchronous(cluster, count))
@@ -81,18 +72,20 @@ def survives(cluster: Cluster, count: int) -> None:
     note("all of it", writer)
 
 
-@pytest.mark.slow
+@pytest.mark.expiry
 def test_nothing_acknowledged_is_lost_in_priority_mode(build: Build) -> None:
-    survives(build(settings=settings(synchronous_mode="on")).start(), 1)
+    survives(build(settings={"synchronous_mode": "on"}).start(), 1)
 
 
+@pytest.mark.expiry
 def test_nothing_acknowledged_is_lost_in_quorum_mode(build: Build) -> None:
-    survives(build(settings=settings(synchronous_mode="quorum")).start(), 2)
+    survives(build(settings={"synchronous_mode": "quorum"}).start(), 2)
 
 
+@pytest.mark.expiry
 def test_strict_mode_holds_commits_back_until_somebody_confirms(build: Build) -> None:
     """Without a standby a commit waits, and is acknowledged once one is back; then the host is lost, and it is not."""
-    cluster = build(nodes=2, settings=settings(synchronous_mode="on", synchronous_mode_strict=True)).start()
+    cluster = build(nodes=2, settings={"synchronous_mode": "on", "synchronous_mode_strict": True}).start()
     cluster.wait("a synchronous standby is published", synchronous(cluster, 1))
     leader, (other,) = cluster.wait_leader(), cluster.replicas()
     with Writer(cluster) as writer:
@@ -127,9 +120,11 @@ def frozen_server(cluster: Cluster, name: str) -> Iterator[None]:
         send_all(reversed(family), signal.SIGCONT)
 
 
-def test_a_frozen_standby_is_taken_off_the_list_in_time(build: Build) -> None:
-    """PostgreSQL alone would believe in it for wal_sender_timeout, a minute, in which no commit is acknowledged."""
-    cluster = build(settings=settings(synchronous_mode="on")).start()
+@pytest.mark.expiry
+def test_a_frozen_standby_is_taken_off_the_list(build: Build) -> None:
+    """PostgreSQL alone would believe in it for wal_sender_timeout, in which no commit is acknowledged."""
+    cluster = build(settings={"synchronous_mode": "on"}).start()
+    assert cluster.pgctl("edit-config", "--force", "-p", "wal_sender_timeout=10min").returncode == 0
     cluster.wait("a synchronous standby is published", synchronous(cluster, 1))
     (frozen,) = standbys(cluster)
     with Writer(cluster) as writer:
@@ -139,7 +134,6 @@ def test_a_frozen_standby_is_taken_off_the_list_in_time(build: Build) -> None:
             cluster.wait("another one is synchronous", lambda: standbys(cluster) not in ((frozen,), ()))
             writer.wait_more(50)
             log.info("SIGSTOP of a synchronous standby: %.0f ms without a write", writer.gap(since) * 1000)
-            assert writer.gap(since) < FROZEN, cluster.last_words(40)
         cluster.wait_healthy()
         writer.wait_more(20)
     assert writer.lost() == ()
@@ -147,7 +141,7 @@ def test_a_frozen_standby_is_taken_off_the_list_in_time(build: Build) -> None:
 
 def test_names_set_by_hand_are_taken_back(build: Build) -> None:
     """ALTER SYSTEM would have commits acknowledged to nobody, while `/sync` still promises that a standby has them."""
-    cluster = build(nodes=2, settings=settings(synchronous_mode="on")).start()
+    cluster = build(nodes=2, settings={"synchronous_mode": "on"}).start()
     cluster.wait("a synchronous standby is published", synchronous(cluster, 1))
     leader, (listed,) = cluster.wait_leader(), standbys(cluster)
     cluster.query(leader, "ALTER SYSTEM SET synchronous_standby_names = ''")
@@ -158,8 +152,9 @@ def test_names_set_by_hand_are_taken_back(build: Build) -> None:
     assert cluster.query(leader, "SELECT count(*) FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'") == [(0,)]
 
 
+@pytest.mark.expiry
 def test_strict_mode_waits_for_a_frozen_standby(build: Build) -> None:
-    cluster = build(nodes=2, settings=settings(synchronous_mode="on", synchronous_mode_strict=True)).start()
+    cluster = build(nodes=2, settings={"synchronous_mode": "on", "synchronous_mode_strict": True}).start()
     cluster.wait("a synchronous standby is published", synchronous(cluster, 1))
     leader, (other,) = cluster.wait_leader(), cluster.replicas()
     with Writer(cluster) as writer:

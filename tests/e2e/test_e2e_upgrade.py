@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.cli.demo import plan as plans
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.editing import edit, section
+from tests.e2e.upgrading import let_pg_upgrade_in
 from tests.e2e.writer import Writer
+from tests.versions import later_version
 
 pytestmark = pytest.mark.e2e
 
@@ -23,17 +24,7 @@ pytestmark = pytest.mark.e2e
 def reachable(build: Build, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """One member, whose server pg_upgrade can reach: by a Unix socket. `pgctl` logs in as psql would."""
     cluster = build(nodes=1)
-
-    def change(document: dict[str, object]) -> None:
-        server = section(document, "postgresql")
-        section(document, "postgresql", "parameters")["unix_socket_directories"] = cluster.plan.path("pg1")
-        lines = server["pg_hba"]
-        assert isinstance(lines, list)
-        lines.insert(0, "local all all scram-sha-256")
-
-    edit(cluster.plan, "pg1", change)
-    monkeypatch.setenv("PGPASSFILE", cluster.plan.path("pgpass"))
-    monkeypatch.setenv("PGUSER", plans.SUPERUSER)
+    let_pg_upgrade_in(cluster, monkeypatch)
     return cluster.start()
 
 
@@ -43,19 +34,13 @@ def check(cluster: Cluster, to: int) -> tuple[int, dict[str, dict[str, str]]]:
     return done.returncode, {row["check"]: row for row in json.loads(done.stdout or "[]")}
 
 
-def later_version(bin_dir: str, running: int) -> int:
-    """A later one whose programs are beside those in use; 0 where there is none."""
-    beside = [major for major in range(running + 1, 20) if Path(bin_dir.replace(str(running), str(major))).is_dir()]
-    return beside[0] if beside else 0
-
-
 def test_a_check_names_what_is_in_the_way_and_nothing_once_it_is_gone(reachable: Cluster) -> None:
     """Where there is a later version, pg_upgrade has its say, too."""
     ((running,),) = reachable.query("pg1", "SELECT current_setting('server_version_num')::int / 10000")
     assert isinstance(running, int)
     reachable.query("pg1", "CREATE TABLE no_key (id int)")
     reachable.query("pg1", "CREATE TABLE names_a_function (id int PRIMARY KEY, called regproc)")
-    to = later_version(reachable.plan.bin_dir, running)
+    to = later_version(reachable.plan.bin_dir)
     code, found = check(reachable, to or running + 1)
     assert code == 1
     assert {"replica-identity", "wal-level", "reg-column"} <= found.keys() and "no_key" in found["replica-identity"][
@@ -103,9 +88,8 @@ def running(cluster: Cluster) -> list[str]:
 
 
 def test_servers_change_programs_one_by_one_and_an_upgrade_cut_short_goes_on(cluster: Cluster, tmp_path: Path) -> None:
-    cluster.pgctl("forget", "stranger", "--force")  # a member that another test made, if it ran before
     old, leader = cluster.plan.bin_dir, cluster.wait_leader()
-    new = moved(old, tmp_path)
+    new = moved(os.path.realpath(old), tmp_path)
     with Writer(cluster) as writer:
         use(cluster, new)
         done = cluster.pgctl("upgrade", "--force", timeout=120)

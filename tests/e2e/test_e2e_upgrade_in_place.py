@@ -11,12 +11,12 @@ import pytest
 
 from pgctl.model.upgrade import Step
 from pgctl.postgresql.programs import places
-from tests.e2e.cluster import QUICK, Cluster
+from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.upgrading import let_pg_upgrade_in
 from tests.e2e.writer import Writer, note
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def programs(tmp_path: Path, bin_dir: Path, to: int) -> str:
 def ready(build: Build, monkeypatch: pytest.MonkeyPatch, programs: str) -> Cluster:
     """Two members whose servers pg_upgrade can reach. `pgctl` logs in as psql would."""
     cluster = build(nodes=2)
-    let_pg_upgrade_in(cluster, programs, monkeypatch)
+    let_pg_upgrade_in(cluster, monkeypatch, programs)
     return cluster.start()
 
 
@@ -75,12 +75,13 @@ LOGICAL = {"postgresql": {"use_pg_rewind": True, "parameters": {"wal_level": "lo
 
 @pytest.mark.pg(">= 17")
 @pytest.mark.timeout(600)
+@pytest.mark.slow
 def test_a_consumer_of_a_logical_slot_gets_every_row_once(
     build: Build, monkeypatch: pytest.MonkeyPatch, programs: str, to: int, tmp_path: Path
 ) -> None:
     """It only connects again, and the standby has the slot afterwards, too."""
-    cluster, received = build(nodes=2, settings={**QUICK, **LOGICAL, **FEED}), tmp_path / "received"
-    let_pg_upgrade_in(cluster, programs, monkeypatch)
+    cluster, received = build(nodes=2, settings={**LOGICAL, **FEED}), tmp_path / "received"
+    let_pg_upgrade_in(cluster, monkeypatch, programs)
     leader = cluster.start().wait_leader()
     (standby,) = cluster.replicas()
     synchronized = "SELECT synced AND NOT temporary FROM pg_replication_slots WHERE slot_name = 'feed'"
@@ -93,13 +94,13 @@ def test_a_consumer_of_a_logical_slot_gets_every_row_once(
         writer = stack.enter_context(Writer(cluster))
         # As minor versions before 17.12 leave them: 18.6 does not take the marks of columns.
         cluster.query(leader, "UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '{pg_attver=%'")
-        cluster.wait("the standby has the slot", lambda: cluster.query(standby, synchronized) == [(True,)], 60)
+        cluster.wait("the standby has the slot", lambda: cluster.query(standby, synchronized) == [(True,)])
         done = cluster.pgctl("upgrade", "--to", str(to), "--in-place", "--force", timeout=300)
         assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words(40)
         writer.wait_more(20)
         last = writer.acknowledged[-1].id
-        cluster.wait("the consumer has all", lambda: f"id[bigint]:{last} " in received.read_text("utf-8"), 60)
-        cluster.wait("the standby has the slot again", lambda: cluster.query(standby, synchronized) == [(True,)], 60)
+        cluster.wait("the consumer has all", lambda: f"id[bigint]:{last} " in received.read_text("utf-8"))
+        cluster.wait("the standby has the slot again", lambda: cluster.query(standby, synchronized) == [(True,)])
     rows = [int(number) for number in re.findall(r"load: INSERT: id\[bigint\]:(\d+) ", received.read_text("utf-8"))]
     assert len(rows) == len(set(rows)) and {one.id for one in writer.acknowledged if one.id <= last} <= set(rows)
 
@@ -119,6 +120,8 @@ def halfway(cluster: Cluster, to: int) -> Iterator[str]:
     assert running.returncode == 1 and "was not upgraded, and runs as before" in said, said + cluster.last_words(30)
 
 
+@pytest.mark.slow
+@pytest.mark.expiry
 def test_what_is_cut_short_leaves_the_old_version_and_every_write(ready: Cluster, to: int, tmp_path: Path) -> None:
     """Until it is not: then the same command succeeds."""
     killed = tmp_path / "killed"

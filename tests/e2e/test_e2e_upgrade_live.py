@@ -1,6 +1,5 @@
 """A cluster gets another major version live, while a client writes."""
 
-import os
 import signal
 import subprocess
 import sys
@@ -11,26 +10,25 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
+from tests.e2e.editing import edit, section
 from tests.e2e.upgrading import let_pg_upgrade_in
 from tests.e2e.writer import Writer, note
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture
 def ready(build: Build, monkeypatch: pytest.MonkeyPatch, to: int) -> Cluster:
-    """Two members whose servers pg_upgrade can reach. `pgctl` logs in as psql would."""
-    # All on one disk, which is busy when data are upgraded: a lease of 5 s would be lost now and then.
-    cluster = build(nodes=3, settings={"ttl": 15, "loop_wait": 1, "retry_timeout": 5})
-    let_pg_upgrade_in(cluster, os.environ.get("PGCTL_PG_BINDIR", ""), monkeypatch)
-    cluster.start()
-    assert cluster.pgctl("edit-config", "--force", "-p", "wal_level=logical").returncode == 0
-    cluster.wait("a restart is pending", lambda: all((m := cluster.member(n)) and m.pending_restart for n in cluster.names))
-    assert cluster.pgctl("restart", "--force").returncode == 0
-    streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"  # the keys may be of before the restart
-    cluster.wait("all stream again", lambda: cluster.query(cluster.wait_leader(), streaming) == [(2,)])
-    cluster.wait_healthy()
-    return cluster
+    """Three members whose servers pg_upgrade can reach. `pgctl` logs in as psql would."""
+    cluster = build(settings={"ttl": 15, "retry_timeout": 5})
+    let_pg_upgrade_in(cluster, monkeypatch)
+    for name in cluster.names:
+        edit(
+            cluster.plan,
+            name,
+            lambda file: section(file, "bootstrap", "dcs", "postgresql", "parameters").update(wal_level="logical"),
+        )
+    return cluster.start()
 
 
 def version(cluster: Cluster, name: str) -> int:
@@ -55,7 +53,7 @@ def begin(cluster: Cluster, to: int, *more: str) -> "subprocess.Popen[str]":
     ]
     made = {Path(cluster.plan.path(name), "data", "pgctl.definitions.json") for name in cluster.names}
     command_run = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    cluster.wait("a standby leaves its leader", lambda: any(map(Path.exists, made)) or bool(command_run.poll()), 60)
+    cluster.wait("a standby leaves its leader", lambda: any(map(Path.exists, made)) or bool(command_run.poll()))
     return command_run
 
 
@@ -66,6 +64,7 @@ def first(cluster: Cluster) -> str:
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.slow
 def test_a_cluster_is_upgraded_live_and_nothing_is_lost(ready: Cluster, to: int) -> None:
     """At the third time: first somebody makes a table meanwhile, then an agent is killed. The old version serves on."""
     leader = ready.wait_leader()
@@ -93,7 +92,7 @@ def test_a_cluster_is_upgraded_live_and_nothing_is_lost(ready: Cluster, to: int)
     assert ready.leader() != leader and version(ready, leader) != to
     done = ready.pgctl("upgrade", "--finish", timeout=200)
     assert done.returncode == 0, done.stdout + done.stderr + ready.last_words(60)
-    ready.wait_healthy(10)
+    ready.wait_healthy()
     assert {version(ready, name) for name in ready.names} == {to}
 
 
@@ -132,6 +131,7 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("crashed", [False, True], ids=["running", "crashed"])
+@pytest.mark.slow
 def test_the_cluster_goes_back_after_its_leader_was_promoted_again(ready: Cluster, to: int, crashed: bool) -> None:
     """The leader has then reached the timeline of the former version, whose server has gone on or has crashed."""
     keeper = ready.wait_leader()
@@ -147,7 +147,7 @@ def test_the_cluster_goes_back_after_its_leader_was_promoted_again(ready: Cluste
             ready.agents[name].wait(timeout=60)
         ready.wait("the lease has ended", lambda: ready.leader() is None)
         ready.start_agent(new)
-        ready.wait("it is promoted again", lambda: ready.read().history.timeline >= kept, 60)
+        ready.wait("it is promoted again", lambda: ready.read().history.timeline >= kept)
         for name in (third, keeper) if crashed else (third,):
             ready.start_agent(name)
         writer.wait_more(20)
@@ -160,6 +160,7 @@ def test_the_cluster_goes_back_after_its_leader_was_promoted_again(ready: Cluste
 
 @pytest.mark.store("etcd3")
 @pytest.mark.timeout(600)
+@pytest.mark.slow
 def test_somebody_can_take_over_at_every_moment(ready: Cluster, to: int) -> None:
     """The standby that does not get the new version first copies it while the old one serves. It takes over if the leader is
     lost meanwhile; the next time it changes over to the copy within seconds, and confirms commits where they wait for it.
@@ -189,7 +190,7 @@ def test_somebody_can_take_over_at_every_moment(ready: Cluster, to: int) -> None
             new = first(ready)
             (second,) = set(ready.names) - {leader, new}
             ready.wait("the new version leads", lambda: ready.leader() == new, 250)
-            took = ready.wait("it has a standby", lambda: version_streams(ready, second, to), 30)
+            took = ready.wait("it has a standby", lambda: version_streams(ready, second, to))
             said = command.communicate(timeout=200)[0]
         assert command.returncode == 0, said + ready.last_words(60)
         writer.wait_more(5)

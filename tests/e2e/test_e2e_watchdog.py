@@ -23,7 +23,7 @@ from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
 
-SETTINGS = {"ttl": 18, "loop_wait": 2, "retry_timeout": 2}
+SETTINGS = {"ttl": 18, "loop_wait": 2, "retry_timeout": 4}
 
 
 class WatchedCluster(Cluster):
@@ -83,18 +83,12 @@ class Kernel:
                     self.resets.append(name)
 
 
-@pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedCluster]:
+@pytest.fixture
+def watched(tmp_path: Path) -> Iterator[WatchedCluster]:
     if reason := clusters.why_not("etcd3"):
         pytest.skip(reason)
-    with WatchedCluster(str(tmp_path_factory.mktemp("watched"))).running() as made:
+    with WatchedCluster(str(tmp_path / "cluster")).running() as made:
         yield made
-
-
-@pytest.fixture
-def watched(running: WatchedCluster) -> WatchedCluster:
-    running.heal()
-    return running
 
 
 def test_only_the_leader_is_watched_and_pause_lets_go(watched: WatchedCluster) -> None:
@@ -120,12 +114,11 @@ def test_the_fence_is_faster_than_the_kernel(watched: WatchedCluster, number: si
     with Kernel(watched) as kernel, Witness(watched) as witness:
         watched.signal_agent(leader, number)
         assert watched.wait_leader(other_than=leader) != leader
-        watched.wait("the device is closed", lambda: watched.told(leader).endswith("V"), 5)
+        watched.wait("the device is closed", lambda: watched.told(leader).endswith("V"))
     assert kernel.resets == []
     assert witness.overlaps == ()
 
 
-@pytest.mark.slow
 def test_the_kernel_ends_what_no_guard_is_left_for(watched: WatchedCluster) -> None:
     """Agent frozen, fence dead, server writable: the machine is reset before anybody else leads."""
     leader = watched.wait_leader()
@@ -143,21 +136,19 @@ def test_the_kernel_ends_what_no_guard_is_left_for(watched: WatchedCluster) -> N
 def test_a_member_without_its_device_is_passed_over(watched: WatchedCluster) -> None:
     leader, without = watched.wait_leader(), watched.replicas()[0]
     watched.device(without).rename(watched.device(without).with_suffix(".away"))
-    try:
-        node = watched.plan.node(without)
-        watched.wait(
-            "it says so",
-            lambda: (
-                json.loads(urllib3.request("GET", f"http://127.0.0.1:{node.rest_port}/patroni", timeout=5.0).data).get(
-                    "watchdog_failed"
-                )
-                is True
-            ),
-        )
-        refused = watched.pgctl("switchover", "--leader", leader, "--candidate", without, "--force")
-        assert refused.returncode == 1 and "watchdog" in refused.stdout + refused.stderr
-        watched.lose_host(leader)
-        watched.device(leader).write_text("", encoding="utf-8")
-        assert watched.wait_leader(other_than=leader) not in (leader, without)
-    finally:
-        watched.device(without).with_suffix(".away").rename(watched.device(without))
+    node = watched.plan.node(without)
+    watched.wait(
+        "it says so",
+        lambda: (
+            json.loads(urllib3.request("GET", f"http://127.0.0.1:{node.rest_port}/patroni", timeout=5.0).data).get(
+                "watchdog_failed"
+            )
+            is True
+        ),
+    )
+    refused = watched.pgctl("switchover", "--leader", leader, "--candidate", without, "--force")
+    assert refused.returncode == 1 and "watchdog" in refused.stdout + refused.stderr
+    watched.lose_host(leader)
+    watched.end_lease(leader)
+    watched.device(leader).write_text("", encoding="utf-8")
+    assert watched.wait_leader(other_than=leader) not in (leader, without)

@@ -12,7 +12,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.editing import edit, section
 
 
-def let_pg_upgrade_in(cluster: Cluster, programs: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def let_pg_upgrade_in(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, programs: str = "") -> None:
     """Before the cluster starts, with these programs: each server gets a socket. `pgctl` logs in as psql would."""
     for name in cluster.names:
 
@@ -31,7 +31,7 @@ def let_pg_upgrade_in(cluster: Cluster, programs: str, monkeypatch: pytest.Monke
 
 def run(cluster: Cluster, name: str, program: str, *words: str, major: int = 0, cwd: str = "/", **more: str) -> str:
     """Runs one of PostgreSQL's programs on a member's server: that of the running version, or of `major`."""
-    place = os.environ.get("PGCTL_PG_BINDIR", cluster.plan.bin_dir)
+    place = cluster.plan.bin_dir
     place = re.sub(r"(?<=/)\d\d(?=/bin)", str(major), place) if major else place
     environment = {**os.environ, "PGHOST": "127.0.0.1", "PGPORT": str(cluster.plan.node(name).port), **more}
     done = subprocess.run([Path(place, program), *words], env=environment, capture_output=True, cwd=cwd, timeout=900)

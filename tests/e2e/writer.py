@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import psycopg2
 from psycopg2.extensions import connection as Connection
 
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import PATIENCE, Cluster
 
 PERIOD = 0.010
 TABLE = "CREATE TABLE IF NOT EXISTS load (id bigint PRIMARY KEY, at timestamptz DEFAULT clock_timestamp())"
@@ -33,9 +33,13 @@ class Writer:
         self._thread = threading.Thread(target=self._work, name="writer", daemon=True)
         self._next = 1
         self.acknowledged: list[Acknowledged] = []
+        self.failed = 0
+        """How many writes ended in an error."""
 
     def __enter__(self) -> "Writer":
-        self._cluster.wait("there is a table to write to", self._prepared)
+        leader = self._cluster.wait_leader()
+        self._cluster.query(leader, TABLE)
+        ((self._next,),) = self._cluster.query(leader, "SELECT coalesce(max(id), 0) + 1 FROM load")
         self._thread.start()
         self.wait_more(1)
         return self
@@ -44,7 +48,7 @@ class Writer:
         self._stop.set()
         self._thread.join(timeout=20)
 
-    def wait_more(self, count: int, timeout: float = 40.0) -> None:
+    def wait_more(self, count: int, timeout: float = PATIENCE) -> None:
         """Waits for `count` further acknowledged writes."""
         there = len(self.acknowledged)
         self._cluster.wait(f"{count} more writes", lambda: len(self.acknowledged) >= there + count, timeout)
@@ -59,17 +63,6 @@ class Writer:
         rows = self._cluster.query(self._cluster.wait_leader(), "SELECT id FROM load")
         there = {row[0] for row in rows}
         return tuple(one.id for one in self.acknowledged if one.id not in there)
-
-    def _prepared(self) -> bool:
-        """Makes the table; on a busy machine the lead may be lost just then, and is taken again."""
-        try:
-            leader = self._cluster.wait_leader()
-            self._cluster.query(leader, TABLE)
-            rows = self._cluster.query(leader, "SELECT coalesce(max(id), 0) + 1 FROM load")
-        except psycopg2.Error:
-            return False
-        self._next = int(str(rows[0][0]))
-        return True
 
     def _work(self) -> None:
         member, session = "", None
@@ -95,6 +88,7 @@ class Writer:
             with session.cursor() as cursor:
                 cursor.execute("INSERT INTO load (id) VALUES (%s)", (number,))
         except psycopg2.Error:
+            self.failed += 1
             return False
         self.acknowledged.append(Acknowledged(number, sent, time.monotonic(), member))
         return True
