@@ -7,9 +7,8 @@ from pathlib import Path
 from pgctl.ha import decide, update_memory
 from pgctl.ha.failover import foreign_timeline
 from pgctl.ha.types.view import Decision, View
-from tests.scenarios import reader, timeline_words
+from tests.scenarios import reader
 
-reader.READERS.update(timeline_words.READERS)
 FILES = sorted(Path(__file__).parent.glob("*.txt"))
 
 
