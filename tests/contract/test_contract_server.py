@@ -218,6 +218,22 @@ def test_a_crashed_primary_rewinds_and_rejoins(pair: tuple[Member, Member]) -> N
     assert alpha.sql("SELECT sum(n) FROM public.t") == [(3,)]
 
 
+def test_a_rewind_from_an_idle_primary_at_the_start_of_a_segment(pair: tuple[Member, Member]) -> None:
+    """The rewound server is consistent only behind the segment's header, where no record is yet."""
+    alpha, beta = pair
+    assert beta.server.promote(deadline=soon(), point_of_no_return=lambda: True) == 2
+    alpha.sql("CREATE TABLE public.t ()")
+    stop_fast(alpha)
+    beta.sql("CHECKPOINT")
+    alpha.server.own_wal(beta.upstream(), Seconds(20.0))  # a first session of the rewind role may prune catalogs
+    beta.sql("SELECT pg_switch_wal()")
+    alpha.server.rewind(beta.upstream(), alpha.standby_conf(beta))
+    needed = alpha.look().control.minimum_recovery_lsn
+    assert beta.sql(f"SELECT pg_current_wal_insert_lsn() - '0/0' > {needed}") == [(True,)]
+    alpha.server.start(alpha.standby_conf(beta), deadline=soon())
+    assert alpha.look_until(Phase.STANDBY).timeline == 2
+
+
 def test_a_timeline_that_another_member_claimed_is_passed_over(pair: tuple[Member, Member]) -> None:
     """beta opens timeline 2 and dies; alpha, which never heard of it, opens 3, and beta finds back to it."""
     alpha, beta = pair

@@ -77,6 +77,20 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     finally:
         config_files.signals(instance, standby=True)
         settings_copy.remove(instance.data_dir)
+    _write_record(instance, source)
+
+
+def _write_record(instance: Instance, source: Upstream) -> None:
+    """Makes the source write a WAL record, so that the rewound server can become consistent.
+
+    That needs all WAL up to the source's insert position. At the start of a page or segment this lies behind the header, and
+    only the next record reaches it; an idle primary writes none. Any role may commit a bare transaction id, which waits for
+    no synchronous standby. Source: PostgreSQL 15, perform_rewind, RecordTransactionCommit.
+    """
+    try:
+        connection.ask(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_PREPARE))
+    except ServerError as error:
+        log.warning("the rewound server may accept connections only after the next write on %s: %s", source.name, error)
 
 
 def _goes_further(instance: Instance, control: ControlData) -> bool:
