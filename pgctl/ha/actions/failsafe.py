@@ -9,12 +9,13 @@ from dataclasses import replace
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import upkeep
 from pgctl.ha.failover import failsafe
+from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.slots import changes as slot_changes
-from pgctl.ha.types.effects import SetSlots
+from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 from pgctl.model.member import slot_name
-from pgctl.model.server_config import SlotPlan
+from pgctl.model.server_config import LogicalPlan, SlotPlan
 
 
 def lead_on(view: View) -> Plan:
@@ -33,14 +34,16 @@ def follow_on(view: View) -> Plan:
 
 
 def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> upkeep.Effects:
-    """Creates and moves slots by the last reading of the store and newer positions. Drops none."""
+    """Creates physical slots and advances all, by the last reading of the DCS and newer positions. Drops none."""
     last = view.memory.cluster
     if last is None:
         return ()
     known = last._replace(status=last.status._replace(slots={**last.status.slots, **positions}))
-    found = slot_changes.plan(replace(view, cluster=known), leading=leading)
-    kept = SlotPlan(create=found.create, advance=found.advance)
-    return (SetSlots(kept),) if kept != SlotPlan() else ()
+    view = replace(view, cluster=known)
+    physical, logical = slot_changes.plan(view, leading=leading), logical_slots.plan(view, upstreams.leader_upstream(view))
+    return upkeep.slot_effects(
+        SlotPlan(create=physical.create, advance=physical.advance), LogicalPlan(advance=logical.advance)
+    )
 
 
 def lead_on_and_wait(view: View) -> Plan:

@@ -146,10 +146,13 @@ def topology(view: View) -> Effects:
 
 
 def replication_slots(view: View, *, leading: bool) -> Effects:
+    """Brings the slots here to those that are wanted."""
+    return slot_effects(slot_changes.plan(view, leading=leading), logical_slots.plan(view, upstreams.leader_upstream(view)))
+
+
+def slot_effects(physical: SlotPlan, logical: LogicalPlan) -> Effects:
     """Changes physical slots at once, logical ones beside the cycle."""
-    change = slot_changes.plan(view, leading=leading)
-    logical = logical_slots.plan(view, upstreams.leader_upstream(view))
-    found: list[Request[Answer]] = [SetSlots(change)] if change != SlotPlan() else []
+    found: list[Request[Answer]] = [SetSlots(physical)] if physical != SlotPlan() else []
     return (*found, KeepLogicalSlots(logical)) if logical != LogicalPlan() else tuple(found)
 
 
