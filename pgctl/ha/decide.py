@@ -16,6 +16,7 @@ from pgctl.ha.types.effects import (
     NudgeStandbys,
     PublishMember,
     Request,
+    SetSlots,
     StartJob,
     WriteConf,
     WriteFailsafe,
@@ -28,6 +29,9 @@ from pgctl.units import Instant
 LOOK_AFTER_CONF = 0.3
 """Seconds after which the server has read its new configuration, and says what waits for a restart."""
 
+SHOW_SLOT = 0.1
+"""Seconds after which `/status` has a slot that the leader creates: only the next reading of the server has its position."""
+
 SHOW_JOB = 0.1
 """Seconds after which the member key says what job is under way: with the next loop it could be ten."""
 
@@ -39,6 +43,8 @@ def decide(view: View) -> Decision:
     wait = view.settings.loop_wait if plan.wake_in is None else min(plan.wake_in, view.settings.loop_wait)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         wait = min(wait, LOOK_AFTER_CONF)
+    if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):
+        wait = min(wait, SHOW_SLOT)
     if any(isinstance(effect, StartJob) for effect in plan.effects):
         wait = min(wait, SHOW_JOB)
     memory = _noted(plan.memory or view.memory, plan.effects)

@@ -21,6 +21,8 @@ server primary lsn 0/5000060
 names '"b"'
 walsender b lsn 0/5000060 sync
 walsender c lsn 0/5000060
+slot b at 0/5000060 active
+slot c at 0/5000060 active
 lease 27
 """
 

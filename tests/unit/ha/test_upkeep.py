@@ -1,4 +1,4 @@
-"""When a standby's files are written again although nothing about them has changed."""
+"""What is written again, or soon, although no key has changed."""
 
 from dataclasses import replace
 
@@ -24,3 +24,14 @@ def test_a_standby_that_does_not_stream_may_need_the_other_password(two_password
     assert view.cluster is not None
     race = replace(view, memory=told.memory, cluster=view.cluster._replace(leader=None))
     assert not any(isinstance(effect, WriteConf) for effect in decide.decide(race).effects)
+
+
+def test_a_slot_that_the_leader_creates_is_in_status_before_a_loop_wait_has_passed() -> None:
+    def wait(slots: str) -> float:
+        lines = f"host a|member a primary|member b|leader a leased|lease 27|server primary lsn 0/5000060{slots}"
+        view = reader.read(lines.split("|"))
+        settled = replace(view, memory=decide.decide(view).memory)
+        return decide.decide(settled).wake_at - view.now
+
+    assert wait("") == pytest.approx(decide.SHOW_SLOT)
+    assert wait("|slot b at 0/5000060 active") == 10
