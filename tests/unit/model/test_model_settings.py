@@ -212,6 +212,21 @@ def test_synchronous_replication_is_never_wanted_in_a_standby_cluster() -> None:
             ("postgresql.max_connections: has no effect here: it belongs to postgresql.parameters",),
         ),
         ({"slots": {"a": None, "b": "x"}}, ("slots.b must be a mapping such as {type: physical}, not x",)),
+        ({"slots": {"a": 0, "b": {}, "c": {"type": "physical", "plugin": "p"}, "d": {"database": "d", "plugin": "p"}}}, ()),
+        ({"slots": {"a": False}}, ("slots.a must be a mapping such as {type: physical}, not false",)),
+        (
+            {"slots": {"a": {"type": "Physical"}}},
+            ('slots.a: type must be physical or logical, not Physical (did you mean "physical"?)',),
+        ),
+        ({"slots": {"a": {"dbname": "d", "plugin": "p"}}}, ('slots.a: unknown key "dbname" (did you mean "database"?)',)),
+        ({"permanent_slots": {"a": {"tpye": "physical"}}}, ('slots.a: unknown key "tpye" (did you mean "type"?)',)),
+        ({"slots": {"a": {"type": "logical"}}}, ("slots.a: a logical slot needs database and plugin",)),
+        ({"slots": {"a": {"database": "d"}}}, ("slots.a: a logical slot needs plugin",)),
+        ({"slots": {"a": {"database": ["d"], "plugin": "p"}}}, ("slots.a: database must be a name, not a list",)),
+        ({"slots": {"a": {"cluster_type": "both"}}}, ("slots.a: cluster_type must be primary or standby, not both",)),
+        ({"ignore_slots": [{"name": "a", "type": "logical", "database": "d", "plugin": "p"}]}, ()),
+        ({"ignore_slots": [{"nmae": "a"}]}, ('ignore_slots: unknown key "nmae" (did you mean "name"?)',)),
+        ({"ignore_slots": [{"type": "any"}]}, ("ignore_slots: type must be physical or logical, not any",)),
     ],
 )
 def test_faults_of_a_document_about_to_be_stored(document: dict[str, object], sentences: tuple[str, ...]) -> None:
