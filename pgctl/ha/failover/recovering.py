@@ -11,8 +11,9 @@ Where `/sync` says who may be promoted there is no wait, for such a member has e
 does not hold the lease meanwhile. A last leader whose host has just started cannot know whether its data is complete. So it
 waits for the synchronous standbys, unless a member answers that had all WAL of which the store knows.
 
-The last leader is waited for as long while its host is up and its agent is not, if this agent has seen no leader yet either:
+The last leader is also waited for while its host is up and its agent is not, if this agent has seen no leader yet either:
 both have just started, as after a power cut. If only an agent has ended, the others have seen its lead, and take over.
+That member reports nothing and may never return, so it has only a ttl.
 """
 
 from datetime import UTC, datetime
@@ -40,7 +41,7 @@ def own_end(view: View) -> WalEnd | None:
 
 def awaited(view: View) -> tuple[PeerStatus, ...]:
     """The members to wait for."""
-    if view.peers is None or time_left(view) <= 0:
+    if view.peers is None:
         return ()
     if crash_recovery.older_copy(view):
         may_have_more = _has_newer_data
@@ -53,7 +54,9 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
     without_key = (PeerStatus(name, False) for name in view.stored.sync.standbys if name.lower() not in asked)
     return tuple(
-        peer for peer in (*view.peers, *without_key) if candidates.may_lead(view, peer) and may_have_more(view, peer)
+        peer
+        for peer in (*view.peers, *without_key)
+        if candidates.may_lead(view, peer) and may_have_more(view, peer) and _time_left(view, peer) > 0
     )
 
 
@@ -74,10 +77,16 @@ def _silent_synchronous(view: View, peer: PeerStatus) -> bool:
     return candidates.voting(view) and listed and not peer.position and peer.name not in empty
 
 
-def time_left(view: View) -> float:
-    """Seconds for which this member still waits for them."""
-    since, limit = view.memory.awaiting_since, view.settings.primary_start_timeout
-    return limit if since is None else max(0.0, since + limit - view.now)
+def _time_left(view: View, peer: PeerStatus) -> float:
+    """Seconds for which this member still waits for that one.
+
+    One that does not report a recovery has a ttl, unless it may have synchronous commits that are lost here, or the data
+    here is stale.
+    """
+    limit = view.settings.primary_start_timeout
+    if peer.wal_end is None and not (candidates.voting(view) or crash_recovery.older_copy(view)):
+        limit = min(limit, view.settings.ttl)
+    return limit - view.since(view.memory.awaiting_since)
 
 
 def _has_newer_data(view: View, peer: PeerStatus) -> bool:
@@ -115,12 +124,13 @@ def _starts(view: View, peer: PeerStatus) -> bool:
 
 def describe(view: View) -> str:
     """Which members this one waits for, why, and until when."""
-    until = datetime.fromtimestamp(view.wall + time_left(view), UTC)
+    peers = awaited(view)
+    until = datetime.fromtimestamp(view.wall + max((_time_left(view, peer) for peer in peers), default=0), UTC)
     ends = (
         f"{peer.name} has not told yet how much WAL it has"
         if peer.wal_end in (None, UNKNOWN_END)
         else f"{peer.name} has WAL up to {lsns.show(peer.wal_end.lsn)}"
-        for peer in awaited(view)
+        for peer in peers
     )
     end = crash_recovery.own_end(view)
     own = lsns.show(end.lsn) if end is not None else "an unknown position"
