@@ -1,6 +1,7 @@
 """What urllib3 lacks: one deadline for a whole request, and the knowledge whether the request has left this host.
 
-Each request runs in a thread of its own, an `Exchange`. urllib3's connections report to the exchange that uses them.
+Each request is an `Exchange`, and runs in a helper thread (`threads`). urllib3's connections report to the exchange
+that uses them.
 """
 
 import socket
@@ -13,18 +14,21 @@ from typing import Any, cast
 from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager
 from urllib3.connection import HTTPConnection, HTTPSConnection
 
+from pgctl.threads import Call
+
 _MOST_SERVERS = 1000
 _MOST_IDLE = 4
 """Connections that are kept for each server."""
+_running = threading.local()
+"""`exchange`: the one that this thread runs."""
 
 
-class Exchange(threading.Thread):
+class Exchange:
     """A request and its answer. The deadline also holds for a silent name server, a host with several addresses, and an
     answer that arrives byte by byte.
     """
 
     def __init__(self, talk: Callable[[], None], tls_context: Callable[[], ssl.SSLContext], *, check_host: bool) -> None:
-        super().__init__(name="http", daemon=True)
         self.tls_context = tls_context
         self.check_host = check_host
         """Not read from the context, where urllib3 switches it off if it compares the names itself."""
@@ -35,20 +39,22 @@ class Exchange(threading.Thread):
         self._cancelled = False
         self._deciding = threading.Lock()
 
-    def run(self) -> None:
+    def _run(self) -> None:
+        _running.exchange = self
         try:
             self._talk()
         except Exception as error:  # noqa: BLE001 - the caller raises it
             self._error = error
+        finally:
+            del _running.exchange
 
     def finish(self, timeout: float) -> Exception | None:
         """Runs the exchange, and returns its error. After `timeout` nothing more is sent."""
         try:
-            self.start()
+            call = Call(self._run, "http")
         except RuntimeError as error:  # there is no room for a thread
             return error
-        self.join(timeout)
-        if not self.is_alive():
+        if call.ended.wait(timeout):
             return self._error
         self.cancel()
         return TimeoutError()
@@ -70,7 +76,7 @@ class Exchange(threading.Thread):
 
 
 def _exchange() -> Exchange:
-    return cast(Exchange, threading.current_thread())
+    return cast(Exchange, _running.exchange)
 
 
 class _Connection(HTTPConnection):

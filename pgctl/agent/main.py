@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from pgctl import __version__
-from pgctl.agent.system import init, logs
+from pgctl.agent.system import init, logs, memory
 from pgctl.agent.wiring import Agent, store_section
 from pgctl.clock import SystemClock
 from pgctl.config import check, check_access, load, local, machine, sample, table
@@ -155,6 +155,7 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
 
 def run(path: str | None, environment: Mapping[str, str]) -> int:
     """Runs the agent until it ends. Raises PgctlError if it cannot start."""
+    memory.use_one_arena()
     configuration = local.read(path, environment)
     logs.set_up(configuration.log)
     log.info(

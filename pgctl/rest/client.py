@@ -1,10 +1,9 @@
 """Calls members' REST APIs, one or many at once, under one deadline. Keeps no state between calls.
 
-Each call has its own thread, and the caller waits at most until the deadline. So a silent member, a slow name lookup or a
-trickling answer delays no other call. A thread that is left behind ends by its own timeout, and its result is dropped.
+Each call runs in a helper thread, and the caller waits at most until the deadline. So a silent member, a slow name lookup or
+a trickling answer delays no other call. A call that is left behind ends by its own timeout, and its result is dropped.
 """
 
-import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
@@ -18,6 +17,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.net import Http, Response, Tls, basic, json_body
 from pgctl.rest import certificates, schema
+from pgctl.threads import Call
 from pgctl.units import Instant, Seconds
 
 _ANSWER_LIMIT = 16 * 1024**2
@@ -63,23 +63,21 @@ class CallResult:
         return json_values.fields(json_values.load(self.response.text)) if self.response else {}
 
 
-class PendingCall(threading.Thread):
+class PendingCall:
     """A call under way."""
 
-    result: CallResult | None = None
-
-    def __init__(self, send: Callable[[], CallResult]) -> None:
-        super().__init__(daemon=True)
-        self._send = send
-        self.start()
-
-    def run(self) -> None:
-        self.result = self._send()
+    def __init__(self, call: ApiCall, send: Callable[[], CallResult]) -> None:
+        self._sending: Call[CallResult] | CallResult
+        try:
+            self._sending = Call(send, "member")
+        except RuntimeError as error:  # there is no room for a thread
+            self._sending = CallResult(call, problem=str(error))
 
     def answer(self, wait: Seconds) -> CallResult | None:
         """The answer if it comes within `wait`."""
-        self.join(wait)
-        return self.result
+        if isinstance(self._sending, CallResult):
+            return self._sending
+        return self._sending.result() if self._sending.ended.wait(wait) else None
 
 
 class MemberClient:
@@ -169,12 +167,12 @@ class MemberClient:
         needed = [each for call, each in zip(calls, pending, strict=True) if call.name not in optional]
         for each in needed or pending:
             each.answer(Seconds(max(0.0, deadline - self._clock.now())))
-        return tuple(each.result or _silent(call, budget) for call, each in zip(calls, pending, strict=True))
+        return tuple(each.answer(Seconds(0)) or _silent(call, budget) for call, each in zip(calls, pending, strict=True))
 
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         """Sends a call without waiting for its answer, for callers who can watch its effect meanwhile."""
         deadline = Instant(self._clock.now() + budget)
-        return PendingCall(lambda: self._answer(call, deadline))
+        return PendingCall(call, lambda: self._answer(call, deadline))
 
     def close(self) -> None:
         self._http.close()

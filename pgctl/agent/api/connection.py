@@ -1,7 +1,7 @@
-"""One client of the REST API, in a thread of its own. `http.server` parses its requests and writes the replies.
+"""One client of the REST API, as a generator (`waits`). `http.server` parses its requests and writes the replies.
 
 This file adds what `http.server` lacks. Each request and each reply has a deadline that a trickle of bytes does not extend.
-Head and body have a size limit. A body may come in chunks, and is read only if its sender may give the order.
+Head and body have a size limit. A body may come in chunks, and is read only if its sender may make the request.
 
 uvicorn lacks deadlines and the limit on heads, too. Adding them there takes more code, and private classes of asyncio.
 """
@@ -9,14 +9,10 @@ uvicorn lacks deadlines and the limit on heads, too. Adding them there takes mor
 import io
 import logging
 import re
-import socket
-import ssl
-import struct
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import lru_cache
 from http.server import BaseHTTPRequestHandler
-from threading import BoundedSemaphore
 from typing import NoReturn
 
 from pgctl.agent.api import access, routes
@@ -24,8 +20,9 @@ from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import RequestHandler
 from pgctl.agent.api.orders.request import Refused
 from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.waits import Steps, Turns, Wait
+from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.clock import Clock
 from pgctl.rest import schema
 from pgctl.units import Instant
 
@@ -35,149 +32,85 @@ SLOWEST = 10.0
 """Seconds a client has for a TLS handshake, for a whole request, and to take its reply."""
 _IDLE = 60.0
 """Seconds a connection may be kept between two requests."""
-_LINGER = 2.0
-"""Seconds for which we read on after the last reply. A close with unread data would destroy the reply (RFC 9112, 9.6)."""
 _HEAD_LIMIT = 16 * 1024
 _LARGE = 16 * 1024
-_TLS_GREETING = b"\x16"
+LARGE_AT_ONCE = 2
+"""Large bodies wait for each other: 1 MB of JSON may take 100 MB when it is parsed."""
+_TLS_GREETING = 0x16
 _AMBIGUOUS = re.compile(rb"\r(?!\n)|\n[ \t]")
 """A lone CR or a folded line. `http.server` accepts both, and a proxy may see other headers in them (RFC 9112, 2.2, 5.2)."""
 _MALFORMED = 400, "malformed request"
 _HEAD_TOO_LARGE = 431, "the head of the request is too large"
 _TOO_LARGE = 413, "the body of the request is too large"
-_large_bodies = BoundedSemaphore(2)
-"""Large bodies wait for each other: 1 MB of JSON may take 100 MB when it is parsed."""
-
-
-class Wire(io.RawIOBase):
-    """A client's socket as a file. Every wait for the client ends at the deadline that `allow` has set."""
-
-    def __init__(self, accepted: socket.socket, clock: Clock) -> None:
-        self._socket = accepted
-        self._socket.setblocking(True)
-        self._clock = clock
-        self._until = Instant(0)
-        self._limits: dict[int, int] = {}
-
-    def allow(self, seconds: float) -> None:
-        self._until = Instant(self._clock.now() + seconds)
-
-    def to(self, option: int) -> socket.socket:
-        """The socket for one call, with the time that is left as its timeout. `option` is SO_RCVTIMEO or SO_SNDTIMEO.
-
-        Without TLS the kernel keeps the timeout, to a tenth of a second: Python's own costs another system call each time.
-        """
-        left = self._left()
-        if isinstance(self._socket, ssl.SSLSocket):
-            self._socket.settimeout(left)
-        elif self._limits.get(option) != (limit := int(left * 10) + 1):
-            self._socket.setsockopt(socket.SOL_SOCKET, option, struct.pack("ll", limit // 10, limit % 10 * 100_000))
-            self._limits[option] = limit
-        return self._socket
-
-    def _left(self) -> float:
-        if (left := self._until - self._clock.now()) <= 0:
-            raise TimeoutError
-        return left
-
-    def greet(self, context: ssl.SSLContext) -> bool:
-        """Speaks TLS from now on. Whether the client has shown a certificate."""
-        secure = context.wrap_socket(self._socket, server_side=True, do_handshake_on_connect=False)
-        self._socket = secure
-        secure.settimeout(self._left())
-        secure.do_handshake()
-        return bool(secure.getpeercert())
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        """Raises ConnectionError at the end of the input, so that a part of a request is never taken for a whole one."""
-        try:
-            size = self.to(socket.SO_RCVTIMEO).recv_into(buffer)
-        except BlockingIOError as error:
-            raise TimeoutError from error
-        if not size:
-            raise ConnectionError("the client has ended its half")
-        return size
-
-    def abort(self) -> None:
-        """Ends every wait for the client."""
-        with suppress(OSError):
-            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # TLS's own is for the thread that reads
-
-    def end(self) -> None:
-        """Ends our half, and reads until the client has ended its own."""
-        self.allow(_LINGER)
-        with suppress(OSError, ValueError):
-            wire = self.to(socket.SO_SNDTIMEO)
-            if isinstance(wire, ssl.SSLSocket):
-                with suppress(OSError, ValueError):  # there was no handshake, or the client says no goodbye
-                    wire.unwrap()
-            wire.shutdown(socket.SHUT_WR)
-            while self.to(socket.SO_RCVTIMEO).recv(io.DEFAULT_BUFFER_SIZE):
-                pass
-        self._socket.close()
 
 
 class Connection(BaseHTTPRequestHandler):
-    """`run` serves the client. Other threads may read `since` and `waits_for_us`, and call `abort`."""
+    """The server runs `steps`, and notes in `wait` where they stand."""
 
     protocol_version = "HTTP/1.1"
     default_request_version = "HTTP/1.0"
 
     def __init__(
-        self, accepted: socket.socket, peer: str, context: ssl.SSLContext | None, handler: RequestHandler, slowest: float
+        self, wire: Wire, peer: str, handler: RequestHandler, large_bodies: Turns, slowest: float, *, local: bool
     ) -> None:
-        """Does not call the base class, which would serve the client at once. Raises OSError if the client is gone."""
+        """Does not call the base class, which would serve the client at once, and block."""
+        self.wire = wire
         self.peer = peer
         self.since = handler.clock.now()
-        """When the connection last waited for the client."""
-        self.waits_for_us = False
-        """A complete request waits for its reply."""
-        self._local = access.on_one_host(peer, str(accepted.getsockname()[0]))
-        self._context = context
+        """When the connection was accepted, or last got a reply."""
+        self.changing = False
+        """A complete request to change something waits for its reply."""
+        self.steps = self._run()
+        self.wait = Wait(Instant(0))
+        self._local = local
         self._certified = False
         self._handler = handler
+        self._large_bodies = large_bodies
         self._slowest = slowest
-        self._wire = Wire(accepted, handler.clock)
-        self.abort = self._wire.abort
-        self._input = io.BufferedReader(self._wire)
 
-    def run(self) -> None:
-        try:
-            self._wire.allow(self._slowest)
-            self._certified = self._context is not None and self._wire.greet(self._context)
-            self.handle()
-        except OSError:  # it is gone, or has kept us waiting
-            pass
-        finally:
-            self._wire.end()
+    def close(self) -> None:
+        """Gives up what the request holds or waits for."""
+        self.wait = Wait(Instant(0))
+        self.steps.close()
 
-    # --- called by http.server --------------------------------------------------------------------------------------------
+    def _run(self) -> Steps[None]:
+        self.close_connection = False
+        with suppress(OSError):  # the client is gone, stays idle, or does not take its reply
+            self.wire.allow(self._slowest)
+            self._certified = yield from self.wire.greet()
+            while not self.close_connection:
+                first = yield from self.wire.peek()
+                self.wire.allow(self._slowest)
+                parts = self._parts((yield from self._reply(first)))
+                self.changing, self.since = False, self._handler.clock.now()
+                self.wire.allow(self._slowest)
+                while parts:
+                    yield from self.wire.send(parts.pop(0))
+                self.wire.allow(_IDLE)
+        yield from self.wire.end()
 
-    def handle_one_request(self) -> None:
-        """Raises OSError if the client is gone, stays idle, or does not take its reply."""
-        self._input.peek(1)
-        self._wire.allow(self._slowest)
+    def _reply(self, first: int) -> Steps[Reply]:
+        """Reads the request that begins with the byte `first`, and answers it. Raises OSError if the client is gone."""
         self.command, self.path, self.request_version = "", "", self.protocol_version
         try:
-            self._read_head()
+            if first == _TLS_GREETING:  # it has no end of a line to wait for
+                raise Refused(*_MALFORMED)
+            self._parse((yield from self._head()))
             with ExitStack() as self._until_answered:
-                reply = self._answer(routes.parse_request(self.command, self.path), self._requester())
+                return (yield from self._answer(routes.parse_request(self.command, self.path), self._requester()))
         except Refused as refused:
-            reply, self.close_connection = refused.reply, True
+            reply = refused.reply
         except TimeoutError:
-            reply, self.close_connection = Reply(408, "the request took too long to arrive"), True
+            reply = Reply(408, "the request took too long to arrive")
         except OSError:
             raise
         except Exception:
             log.exception("an unexpected error kept %s %s from being answered", self.command, self.path)
-            reply, self.close_connection = Reply(500, "internal error: the member's log has the details"), True
-        self.waits_for_us, self.since = False, self._handler.clock.now()
-        self._wire.allow(self._slowest)
-        self._send(reply)
-        self._wire.allow(_IDLE)
+            reply = Reply(500, "internal error: the member's log has the details")
+        self.close_connection = True
+        return reply
+
+    # --- called by http.server --------------------------------------------------------------------------------------------
 
     def handle_expect_100(self) -> bool:
         """Sends nothing: `_body` tells the client to go on, after the check of its access."""
@@ -189,8 +122,7 @@ class Connection(BaseHTTPRequestHandler):
 
     # --- one request ------------------------------------------------------------------------------------------------------
 
-    def _read_head(self) -> None:
-        head = self._head()
+    def _parse(self, head: bytes) -> None:
         self.rfile = io.BytesIO(head)
         self.raw_requestline = self.rfile.readline()
         if _AMBIGUOUS.search(head) or not self.parse_request() or self.headers.defects:
@@ -200,13 +132,11 @@ class Connection(BaseHTTPRequestHandler):
             before = self._headers.get(name.lower())
             self._headers[name.lower()] = value.strip(" \t") if before is None else f"{before},{value}"
 
-    def _head(self, before: bytes = b"") -> bytes:
+    def _head(self, before: bytes = b"") -> Steps[bytes]:
         """All lines up to the blank one. `before` is the end of the previous line, if there is one."""
-        if self._input.peek(1)[:1] == _TLS_GREETING:  # it has no end of a line to wait for
-            raise Refused(*_MALFORMED)
         head = bytearray(before)
         while not head.endswith((b"\r\n\r\n", b"\n\n")):
-            line = self._input.readline(_HEAD_LIMIT + 1 - len(head))
+            line = yield from self.wire.line(_HEAD_LIMIT + 1 - len(head))
             head += line if head else line.lstrip(b"\r\n")  # RFC 9112, 2.2
             if len(head) > _HEAD_LIMIT:
                 raise Refused(*_HEAD_TOO_LARGE)
@@ -224,16 +154,16 @@ class Connection(BaseHTTPRequestHandler):
             host if origin or site else "",
         )
 
-    def _answer(self, request: HttpRequest, requester: Requester) -> Reply:
+    def _answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
         self._unread = self._headers.get("content-length", "0") != "0" or "transfer-encoding" in self._headers
-        refusal = self._handler.refusal(request, requester)
+        refusal = yield from self._handler.refusal(request, requester)
         if refusal is None and request.changes:
-            request = replace(request, body=self._body())
+            request = replace(request, body=(yield from self._body(_LARGE if request.is_anonymous else schema.BODY_LIMIT)))
+            self.changing = True
         self.close_connection |= self._unread
-        self.waits_for_us = True
-        return refusal or self._handler.answer(request, requester)
+        return refusal or (yield from self._handler.answer(request, requester))
 
-    def _body(self) -> bytes | None:
+    def _body(self, limit: int) -> Steps[bytes | None]:
         """None: neither a length nor chunks were announced."""
         length, encoding = self._headers.get("content-length"), self._headers.get("transfer-encoding")
         if length is None and encoding is None:
@@ -243,37 +173,37 @@ class Connection(BaseHTTPRequestHandler):
         if length is not None and not re.fullmatch("[0-9]{1,19}", length):
             raise Refused(*_MALFORMED)
         size = None if length is None else int(length)
-        if (size or 0) > schema.BODY_LIMIT:
+        if (size or 0) > limit:
             raise Refused(*_TOO_LARGE)
-        if size is None or size > _LARGE:
-            if not _large_bodies.acquire(timeout=self._slowest):
-                raise Refused(503, "other large requests are under way")
-            self._until_answered.callback(_large_bodies.release)
-            self._wire.allow(self._slowest)
+        if (limit if size is None else size) > _LARGE:
+            until = Instant(self._handler.clock.now() + self._slowest)
+            yield from self._large_bodies.take(until, "other large requests are under way")
+            self._until_answered.callback(self._large_bodies.release)
+        self.wire.allow(self._slowest)  # the time that the client has waited for us does not count
         if self._headers.get("expect", "").lower() == "100-continue":
-            self._wire.to(socket.SO_SNDTIMEO).sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
-        body = self._chunks() if size is None else self._input.read(size)
+            yield from self.wire.send(b"HTTP/1.1 100 Continue\r\n\r\n")
+        body = yield from (self._chunks(limit) if size is None else self.wire.read(size))
         self._unread = False
         return body
 
-    def _chunks(self) -> bytes:
+    def _chunks(self, limit: int) -> Steps[bytes]:
         """RFC 9112, 7.1."""
         body = bytearray()
         while True:
-            size = re.fullmatch(rb"([0-9a-fA-F]{1,8})[ \t]*(;.*)?\r?\n", self._input.readline(_HEAD_LIMIT))
+            size = re.fullmatch(rb"([0-9a-fA-F]{1,8})[ \t]*(;.*)?\r?\n", (yield from self.wire.line(_HEAD_LIMIT)))
             if size is None:
                 raise Refused(*_MALFORMED)
             if int(size[1], 16) == 0:
-                self._head(before=b"\r\n")  # trailers are ignored
+                yield from self._head(before=b"\r\n")  # trailers are ignored
                 return bytes(body)
-            if len(body) + int(size[1], 16) > schema.BODY_LIMIT:
+            if len(body) + int(size[1], 16) > limit:
                 raise Refused(*_TOO_LARGE)
-            body += self._input.read(int(size[1], 16))
-            if self._input.readline(2) not in (b"\r\n", b"\n"):
+            body += yield from self.wire.read(int(size[1], 16))
+            if (yield from self.wire.line(2)) not in (b"\r\n", b"\n"):
                 raise Refused(*_MALFORMED)
 
-    def _send(self, reply: Reply) -> None:
-        """HEAD gets the headers of GET; OPTIONS gets an empty body. A small reply is sent in one piece."""
+    def _parts(self, reply: Reply) -> list[bytes]:
+        """What to send. HEAD gets the headers of GET; OPTIONS gets an empty body. A small reply is sent in one piece."""
         body = b"" if self.command == "OPTIONS" else _encoded(reply.body)
         common = self._handler.options.headers
         headers = {"Server": common["Server"], "Date": self.date_time_string(), **reply.headers}
@@ -287,9 +217,8 @@ class Connection(BaseHTTPRequestHandler):
         for name, value in (headers | dict(common)).items():
             self.send_header(name, value)
         self.end_headers()
-        parts = head.getvalue(), b"" if self.command == "HEAD" else body
-        for part in parts if len(body) > _LARGE else (b"".join(parts),):
-            self._wire.to(socket.SO_SNDTIMEO).sendall(part)
+        parts = [head.getvalue(), b"" if self.command == "HEAD" else body]
+        return parts if len(body) > _LARGE else [b"".join(parts)]
 
 
 @lru_cache(maxsize=1)

@@ -2,25 +2,28 @@
 
 A promise to a leader that cannot reach the store is made here and not by the loop, which may be waiting for the store.
 
-Each client has a thread, which may wait here for its answer. Knows no socket and no HTTP.
+Health checks and `/patroni` are answered in the server's thread. All that may block or take long goes to a lane (`waits`),
+one for each thing that can be slow, so that neither it nor a flood of requests for it delays the others.
+
+Knows no socket and no HTTP.
 """
 
-import contextlib
 import logging
-import queue
-import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import TypeVar
 
 import pgctl
-from pgctl.agent.api import routes
+from pgctl.agent.api import routes, waits
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Access, Level, Requester, member_addresses
 from pgctl.agent.api.members import NO_ANSWERS, Members
-from pgctl.agent.api.orders.request import AcceptedCommand
+from pgctl.agent.api.orders.request import AcceptedCommand, Refused
 from pgctl.agent.api.orders.table import ORDERS
 from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.waits import Lane, Steps, Turns
 from pgctl.agent.shared.balancers import Balancers
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
@@ -35,8 +38,13 @@ from pgctl.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
+
 _HANDED_ON = Seconds(600.0)
 """Time for another member to carry out an order: a restart waits for the checkpoint."""
+_HANDED_ON_AT_ONCE = 3
+_LONGEST = Seconds(60.0)
+"""Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
 _FOR_METRICS, _FOR_HANDOVER = 0.1, 0.02
 """Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent:
@@ -77,14 +85,31 @@ class RequestHandler:
         self._services = services
         self._published_state = services.published_state
         self._members = Members(services.client, services.clock)
-        self._asking = threading.Lock()
         self._asked_at = Instant(0)
         """When the server was last asked for its positions."""
-        self._one_document = threading.Lock()
-        """Documents are built one at a time: many threads that build large ones would delay health checks."""
+        self._handing_on = Turns(_HANDED_ON_AT_ONCE)
+        self._lanes = {name: Lane(name) for name in ("checks", "promises", "documents", "positions", "members")}
+        self._lanes["handed on"] = Lane("handed on", _HANDED_ON_AT_ONCE)
 
-    def refusal(self, request: HttpRequest, requester: Requester) -> Reply | None:
+    def start(self) -> None:
+        for lane in self._lanes.values():
+            lane.start()
+
+    def stop(self) -> None:
+        for lane in self._lanes.values():
+            lane.stop()
+
+    def _in(self, lane: str, work: Callable[[], T], within: float = _LONGEST) -> Steps[T]:
+        """Raises Refused if the work is not done in time."""
+        return self._lanes[lane].run(work, Instant(self.clock.now() + within))
+
+    def refusal(self, request: HttpRequest, requester: Requester) -> Steps[Reply | None]:
         """Why `requester` may not make this request; None if it may. A health check needs no account."""
+        if request.endpoint == schema.LOGIN or (request.changes and (requester.browser_asks or not request.is_ping)):
+            return (yield from self._in("checks", partial(self._refusal, request, requester)))  # it may resolve names
+        return self._refusal(request, requester)
+
+    def _refusal(self, request: HttpRequest, requester: Requester) -> Reply | None:
         access = self.options.access
         if refusal := access.refusal_of_all(requester):
             return refusal
@@ -93,30 +118,39 @@ class RequestHandler:
         if not request.changes:
             return None if request.is_health_check else access.refusal_to_read(requester)
         level = ORDERS[request.method, request.endpoint].right
-        failsafe = request.endpoint == schema.FAILSAFE
-        refusal = access.refusal(requester, self._member_addresses, failsafe=failsafe, level=level)
+        refusal = access.refusal(requester, self._member_addresses, failsafe=request.is_ping, level=level)
         if refusal is not None:
             log.warning("refused %s %s to %s: %s", request.method, request.endpoint, requester.address, refusal.body)
         return refusal
 
-    def answer(self, request: HttpRequest, requester: Requester) -> Reply:
+    def answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
         """The reply to a request that was not refused. For a command it waits until the loop replies or time is up."""
         if (name := request.for_member) and name != self._me:
-            return self._hand_on(request, requester, name)
+            yield from self._handing_on.take(Instant(self.clock.now() + _PATIENCE), "too many requests are being handed on")
+            try:
+                return (yield from self._in("handed on", partial(self._hand_on, request, requester, name), _HANDED_ON + 1))
+            finally:
+                self._handing_on.release()
         if (good_for := self._positions_good_for(request)) is not None:
-            self._renew_positions(good_for)
+            with suppress(Refused):  # the last positions will do
+                yield from self._in("positions", partial(self._renew_positions, good_for), _PATIENCE)
         if request.asks_members:
-            request = self._with_members(request, requester)
-        with contextlib.nullcontext() if request.changes or request.is_health_check else self._one_document:
-            found = routes.answer(request, self._published_state.read(), self.clock.now(), self.clock.wall())
+            request = yield from self._in("members", partial(self._with_members, request, requester))
+        if request.is_health_check or request.endpoint == schema.STATUS:
+            found = self._route(request)
+        else:
+            lane = "promises" if request.is_ping else "checks" if request.changes else "documents"
+            found = yield from self._in(lane, partial(self._route, request))
         if isinstance(found, AcceptedCommand):
-            return self._order(request, requester, found)
-        if isinstance(found, Ping):
-            return self._promise_reply(found)
+            return (yield from self._order(request, requester, found))
         if request.asks_for_primary:
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
         hidden = request.is_health_check and self.options.access.refusal_to_read(requester)
         return Reply(found.status) if hidden else found
+
+    def _route(self, request: HttpRequest) -> Reply | AcceptedCommand:
+        found = routes.answer(request, self._published_state.read(), self.clock.now(), self.clock.wall())
+        return self._promise_reply(found) if isinstance(found, Ping) else found
 
     @property
     def _me(self) -> str:
@@ -165,18 +199,12 @@ class RequestHandler:
 
     def _renew_positions(self, good_for: float) -> None:
         """Reads the server's positions again, if it answered in the last cycle. One query serves all waiting clients."""
-        if not self._asking.acquire(timeout=_PATIENCE):
-            return
-        try:
+        with suppress(ServerError):  # the cycles query the server too, and report the error
             server = self._published_state.read().view.server
             if api_status.answering(server) and not server.problem and self.clock.now() - self._asked_at >= good_for:
                 positions = self._services.server.positions(_PATIENCE)
                 self._asked_at = self.clock.now()
                 self._published_state.set_positions(positions, self._asked_at)
-        except ServerError:  # the cycles query the server too, and report the error
-            pass
-        finally:
-            self._asking.release()
 
     def _promise_reply(self, ping: Ping) -> Reply:
         """Makes the promise. It runs from now, which is later than the moment when the leader sent its request."""
@@ -188,23 +216,26 @@ class RequestHandler:
         lsn = view.server.lsn
         return Reply(200, schema.ACCEPTED, headers={} if lsn is None else {schema.POSITION: str(int(lsn))})
 
-    def _order(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Reply:
+    def _order(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
         """Queues a command, and waits for the loop's reply until the time limit."""
-        replies = queue.SimpleQueue[Reply]()
-        command = Command(
-            request.method,
-            request.endpoint,
-            request.query,
-            accepted.body or {},
-            ORDERS[request.method, request.endpoint].act,
-            replies.put,
-            Instant(self.clock.now() + accepted.timeout),
-            requester.description,
-            self.options.access.knows_requesters or requester.is_local,
-        )
-        if not self._services.command_queue.put(command):
-            return Reply(503, "too many requests wait: the member is busy or stuck")
+        deadline = Instant(self.clock.now() + accepted.timeout)
+
+        def queue(reply: Callable[[Reply], None]) -> None:
+            command = Command(
+                request.method,
+                request.endpoint,
+                request.query,
+                accepted.body or {},
+                ORDERS[request.method, request.endpoint].act,
+                reply,
+                deadline,
+                requester.description,
+                self.options.access.knows_requesters or requester.is_local,
+            )
+            if not self._services.command_queue.put(command):
+                reply(Reply(503, "too many requests wait: the member is busy or stuck"))
+
         try:
-            return replies.get(timeout=accepted.timeout)
-        except queue.Empty:
+            return (yield from waits.delivery(queue, deadline))
+        except TimeoutError:
             return accepted.timeout_reply

@@ -62,7 +62,7 @@ def _places(section: RestSection, place: str) -> list[tuple[int, tuple[str, int]
 
 
 def close(opened: list[socket.socket]) -> None:
-    """Also wakes the threads that accept connections there."""
+    """Stops listening at once, even if a child that is being started still has the sockets."""
     for each in opened:
         with suppress(OSError):
             each.shutdown(socket.SHUT_RDWR)

@@ -3,7 +3,6 @@
 One round of requests serves all waiting clients.
 """
 
-import threading
 from collections.abc import Mapping
 from dataclasses import replace
 from types import MappingProxyType
@@ -48,20 +47,18 @@ NO_ANSWERS = Heard()
 
 
 class Members:
-    """The threads of all requests share it."""
+    """One thread uses it, for all requests."""
 
     def __init__(self, client: MemberClient, clock: Clock) -> None:
         self._client = client
         self._clock = clock
         self._heard = NO_ANSWERS
-        self._asking = threading.Lock()
 
     def hear(self, cluster: Cluster, me: str) -> Heard:
         """The members' answers, at most a second old."""
-        with self._asking:
-            if self._heard is NO_ANSWERS or self._clock.now() - self._heard.at > _GOOD_FOR:
-                self._heard = self._ask(cluster, me)
-            return self._heard
+        if self._heard is NO_ANSWERS or self._clock.now() - self._heard.at > _GOOD_FOR:
+            self._heard = self._ask(cluster, me)
+        return self._heard
 
     def _ask(self, cluster: Cluster, me: str) -> Heard:
         began, last = self._clock.now(), self._heard

@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl
 from pgctl.agent.api import health as api_health
 from pgctl.agent.api import metrics, overview, page
 from pgctl.agent.api import status as api_status
+from pgctl.agent.api.access import Level
 from pgctl.agent.api.members import NO_ANSWERS, Heard
 from pgctl.agent.api.orders import table as orders
 from pgctl.agent.api.orders.request import AcceptedCommand, ChangeRequest
@@ -58,6 +59,16 @@ class HttpRequest:
     def changes(self) -> bool:
         """Whether this is one of the known orders."""
         return (self.method, self.endpoint) in orders.ORDERS
+
+    @cached_property
+    def is_anonymous(self) -> bool:
+        """Whether it changes something, and yet needs no account."""
+        return self.changes and orders.ORDERS[self.method, self.endpoint].right is Level.NOTHING
+
+    @cached_property
+    def is_ping(self) -> bool:
+        """Whether a leader in failsafe mode asks for a promise."""
+        return self.changes and self.endpoint == schema.FAILSAFE
 
     @cached_property
     def is_health_check(self) -> bool:

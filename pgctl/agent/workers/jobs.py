@@ -45,8 +45,13 @@ class Jobs:
         self._cancelled = threading.Event()
         self._state = JobState(job, self._clock.now())
         log.info("%s starts  rule=%s", job.name, job.rule)
-        self._thread = threading.Thread(target=self._run, args=(job, self._cancelled), name="job", daemon=True)
-        self._thread.start()
+        thread = threading.Thread(target=self._run, args=(job, self._cancelled), name="job", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:  # there is no room for a thread; a later cycle tries again
+            self._state = None
+            return f"{job.name} could not start: {error}"
+        self._thread = thread
         return ""
 
     @property

@@ -31,8 +31,12 @@ class LogicalSlotWorker:
         """Starts the plan, unless an earlier one still runs. Every cycle submits a new plan anyway."""
         self._leader = plan.leader
         if self._thread is None or not self._thread.is_alive():
-            self._thread = threading.Thread(target=self._run, args=(plan,), name="slots", daemon=True)
-            self._thread.start()
+            thread = threading.Thread(target=self._run, args=(plan,), name="slots", daemon=True)
+            try:
+                thread.start()
+                self._thread = thread
+            except RuntimeError as error:  # there is no room for a thread, and the cycle must continue
+                log.warning("logical slots are not maintained in this cycle: %s", error)
 
     def result(self) -> LogicalResult:
         """The result of the last plan; empty if the leader has changed since."""

@@ -48,7 +48,10 @@ class LongCommands:
         self._threads = [thread for thread in self._threads if thread.is_alive()]
         if sum(thread.name == command.path for thread in self._threads) >= _MOST:
             return Reply(503, "too many of these commands are under way")
-        self._start(command.path, lambda: self._run(command))
+        try:
+            self._start(command.path, lambda: self._run(command))
+        except RuntimeError as error:  # there is no room for a thread
+            return Reply(503, f"the command could not start: {error}")
         return None
 
     def repeat(self, seconds: float, work: Callable[[], object]) -> None:
@@ -84,8 +87,9 @@ class LongCommands:
             thread.join(max(0.0, until - self._clock.now()))
 
     def _start(self, name: str, run: Callable[[], None]) -> None:
-        self._threads.append(threading.Thread(target=run, name=name, daemon=True))
-        self._threads[-1].start()
+        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread.start()
+        self._threads.append(thread)
 
     def _run(self, command: Command) -> None:
         answer = self._answers[command.path]

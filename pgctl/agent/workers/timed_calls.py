@@ -1,4 +1,4 @@
-"""Runs calls that may take longer than their caller can wait, each in its own thread.
+"""Runs calls that may take longer than their caller can wait, each in a helper thread (`threads`).
 
 Law: `call` returns in time, even if a disk hangs, a name does not resolve or a program does not end. Work that timed
 out keeps running. Nothing else starts in its lane until it ends, so related calls keep their order. A caller that then asks
@@ -7,8 +7,9 @@ for the same work gets its result.
 
 import threading
 from collections.abc import Callable
-from typing import Generic, TypeVar
+from typing import TypeVar
 
+from pgctl.threads import Call
 from pgctl.units import Seconds
 
 R = TypeVar("R")
@@ -21,28 +22,6 @@ class StillRunning(Exception):
         super().__init__(f"{lane} takes too long, and is still running")
 
 
-class _Work(Generic[R]):
-    def __init__(self, work: Callable[[], R], same: object) -> None:
-        self.ended = threading.Event()
-        self.same = same
-        self._work = work
-        self._result: R
-        self._error: BaseException | None = None
-
-    def run(self) -> None:
-        try:
-            self._result = self._work()
-        except BaseException as error:  # noqa: BLE001 - `result` raises it in the caller's thread
-            self._error = error
-        finally:
-            self.ended.set()
-
-    def result(self) -> R:
-        if self._error is not None:
-            raise self._error
-        return self._result
-
-
 class TimedCalls:
     """Each lane has one caller at a time. A lane's name is the subject of the timeout's message.
 
@@ -51,35 +30,33 @@ class TimedCalls:
 
     def __init__(self, wait: Callable[[threading.Event, float], bool] = threading.Event.wait) -> None:
         self._wait = wait
-        self._late: dict[str, _Work[object]] = {}
-        """Lane → work that goes on after its caller stopped waiting."""
+        self._late: dict[str, tuple[Call[object], object]] = {}
+        """Lane → work that continues after its caller stopped waiting, and its `same`."""
 
     def call(self, lane: str, work: Callable[[], R], within: Seconds, same: object = None) -> R:
         """Returns the result of `work`, or raises its error. Raises StillRunning after `within`.
 
         If work that timed out earlier had an equal `same`, its result is returned and `work` does not run.
         """
-        late = self._late.get(lane)
-        if late is not None:
+        if lane in self._late:
+            late, late_same = self._late[lane]
             within = Seconds(within / 2)  # half for the late work, half for the new
             if not self._wait(late.ended, within):
                 raise StillRunning(lane)
             del self._late[lane]
-            if same is not None and late.same == same:
+            if same is not None and late_same == same:
                 return late.result()  # type: ignore[return-value]
-        begun = _Work(work, same)
-        threading.Thread(target=begun.run, name=lane, daemon=True).start()
+        begun = Call(work, lane)
         if not self._wait(begun.ended, within):
-            self._late[lane] = begun  # type: ignore[assignment]
+            self._late[lane] = begun, same
             raise StillRunning(lane)
         return begun.result()
 
     def busy(self, lane: str) -> bool:
         """Whether work that timed out still runs in this lane."""
-        late = self._late.get(lane)
-        return late is not None and not late.ended.is_set()
+        return lane in self._late and not self._late[lane][0].ended.is_set()
 
     def forget(self, lane: str) -> None:
         """Drops the result of late work, so that the next call does it again."""
         if lane in self._late:
-            self._late[lane].same = None
+            self._late[lane] = self._late[lane][0], None

@@ -398,7 +398,16 @@ class FakeServer(Server):
         self.calls.append("close")
 
 
-def eventually(true: Callable[[], bool], within: float = 5.0) -> bool:
+PATIENCE = Seconds(60.0)
+"""How long a test waits for what must happen. Only a test that fails waits that long."""
+
+
+def no_thread(thread: threading.Thread) -> None:
+    """Stands in for `Thread.start` in a process that has reached its limit."""
+    raise RuntimeError("can't start new thread")
+
+
+def eventually(true: Callable[[], bool], within: float = PATIENCE) -> bool:
     """Whether it becomes true in time."""
     end = time.monotonic() + within
     while not true():

@@ -2,21 +2,21 @@
 
 import base64
 import json
+import resource
 import select
 import shutil
 import socket
 import ssl
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from pgctl.agent.api import routes
+from pgctl.agent.api import handler, routes
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
@@ -36,7 +36,7 @@ from pgctl.rest.client import ApiCall, MemberClient
 from pgctl.units import Instant, Seconds
 from tests.contract.certificates import Authority
 from tests.unit.agent import snapshots
-from tests.unit.agent.fakes import eventually, refuse_positions, rest_services
+from tests.unit.agent.fakes import PATIENCE, eventually, no_thread, refuse_positions, rest_services
 
 LOCAL = RestSection(listen_host="127.0.0.1", listen_port=0)
 CLOCK = SystemClock()
@@ -46,7 +46,7 @@ FAILSAFE = Settings(failsafe_mode=True)
 class Site:
     """A server with the state it reads and the queue it fills, and ways to talk to it."""
 
-    def __init__(self, section: RestSection = LOCAL, slowest: float = 10.0) -> None:
+    def __init__(self, section: RestSection = LOCAL, slowest: float = 10 * PATIENCE) -> None:
         self.services = services = rest_services(snapshots.host())
         self.wakeup, self.command_queue = services.wakeup, services.command_queue
         self.published_state, self.lease, self.members = services.published_state, services.lease, services.client
@@ -59,10 +59,10 @@ class Site:
             CLOCK.now(), CLOCK.wall(), me or snapshots.host(), snapshots.primary(), reading or snapshots.cluster("a")
         )
         self.published_state.set_view(view)
-        self.lease.hold(Instant(CLOCK.now() + 60))
+        self.lease.hold(Instant(CLOCK.now() + 3600))
 
     def connect(self, host: str = "127.0.0.1") -> socket.socket:
-        return socket.create_connection((host, self.server.ports[0]), timeout=5)
+        return socket.create_connection((host, self.server.ports[0]), timeout=PATIENCE)
 
     def send(self, raw: bytes) -> bytes:
         """Everything the server says to these bytes until it ends its half."""
@@ -70,7 +70,7 @@ class Site:
             wire.sendall(raw)
             return drain(wire)
 
-    def order(self, timeout: float = 5) -> Command:
+    def order(self, timeout: float = PATIENCE) -> Command:
         """The next command."""
         assert select.select([self.wakeup], [], [], timeout)[0], "no order came"
         self.wakeup.clear()
@@ -113,7 +113,7 @@ def site() -> Iterator[Site]:
 
 @pytest.fixture
 def impatient() -> Iterator[Site]:
-    made = Site(slowest=0.3)
+    made = Site(slowest=0.2)
     yield made
     made.server.stop()
     made.wakeup.close()
@@ -150,7 +150,7 @@ def test_a_leader_without_the_store_is_promised_the_lead(site: Site) -> None:
         assert promise is not None and before + 45 <= promise.until <= CLOCK.now() + 45
         wire.sendall(GET)
         assert json.loads(reply(wire)[2])["failsafe_mode_is_active"] is True
-        site.lease.hold(Instant(CLOCK.now() + 60))
+        site.lease.hold(Instant(CLOCK.now() + 3600))
         wire.sendall(raw)
         assert reply(wire)[0] == 500
 
@@ -259,12 +259,13 @@ def test_a_client_that_sends_slowly_is_told_and_closed(impatient: Site) -> None:
 
 def test_a_client_that_drips_is_not_given_more_time(impatient: Site) -> None:
     with impatient.connect() as wire:
-        started = CLOCK.now()
-        for byte in b"GET /primary HTTP/1.1\r\nHost: some.host.example\r\n":
-            wire.sendall(bytes([byte]))
-            threading.Event().wait(0.05)
-            if CLOCK.now() - started > 0.6:
+        wire.sendall(b"GET /primary HTTP/1.1\r\nHost: ")
+        for _ in range(int(PATIENCE / 0.02)):
+            if select.select([wire], [], [], 0.02)[0]:
                 break
+            wire.sendall(b"x")
+        else:
+            pytest.fail("each byte gave it more time")
         assert status(wire.recv(65536)) == 408
 
 
@@ -282,7 +283,7 @@ def test_an_order_may_take_longer_than_a_request(impatient: Site) -> None:
     with impatient.connect() as wire:
         wire.sendall(post("/reload"))
         order = impatient.order()
-        assert not select.select([wire], [], [], 1)[0]
+        assert not select.select([wire], [], [], 0.5)[0]
         order.reply(Reply(202, "reload scheduled"))
         assert status(drain(wire)) == 202
 
@@ -291,8 +292,8 @@ def test_a_client_that_does_not_take_its_reply_is_closed(impatient: Site) -> Non
     impatient.lead(snapshots.cluster("a")._replace(config={"a": "x" * 20_000_000}))
     with impatient.connect() as wire:
         wire.sendall(b"GET /config HTTP/1.1\r\n\r\n")
-        assert eventually(lambda: impatient.server.connections, within=8)
-        assert eventually(lambda: not impatient.server.connections, within=20)
+        assert select.select([wire], [], [], PATIENCE)[0]
+        assert eventually(lambda: not impatient.server.connections)
         received = drain(wire)
         assert status(received) == 200 and len(received) < 20_000_000
 
@@ -310,13 +311,12 @@ def test_a_client_that_says_nothing_is_closed(impatient: Site) -> None:
         assert wire.recv(1) == b""
 
 
-def test_slow_clients_do_not_slow_others(site: Site) -> None:
+def test_slow_clients_do_not_hold_others_up(site: Site) -> None:
     idlers = [site.connect() for _ in range(100)]
     for wire in idlers:
         wire.sendall(b"GET / HT")
-    started = CLOCK.now()
     assert status(site.send(CLOSE)) == 200
-    assert CLOCK.now() - started < 2
+    assert not select.select(idlers, [], [], 0)[0], "it was answered while they were still awaited"
     for wire in idlers:
         wire.close()
 
@@ -327,7 +327,7 @@ def test_two_hundred_checks_at_once(site: Site) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(20)
+        thread.join(PATIENCE)
     assert codes == [200] * 200
 
 
@@ -384,7 +384,7 @@ def test_an_order_goes_into_the_queue_and_its_reply_comes_back_from_another_thre
     assert status(site.send(CLOSE)) == 200, "others do not wait for it"
     order.reply(Reply(200, "restarted successfully"))
     order.reply(Reply(503, "too late to count"))
-    requester.join(5)
+    requester.join(PATIENCE)
     assert status(received[0]) == 200 and received[0].endswith(b"restarted successfully")
 
 
@@ -584,7 +584,7 @@ def test_addresses_to_listen_on(listen: str, way: str) -> None:
         free = probe.getsockname()[1]
     made = Site(replace(LOCAL, listen_host=listen, listen_port=free))
     try:
-        with socket.create_connection((way, free), timeout=5) as wire:
+        with socket.create_connection((way, free), timeout=PATIENCE) as wire:
             wire.sendall(CLOSE)
             assert status(drain(wire)) == 200
     finally:
@@ -608,7 +608,7 @@ def test_reload_to_another_address(site: Site) -> None:
     assert site.server.ports == (free,)
     assert status(site.send(CLOSE)) == 200
     with pytest.raises(ConnectionRefusedError):
-        socket.create_connection(("127.0.0.1", old), timeout=5)
+        socket.create_connection(("127.0.0.1", old), timeout=PATIENCE)
 
 
 def test_a_reload_that_cannot_be_carried_out_changes_nothing(site: Site) -> None:
@@ -738,7 +738,7 @@ def test_a_client_hears_why_its_certificate_is_refused_and_nothing_was_done(tmp_
             client = MemberClient(CtlSection(cacert=ours.cacert, certfile=certfile, keyfile=keyfile))
             for _ in range(5):  # the alert overtakes what is sent, or not
                 with pytest.raises(PeerError) as caught:
-                    client.call(ApiCall("b", url, "POST", "/reload"), budget=Seconds(5))
+                    client.call(ApiCall("b", url, "POST", "/reload"), budget=Seconds(PATIENCE))
                 assert str(caught.value) == f"the agent on b refused the client certificate: {why}, see ctl.certfile"
         assert made.command_queue.empty
     finally:
@@ -794,9 +794,10 @@ def test_half_handshakes_of_one_client_keep_no_health_check_out(certificates: Pa
             wires.append(made.connect())
             wires[-1].sendall(b"\x16\x03\x01")
         assert status(tls_send(made, certificates, CLOSE)) == 200
-        assert drain(wires[0]) == b"", "the oldest gave way"
-        with pytest.raises(TimeoutError):
-            wires[-1].settimeout(0.2)
+        with suppress(ConnectionResetError):  # it was closed before its bytes were read
+            assert drain(wires[0]) == b"", "the oldest gave way"
+        with pytest.raises(BlockingIOError):
+            wires[-1].setblocking(False)
             wires[-1].recv(1)
     finally:
         made.server.stop()
@@ -807,13 +808,12 @@ def test_half_handshakes_of_one_client_keep_no_health_check_out(certificates: Pa
 @pytest.mark.parametrize(("who", "may"), [("192.0.2.9", False), ("127.0.0.1", True)])
 def test_whoever_proves_nothing_names_programs_from_this_host_alone(site: Site, who: str, may: bool) -> None:
     order = replace(routes.parse_request("PATCH", "/config"), body=b'{"ttl": 20}')
-    requester = Requester(who, is_local=who == "127.0.0.1")
-    asking = threading.Thread(target=site.server.handler.answer, args=(order, requester))
-    asking.start()
-    command = site.order()
-    assert command.may_name_programs is may
-    command.reply(Reply(200))
-    asking.join(5)
+    steps = site.server.handler.answer(order, Requester(who, is_local=who == "127.0.0.1"))
+    checked = threading.Event()
+    next(steps).begin(checked.set)
+    assert checked.wait(PATIENCE)
+    next(steps).begin(lambda: None)
+    assert site.order().may_name_programs is may
 
 
 def test_a_silent_client_does_not_hold_the_handshake_open(certificates: Path) -> None:
@@ -844,9 +844,9 @@ def test_metrics_have_the_position_of_the_moment(site: Site) -> None:
     """Without a cycle in between. One that cannot be had leaves the last one: a counter must not fall."""
     site.services.server.positions = lambda _: Positions(Phase.PRIMARY, start_time(), Lsn(snapshots.END + 100))
     assert position(site.send(METRICS)) == snapshots.END + 100
-    time.sleep(0.11)
-    site.services.server.positions = refuse_positions
-    assert position(site.send(METRICS)) == snapshots.END + 100
+    asked = []
+    site.services.server.positions = lambda budget: asked.append(budget) or refuse_positions(budget)
+    assert eventually(lambda: position(site.send(METRICS)) == snapshots.END + 100 and asked)
 
 
 def test_an_unexpected_error_is_answered_and_logged(site: Site, caplog: pytest.LogCaptureFixture) -> None:
@@ -880,29 +880,106 @@ def test_a_leader_that_hands_over_is_told_the_position_of_the_moment(site: Site)
 
 
 def test_a_server_that_does_not_tell_its_position_holds_nobody_else_up(site: Site) -> None:
-    asked = threading.Event()
+    asked, released = threading.Event(), threading.Event()
 
     def hang(budget: Seconds) -> Positions:
         asked.set()
-        time.sleep(budget)
+        released.wait()
         return refuse_positions(budget)
 
     site.services.server.positions = hang
-    with site.connect() as wire:
+    with site.connect() as wire, ExitStack() as stack:
+        stack.callback(released.set)
         wire.sendall(METRICS)
-        assert asked.wait(5)
+        assert asked.wait(PATIENCE)
         assert status(site.send(CLOSE)) == 200
-        assert not select.select([wire], [], [], 0)[0], "the metrics did not wait"
-        assert position(drain(wire)) == snapshots.END
+        assert position(drain(wire)) == snapshots.END, "the last position will do"
 
 
-def test_without_room_for_a_thread_a_client_is_let_go(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(thread: threading.Thread) -> None:
-        raise RuntimeError("can't start new thread")
+def test_no_client_makes_the_server_start_a_thread(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(threading.Thread, "start", no_thread)
+    for path in ("/primary", "/patroni", "/metrics", "/config", "/overview"):
+        assert status(site.send(CLOSE.replace(b"/primary", path.encode()))) == 200
+    with site.connect() as wire:
+        wire.sendall(post("/reload"))
+        site.order().reply(Reply(202, "reload scheduled"))
+        assert reply(wire)[0] == 202
 
-    with monkeypatch.context() as patched:
-        patched.setattr(threading.Thread, "start", refuse)
-        with site.connect() as wire:
-            assert wire.recv(1) == b""
-    assert status(site.send(CLOSE)) == 200
-    assert len(site.server.connections) <= 1
+
+@pytest.mark.parametrize("length", [100, 16 * 1024])
+def test_stalled_bodies_count_as_connections_and_give_way(site: Site, monkeypatch: pytest.MonkeyPatch, length: int) -> None:
+    """With 64 descriptors 32 are for connections, and 20 for those of one address."""
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (64, 4096))
+    with ExitStack() as stack:
+        wires = [stack.enter_context(site.connect()) for _ in range(20)]
+        for wire in wires:
+            wire.sendall(b"POST /join HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n" % length)
+            assert status(wire.recv(100)) == 100
+        assert status(site.send(CLOSE)) == 200
+        assert drain(wires[0]) == b"" and not select.select(wires[1:], [], [], 0)[0]
+
+
+def test_many_addresses_together_get_half_of_the_descriptors(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (64, 4096))
+    with ExitStack() as stack:
+        for number in range(1, 50):
+            place, source = ("127.0.0.1", site.server.ports[0]), (f"127.0.0.{number}", 0)
+            wire = stack.enter_context(socket.create_connection(place, PATIENCE, source))
+            wire.sendall(GET)
+            assert reply(wire)[0] == 200
+        assert len(site.server.connections) == 32
+
+
+def test_a_client_that_waits_for_a_command_does_not_give_way(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (16, 4096))
+    with ExitStack() as stack:
+        waiting = stack.enter_context(site.connect())
+        waiting.sendall(post("/reload"))
+        command = site.order()
+        for _ in range(10):
+            stack.enter_context(site.connect())
+        assert status(site.send(CLOSE)) == 200
+        command.reply(Reply(202, "reload scheduled"))
+        assert reply(waiting)[0] == 202
+
+
+def test_a_request_without_an_account_takes_no_turn_of_the_large_bodies(site: Site) -> None:
+    """The ping of a leader with many slots needs one."""
+    assert status(site.send(b"POST /join HTTP/1.1\r\nContent-Length: 16385\r\n\r\n")) == 413
+    assert status(site.send(b"POST /join HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n4001\r\n")) == 413
+
+
+def test_a_third_large_body_is_read_when_one_of_two_has_gone(site: Site) -> None:
+    head = b"PATCH /config HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 100000\r\n\r\n"
+    with site.connect() as first, site.connect() as second, site.connect() as third:
+        for wire in (first, second):
+            wire.sendall(head)
+            assert status(wire.recv(100)) == 100
+        third.sendall(head)
+        assert status(site.send(post("/citus", b'{"a": 1}'))) == 200, "a small one does not wait"
+        assert not select.select([third], [], [], 0)[0]
+        first.close()
+        assert status(third.recv(100)) == 100
+
+
+def test_members_and_name_servers_that_hang_delay_no_health_check_and_no_ping(monkeypatch: pytest.MonkeyPatch) -> None:
+    site, hanging, released = Site(replace(LOCAL, allowlist_include_members=True)), threading.Semaphore(0), threading.Event()
+
+    def hang(*_: object, **__: object) -> tuple[()]:
+        hanging.release()
+        released.wait()
+        return ()
+
+    site.members.status = hang
+    monkeypatch.setattr(handler, "member_addresses", hang)
+    with site.connect() as person, site.connect() as operator:
+        try:
+            person.sendall(CLOSE.replace(b"/primary", b"/overview"))
+            operator.sendall(post("/reload"))
+            assert hanging.acquire(timeout=PATIENCE) and hanging.acquire(timeout=PATIENCE)
+            for path in (b"/primary", b"/patroni", b"/metrics", b"/cluster"):
+                assert status(site.send(CLOSE.replace(b"/primary", path))) == 200
+            assert site.send(post("/failsafe")).endswith(b"failsafe_mode is disabled")
+        finally:
+            released.set()
+            site.server.stop()
