@@ -12,7 +12,7 @@ import hmac
 import ipaddress
 import logging
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
@@ -35,6 +35,11 @@ STRANGE_NAME = Reply(
     "orders are not taken from a web page that has another name for this member than its configuration: add the page to "
     "Access-Control-Allow-Origin in restapi.http_extra_headers",
 )
+STRANGE_NAME_READS = Reply(
+    403,
+    "nothing is shown to a browser that has another name for this member than its configuration: use the member's address, "
+    "or add the page to Access-Control-Allow-Origin in restapi.http_extra_headers",
+)
 NO_CERTIFICATE = Reply(403, "client certificate required")
 _CHALLENGE = {"WWW-Authenticate": 'Basic realm="pgctl"'}
 
@@ -55,7 +60,7 @@ class Requester:
 
     `claimed_name`: the header `From` (RFC 9110, 10.1.2), in which `pgctl` names the user who runs it. It is not checked.
     `foreign_page`: see the function of that name. `browser_asks`: the header Host if a web page sent the request,
-    else empty.
+    else empty. `browser_reads`: the header Host if the client seems to be a browser (`is_browser`), else empty.
     """
 
     address: str
@@ -65,6 +70,7 @@ class Requester:
     is_local: bool = False
     foreign_page: str = ""
     browser_asks: str = ""
+    browser_reads: str = ""
 
     @property
     def description(self) -> str:
@@ -81,6 +87,7 @@ class Access:
         self._restricted = bool(section.allowlist)
         self._networks = tuple(network for entry in section.allowlist for network in _networks(entry))
         self._include_members = section.allowlist_include_members
+        self._tls = bool(section.certfile)
         self._certificate = section.asks_for_certificate
         self._always_certificate = section.asks_for_certificate and section.verify_client.lower() == "required"
         self.knows_requesters = section.knows_requesters
@@ -131,9 +138,16 @@ class Access:
         """Why `requester` gets no answer at all, not even to health checks; None if it does."""
         return NO_CERTIFICATE if self._always_certificate and not requester.has_certificate else None
 
-    def refusal_to_read(self, requester: Requester) -> Reply | None:
-        """Why `requester` may not read documents; None if it may."""
-        return self._refusal_by_account(requester, Level.READ) if Level.READ in self._accounts else None
+    def refusal_to_read(self, requester: Requester, *, resolve: bool = True) -> Reply | None:
+        """Why `requester` may not read documents; None if it may. Without `resolve` no name server is asked.
+
+        A page gains nothing by DNS rebinding where reading needs a login, or where its name must be in our certificate.
+        """
+        if Level.READ in self._accounts:
+            return self._refusal_by_account(requester, Level.READ)
+        if requester.browser_reads and not self._tls and not self._is_ours(requester.browser_reads, resolve=resolve):
+            return STRANGE_NAME_READS
+        return None
 
     def _refusal_by_account(self, requester: Requester, needed: Level) -> Reply | None:
         if not requester.authorization:
@@ -145,7 +159,7 @@ class Access:
             return Reply(403, f"this account may {level.name.lower()}, and this takes one that may {needed.name.lower()}")
         return None
 
-    def _is_ours(self, host: str) -> bool:
+    def _is_ours(self, host: str, *, resolve: bool = True) -> bool:
         """Whether `host` names this host. The owner of another name can point it at this host, and a browser then treats
         that owner's pages as this member's (DNS rebinding).
         """
@@ -155,7 +169,8 @@ class Access:
             parse(name) is not None
             or name in self._names
             or any(page in ("*", host) for _, _, page in (page.rpartition("://") for page in self._pages))
-            or name in (socket.gethostname().lower(), socket.getfqdn().lower())
+            or name == socket.gethostname().lower()
+            or (resolve and name == socket.getfqdn().lower())
         )
 
     def _listed(self, text: str, members: frozenset[str]) -> bool:
@@ -180,6 +195,18 @@ def foreign_page(origin: str, host: str, site: str) -> str:
     """
     own = site in ("same-origin", "none") if site else origin.partition("://")[2].lower() == host.lower()
     return "" if own or not (origin or site) else origin or "null"
+
+
+def is_browser(headers: Mapping[str, str]) -> bool:
+    """Whether a request with these headers, named in lower case, may come from a browser.
+
+    Without TLS a page's GET to its own site has neither Origin nor Sec-Fetch-Site. A script can change User-Agent and
+    Accept-Language, but not remove the latter. It cannot set Sec-Fetch-Mode, which Node.js sends without Sec-Fetch-Site.
+    """
+    if "origin" in headers or "sec-fetch-site" in headers:
+        return True
+    marked = "accept-language" in headers or headers.get("user-agent", "").startswith("Mozilla/")
+    return marked and "sec-fetch-mode" not in headers
 
 
 def parse(text: str) -> Address | None:

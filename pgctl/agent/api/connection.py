@@ -152,6 +152,7 @@ class Connection(BaseHTTPRequestHandler):
             self._local,
             access.foreign_page(origin, host, site),
             host if origin or site else "",
+            host if access.is_browser(self._headers) else "",
         )
 
     def _answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:

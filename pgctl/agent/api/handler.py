@@ -75,6 +75,13 @@ def _line(text: str) -> str:
     return text.replace("\r", " ").replace("\n", " ").encode("latin-1", "replace").decode("latin-1")
 
 
+def _may_resolve_names(request: HttpRequest, requester: Requester) -> bool:
+    """Whether the access check may ask a name server, for members' addresses or for the full name of this host."""
+    if request.is_health_check:
+        return False
+    return bool(requester.browser_reads) or request.endpoint == schema.LOGIN or (request.changes and not request.is_ping)
+
+
 class RequestHandler:
     """Only `options` is replaced while the agent runs."""
 
@@ -105,8 +112,8 @@ class RequestHandler:
 
     def refusal(self, request: HttpRequest, requester: Requester) -> Steps[Reply | None]:
         """Why `requester` may not make this request; None if it may. A health check needs no account."""
-        if request.endpoint == schema.LOGIN or (request.changes and (requester.browser_asks or not request.is_ping)):
-            return (yield from self._in("checks", partial(self._refusal, request, requester)))  # it may resolve names
+        if _may_resolve_names(request, requester):
+            return (yield from self._in("checks", partial(self._refusal, request, requester)))
         return self._refusal(request, requester)
 
     def _refusal(self, request: HttpRequest, requester: Requester) -> Reply | None:
@@ -145,7 +152,7 @@ class RequestHandler:
             return (yield from self._order(request, requester, found))
         if request.asks_for_primary:
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
-        hidden = request.is_health_check and self.options.access.refusal_to_read(requester)
+        hidden = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
         return Reply(found.status) if hidden else found
 
     def _route(self, request: HttpRequest) -> Reply | AcceptedCommand:

@@ -515,6 +515,44 @@ def test_a_web_page_whose_name_was_made_to_lead_here_gives_no_orders(site: Site)
     assert status(site.send(program)) == 200
 
 
+DOCUMENTS = "/patroni /cluster /config /history /metrics /explain /failsafe /events /ui /overview /restart".split()
+
+
+def get(path: str, host: str, header: str) -> bytes:
+    return f"GET {path} HTTP/1.1\r\nHost: {host}\r\n{header}\r\nConnection: close\r\n\r\n".encode()
+
+
+@pytest.mark.parametrize(
+    "mark", ["Accept-Language:", "User-Agent: Mozilla/5.0", "Origin: http://evil.example", "Sec-Fetch-Site: same-origin"]
+)
+def test_a_web_page_whose_name_was_made_to_lead_here_reads_nothing(site: Site, mark: str) -> None:
+    for path in DOCUMENTS:
+        refused = site.send(get(path, "evil.example", mark))
+        assert status(refused) == 403 and b"another name for this member" in refused, path
+        assert status(site.send(get(path, "localhost:8008", mark))) != 403, path
+    for path, code in (("/primary", 200), ("/", 200), ("/replica", 503)):
+        checked = site.send(get(path, "evil.example", mark))
+        assert status(checked) == code and checked.endswith(b"\r\n\r\n"), path
+
+
+@pytest.mark.parametrize("mark", ["User-Agent: Prometheus/3.0", "Accept-Language: *\r\nSec-Fetch-Mode: cors"])
+def test_a_program_reads_under_any_name(site: Site, mark: str) -> None:
+    for path in (*DOCUMENTS, "/primary"):
+        answer = site.send(get(path, "service.example", mark))
+        assert status(answer) != 403 and not answer.endswith(b"\r\n\r\n"), path
+
+
+def test_a_browser_reads_under_any_name_with_a_login_or_over_tls(certificates: Path) -> None:
+    login = f"Accept-Language: en\r\nAuthorization: Basic {base64.b64encode(b'r:r').decode()}"
+    locked, secure = Site(replace(LOCAL, reader=Credentials("r", "r"))), Site(secured(certificates))
+    try:
+        assert status(locked.send(get("/config", "balancer.example", login))) == 200
+        assert status(tls_send(secure, certificates, get("/config", "balancer.example", "Accept-Language: en"))) == 200
+    finally:
+        locked.server.stop()
+        secure.server.stop()
+
+
 def test_members_are_known_by_address_and_by_name() -> None:
     made = Site(replace(LOCAL, allowlist_include_members=True))
     try:
