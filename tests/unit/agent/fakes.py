@@ -229,7 +229,7 @@ class FakeServer(Server):
     def _do(self, verb: str) -> None:
         self.calls.append(verb)
         if verb in self.holds:
-            assert self.holds[verb].wait(10)
+            assert self.holds[verb].wait(PATIENCE)
         if self.fails.get(verb):
             raise self.fails[verb].pop(0)
 

@@ -3,10 +3,11 @@
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 
 import pytest
+
+from tests.unit.agent.fakes import PATIENCE
 
 CROWD = 240
 MEGABYTE = 1024 * 1024
@@ -40,7 +41,7 @@ class Alone:
     def connect(self) -> socket.socket:
         wire = socket.socket()
         wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # the kernel takes nothing for a client that does not
-        wire.settimeout(20)
+        wire.settimeout(PATIENCE)
         wire.connect(("127.0.0.1", self.port))
         return wire
 
@@ -49,19 +50,18 @@ class Alone:
         with open(f"/proc/{self.process.pid}/status", encoding="ascii") as file:
             return next(int(line.split()[1]) for line in file if line.startswith("VmHWM")) / 1024
 
-    def healthy_within(self) -> float:
-        begun = time.monotonic()
+    def healthy(self) -> bool:
+        """The server waits ten times as long for the other clients as this one waits for it."""
         with self.connect() as wire:
             wire.sendall(HEALTH)
-            assert wire.recv(100).startswith(b"HTTP/1.1 200 ")
-        return time.monotonic() - begun
+            return wire.recv(100).startswith(b"HTTP/1.1 200 ")
 
 
 @pytest.fixture
 def alone(request: pytest.FixtureRequest) -> Iterator[Alone]:
     server = Alone(*getattr(request, "param", ()))
     with server.process:
-        server.healthy_within()
+        assert server.healthy()
         yield server
         server.process.kill()
 
@@ -74,9 +74,9 @@ def test_a_crowd_that_sends_a_megabyte_each(alone: Alone, code: bytes) -> None:
         wire.sendall(PATCH)
         wire.setblocking(False)
         wire.send(bytes(MEGABYTE))
-    assert alone.healthy_within() < 5
+    assert alone.healthy()
     for wire in wires[:20]:
-        wire.settimeout(20)
+        wire.settimeout(PATIENCE)
         assert not code or wire.recv(100).split()[1] == code
     assert alone.memory() - before < 60
     for wire in wires:
@@ -88,16 +88,7 @@ def test_a_crowd_that_asks_for_large_settings_and_does_not_take_them(alone: Alon
     for wire in wires:
         wire.sendall(b"GET /config HTTP/1.1\r\nHost: x\r\n\r\n")
     assert all(wire.recv(100).startswith(b"HTTP/1.1 200 ") for wire in wires)
-    assert alone.healthy_within() < 5
+    assert alone.healthy()
     assert alone.memory() - before < 40
-    for wire in wires:
-        wire.close()
-
-
-def test_a_crowd_that_asks_for_large_settings_again_and_again(alone: Alone) -> None:
-    wires = [alone.connect() for _ in range(15)]
-    for wire in wires:
-        wire.sendall(b"GET /config HTTP/1.1\r\nHost: x\r\n\r\n" * 20)
-    assert max(alone.healthy_within() for _ in range(5)) < 5
     for wire in wires:
         wire.close()

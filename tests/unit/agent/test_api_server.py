@@ -18,9 +18,10 @@ import pytest
 
 from pgctl.agent.api import handler, routes
 from pgctl.agent.api.access import Requester
+from pgctl.agent.api.connection import SLOWEST
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
-from pgctl.clock import SystemClock
+from pgctl.clock import Clock, SystemClock
 from pgctl.config.sections import Credentials, CtlSection, RestSection
 from pgctl.errors import ConfigError, PeerError
 from pgctl.ha.types.view import Host, View
@@ -36,7 +37,7 @@ from pgctl.rest.client import ApiCall, MemberClient
 from pgctl.units import Instant, Seconds
 from tests.contract.certificates import Authority
 from tests.unit.agent import snapshots
-from tests.unit.agent.fakes import PATIENCE, eventually, no_thread, refuse_positions, rest_services
+from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, refuse_positions, rest_services
 
 LOCAL = RestSection(listen_host="127.0.0.1", listen_port=0)
 CLOCK = SystemClock()
@@ -46,8 +47,8 @@ FAILSAFE = Settings(failsafe_mode=True)
 class Site:
     """A server with the state it reads and the queue it fills, and ways to talk to it."""
 
-    def __init__(self, section: RestSection = LOCAL, slowest: float = 10 * PATIENCE) -> None:
-        self.services = services = rest_services(snapshots.host())
+    def __init__(self, section: RestSection = LOCAL, slowest: float = 10 * PATIENCE, clock: Clock = CLOCK) -> None:
+        self.services = services = rest_services(snapshots.host(), clock)
         self.wakeup, self.command_queue = services.wakeup, services.command_queue
         self.published_state, self.lease, self.members = services.published_state, services.lease, services.client
         self.lead()
@@ -55,9 +56,8 @@ class Site:
         self.server.start()
 
     def lead(self, reading: Cluster | None = None, me: Host | None = None) -> None:
-        view = View(
-            CLOCK.now(), CLOCK.wall(), me or snapshots.host(), snapshots.primary(), reading or snapshots.cluster("a")
-        )
+        now = self.services.clock.now()
+        view = View(now, CLOCK.wall(), me or snapshots.host(), snapshots.primary(), reading or snapshots.cluster("a"))
         self.published_state.set_view(view)
         self.lease.hold(Instant(CLOCK.now() + 3600))
 
@@ -69,6 +69,12 @@ class Site:
         with self.connect() as wire:
             wire.sendall(raw)
             return drain(wire)
+
+    def pass_time(self, seconds: float) -> None:
+        """Moves a fake clock after the server has read what was sent, and returns when the server has seen the time."""
+        self.send(CLOSE)
+        self.services.clock.sleep(Seconds(seconds))
+        self.send(CLOSE)
 
     def order(self, timeout: float = PATIENCE) -> Command:
         """The next command."""
@@ -112,8 +118,9 @@ def site() -> Iterator[Site]:
 
 
 @pytest.fixture
-def impatient() -> Iterator[Site]:
-    made = Site(slowest=0.2)
+def timed() -> Iterator[Site]:
+    """With the limits of a real agent, by a clock that stands still."""
+    made = Site(slowest=SLOWEST, clock=FakeClock(CLOCK.now()))
     yield made
     made.server.stop()
     made.wakeup.close()
@@ -251,49 +258,51 @@ def test_a_body_too_large_in_chunks_is_413(site: Site) -> None:
     assert status(site.send(raw)) == 413
 
 
-def test_a_client_that_sends_slowly_is_told_and_closed(impatient: Site) -> None:
-    with impatient.connect() as wire:
+def test_a_client_that_sends_slowly_is_told_and_closed(timed: Site) -> None:
+    with timed.connect() as wire:
         wire.sendall(b"GET / HT")
+        timed.pass_time(SLOWEST)
         assert status(drain(wire)) == 408
 
 
-def test_a_client_that_drips_is_not_given_more_time(impatient: Site) -> None:
-    with impatient.connect() as wire:
-        wire.sendall(b"GET /primary HTTP/1.1\r\nHost: ")
-        for _ in range(int(PATIENCE / 0.02)):
-            if select.select([wire], [], [], 0.02)[0]:
-                break
-            wire.sendall(b"x")
-        else:
-            pytest.fail("each byte gave it more time")
-        assert status(wire.recv(65536)) == 408
+def test_a_client_that_drips_is_not_given_more_time(timed: Site) -> None:
+    with timed.connect() as wire:
+        for piece in (b"GET /primary HTTP/1.1\r\n", b"Host: x\r\n", b"Acc"):
+            assert not select.select([wire], [], [], 0)[0]
+            wire.sendall(piece)
+            timed.pass_time(0.4 * SLOWEST)
+        assert status(drain(wire)) == 408
 
 
-def test_an_order_with_half_a_body_is_not_carried_out(impatient: Site) -> None:
-    half = post("/restart", b"{}" + b" " * 10)[:-5]
-    assert status(impatient.send(half)) == 408
-    with impatient.connect() as wire:
-        wire.sendall(half)
-        wire.shutdown(socket.SHUT_WR)
-        assert drain(wire) == b""
-    assert impatient.command_queue.empty
+def test_an_order_with_half_a_body_is_not_carried_out(timed: Site) -> None:
+    head = post("/restart", b"{}" + b" " * 10, b"Expect: 100-continue\r\n")[:-12]
+    with timed.connect() as stalled, timed.connect() as ended:
+        for wire in (stalled, ended):
+            wire.sendall(head + b"{}")
+            assert status(wire.recv(100)) == 100
+        ended.shutdown(socket.SHUT_WR)
+        assert drain(ended) == b""
+        timed.pass_time(SLOWEST)
+        assert status(drain(stalled)) == 408
+    assert timed.command_queue.empty
 
 
-def test_an_order_may_take_longer_than_a_request(impatient: Site) -> None:
-    with impatient.connect() as wire:
+def test_an_order_may_take_longer_than_a_request(timed: Site) -> None:
+    with timed.connect() as wire:
         wire.sendall(post("/reload"))
-        order = impatient.order()
-        assert not select.select([wire], [], [], 0.5)[0]
+        order = timed.order()
+        timed.pass_time(SLOWEST + 1)
+        assert not select.select([wire], [], [], 0)[0]
         order.reply(Reply(202, "reload scheduled"))
         assert status(drain(wire)) == 202
 
 
-def test_a_client_that_does_not_take_its_reply_is_closed(impatient: Site) -> None:
-    impatient.lead(snapshots.cluster("a")._replace(config={"a": "x" * 20_000_000}))
-    with impatient.connect() as wire:
+def test_a_client_that_does_not_take_its_reply_is_closed(timed: Site) -> None:
+    timed.lead(snapshots.cluster("a")._replace(config={"a": "x" * 20_000_000}))
+    with timed.connect() as wire:
         wire.sendall(b"GET /config HTTP/1.1\r\n\r\n")
         assert select.select([wire], [], [], PATIENCE)[0]
-        assert eventually(lambda: not impatient.server.connections)
+        timed.pass_time(SLOWEST)
         received = drain(wire)
         assert status(received) == 200 and len(received) < 20_000_000
 
@@ -306,8 +315,9 @@ def test_an_order_with_half_a_head_is_not_carried_out(site: Site) -> None:
     assert site.command_queue.empty
 
 
-def test_a_client_that_says_nothing_is_closed(impatient: Site) -> None:
-    with impatient.connect() as wire:
+def test_a_client_that_says_nothing_is_closed(timed: Site) -> None:
+    with timed.connect() as wire:
+        timed.pass_time(SLOWEST)
         assert wire.recv(1) == b""
 
 
@@ -343,15 +353,15 @@ def test_the_longest_idle_connection_makes_room(site: Site) -> None:
         wire.close()
 
 
-def test_it_is_known_whether_balancers_have_heard_of_a_new_primary(site: Site) -> None:
+def test_it_is_known_whether_balancers_have_heard_of_a_new_primary(timed: Site) -> None:
     ask = b"OPTIONS /primary HTTP/1.1\r\nHost: x\r\n"
     twice = ask + b"\r\n" + ask + b"Connection: close\r\n\r\n"
-    site.lease.give_up()
-    assert status(site.send(twice)) == 503
-    assert not site.server.handler.balancers.wait(Seconds(0), leads=True)
-    site.lead()
-    assert status(site.send(twice)) == 200
-    assert site.server.handler.balancers.wait(Seconds(0), leads=True)
+    timed.lease.give_up()
+    assert status(timed.send(twice)) == 503
+    assert not timed.server.handler.balancers.wait(Seconds(0), leads=True)
+    timed.lead()
+    assert status(timed.send(twice)) == 200
+    assert timed.server.handler.balancers.wait(Seconds(0), leads=True)
 
 
 def test_half_requests_of_one_client_keep_no_health_check_out(site: Site) -> None:
@@ -515,7 +525,19 @@ def test_a_web_page_whose_name_was_made_to_lead_here_gives_no_orders(site: Site)
     assert status(site.send(program)) == 200
 
 
-DOCUMENTS = "/patroni /cluster /config /history /metrics /explain /failsafe /events /ui /overview /restart".split()
+DOCUMENTS = [
+    "/patroni",
+    "/cluster",
+    "/config",
+    "/history",
+    "/metrics",
+    "/explain",
+    "/failsafe",
+    "/events",
+    "/ui",
+    "/overview",
+    "/restart",
+]
 
 
 def get(path: str, host: str, header: str) -> bytes:
@@ -855,7 +877,7 @@ def test_whoever_proves_nothing_names_programs_from_this_host_alone(site: Site, 
 
 
 def test_a_silent_client_does_not_hold_the_handshake_open(certificates: Path) -> None:
-    made = Site(secured(certificates), slowest=0.3)
+    made = Site(secured(certificates), slowest=0.05)
     try:
         with made.connect() as wire:
             assert wire.recv(1) == b""
@@ -878,18 +900,19 @@ def start_time() -> str:
     return postmaster.start_time
 
 
-def test_metrics_have_the_position_of_the_moment(site: Site) -> None:
+def test_metrics_have_the_position_of_the_moment(timed: Site) -> None:
     """Without a cycle in between. One that cannot be had leaves the last one: a counter must not fall."""
-    site.services.server.positions = lambda _: Positions(Phase.PRIMARY, start_time(), Lsn(snapshots.END + 100))
-    assert position(site.send(METRICS)) == snapshots.END + 100
+    timed.services.server.positions = lambda _: Positions(Phase.PRIMARY, start_time(), Lsn(snapshots.END + 100))
+    assert position(timed.send(METRICS)) == snapshots.END + 100
     asked = []
-    site.services.server.positions = lambda budget: asked.append(budget) or refuse_positions(budget)
-    assert eventually(lambda: position(site.send(METRICS)) == snapshots.END + 100 and asked)
+    timed.services.server.positions = lambda budget: asked.append(budget) or refuse_positions(budget)
+    timed.pass_time(0.2)
+    assert position(timed.send(METRICS)) == snapshots.END + 100 and asked
 
 
-def test_an_unexpected_error_is_answered_and_logged(site: Site, caplog: pytest.LogCaptureFixture) -> None:
-    site.services.server.positions = lambda _: Positions(1 // 0)
-    raw = site.send(METRICS)
+def test_an_unexpected_error_is_answered_and_logged(timed: Site, caplog: pytest.LogCaptureFixture) -> None:
+    timed.services.server.positions = lambda _: Positions(1 // 0)
+    raw = timed.send(METRICS)
     assert status(raw) == 500 and b"Connection: close" in raw
     assert "GET /metrics" in caplog.text and "ZeroDivisionError" in caplog.text
 
@@ -905,19 +928,19 @@ def received(site: Site) -> int:
     return location
 
 
-def test_a_leader_that_hands_over_is_told_the_position_of_the_moment(site: Site) -> None:
+def test_a_leader_that_hands_over_is_told_the_position_of_the_moment(timed: Site) -> None:
     """Otherwise it would wait for this member's next cycle, and nobody can write meanwhile."""
     newest = Lsn(snapshots.END + 100)
-    site.services.server.positions = lambda _: Positions(Phase.STANDBY, start_time(), newest, newest, newest)
-    view = View(CLOCK.now(), CLOCK.wall(), snapshots.host(), snapshots.standby(), snapshots.cluster("b"))
-    site.published_state.set_view(view)
-    assert received(site) == snapshots.END, "who only looks on is no reason to ask the server"
+    timed.services.server.positions = lambda _: Positions(Phase.STANDBY, start_time(), newest, newest, newest)
+    view = View(timed.services.clock.now(), CLOCK.wall(), snapshots.host(), snapshots.standby(), snapshots.cluster("b"))
+    timed.published_state.set_view(view)
+    assert received(timed) == snapshots.END, "who only looks on is no reason to ask the server"
     order = FailoverRequest("b", MemberName("a"))
-    site.published_state.set_view(replace(view, cluster=snapshots.cluster("b", failover_request=order)))
-    assert received(site) == newest
+    timed.published_state.set_view(replace(view, cluster=snapshots.cluster("b", failover_request=order)))
+    assert received(timed) == newest
 
 
-def test_a_server_that_does_not_tell_its_position_holds_nobody_else_up(site: Site) -> None:
+def test_a_server_that_does_not_tell_its_position_holds_nobody_else_up(timed: Site) -> None:
     asked, released = threading.Event(), threading.Event()
 
     def hang(budget: Seconds) -> Positions:
@@ -925,12 +948,14 @@ def test_a_server_that_does_not_tell_its_position_holds_nobody_else_up(site: Sit
         released.wait()
         return refuse_positions(budget)
 
-    site.services.server.positions = hang
-    with site.connect() as wire, ExitStack() as stack:
+    timed.services.server.positions = hang
+    with timed.connect() as wire, ExitStack() as stack:
         stack.callback(released.set)
         wire.sendall(METRICS)
         assert asked.wait(PATIENCE)
-        assert status(site.send(CLOSE)) == 200
+        assert status(timed.send(CLOSE)) == 200
+        assert not select.select([wire], [], [], 0)[0], "the metrics did not wait"
+        timed.pass_time(1.5)
         assert position(drain(wire)) == snapshots.END, "the last position will do"
 
 
@@ -998,6 +1023,19 @@ def test_a_third_large_body_is_read_when_one_of_two_has_gone(site: Site) -> None
         assert not select.select([third], [], [], 0)[0]
         first.close()
         assert status(third.recv(100)) == 100
+
+
+def test_documents_are_built_one_at_a_time_and_delay_no_health_check(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    building, released = threading.Semaphore(0), threading.Event()
+    monkeypatch.setitem(routes._DOCUMENTS, "/config", lambda _: building.release() or released.wait())
+    with site.connect() as first, site.connect() as second, ExitStack() as stack:
+        stack.callback(released.set)
+        for wire in (first, second):
+            wire.sendall(b"GET /config HTTP/1.1\r\n\r\n")
+        assert building.acquire(timeout=PATIENCE)
+        assert status(site.send(CLOSE)) == 200 and not building.acquire(blocking=False)
+        released.set()
+        assert reply(first)[0] == reply(second)[0] == 200
 
 
 def test_members_and_name_servers_that_hang_delay_no_health_check_and_no_ping(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,6 +4,7 @@ import threading
 
 from pgctl.agent.shared.balancers import Balancers
 from pgctl.units import Instant, Seconds
+from tests.unit.agent.fakes import PATIENCE
 
 NOW = Seconds(0)
 
@@ -16,7 +17,7 @@ def test_those_that_ask_often_have_to_hear_yes():
     assert not balancers.wait(NOW, leads=True)
     later = threading.Timer(0.01, balancers.note, ("192.0.2.20", Instant(1.2)), {"leads": True})
     later.start()
-    assert balancers.wait(Seconds(5.0), leads=True)
+    assert balancers.wait(PATIENCE, leads=True)
     later.join()
 
 

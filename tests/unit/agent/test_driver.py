@@ -50,7 +50,7 @@ from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.units import Instant, Seconds
 from tests.inproc import CallOutcome
-from tests.unit.agent.fakes import FakeAgent
+from tests.unit.agent.fakes import PATIENCE, FakeAgent
 
 ME = MemberName("a")
 
@@ -64,7 +64,7 @@ def leader_revision(agent: FakeAgent) -> Revision:
 def agent() -> Iterator[FakeAgent]:
     agent = FakeAgent()
     yield agent
-    assert agent.jobs.wait(Seconds(5))
+    assert agent.jobs.wait(PATIENCE)
 
 
 def requests() -> list[type[Request[Any]]]:

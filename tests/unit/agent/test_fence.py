@@ -6,18 +6,20 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from pgctl.agent.fencing import guard, signals
+from pgctl.agent.fencing import process as fence_process
 from pgctl.agent.fencing import record as fence_record
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.guard import ASK, END, KILL, NOTHING
 from pgctl.agent.fencing.record import FenceRecord
-from pgctl.agent.shared.disk_record import SECOND, sealed
+from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
 from pgctl.units import Instant, Seconds
+from tests.unit.agent.fakes import PATIENCE, eventually
 
 POSTMASTER = """
 import os, signal, sys, time
@@ -44,13 +46,8 @@ while True:
 """
 
 
-def eventually(true: Callable[[], bool], within: float = 8.0) -> bool:
-    end = time.monotonic() + within
-    while not true():
-        if time.monotonic() > end:
-            return False
-        time.sleep(0.02)
-    return True
+LONG = Seconds(3600.0)
+"""No test waits that long: it changes the record instead, as if the time had passed."""
 
 
 def soon(seconds: float) -> Instant:
@@ -85,9 +82,46 @@ class FencedServer:
     def log(self) -> str:
         return (self.run / "fence.log").read_text()
 
-    def fence_pid(self) -> int:
+    def fence(self) -> Fence:
+        """This process becomes the agent."""
+        fence = Fence(str(self.run), str(self.data))
+        fence.start()
+        return fence
+
+    def mark(self) -> tuple[int, int, int]:
         with open(self.run / "fence", "rb") as file:
-            return fence_record.read_mark(file.fileno())[1]
+            return fence_record.read_mark(file.fileno())
+
+    def fence_pid(self) -> int:
+        return self.mark()[1]
+
+    def look(self) -> None:
+        """Returns after the fence has made a whole check. It writes its mark when it begins one."""
+        for _ in range(2):
+            last = self.mark()
+            assert eventually(lambda last=last: os.kill(last[1], signal.SIGCONT) or self.mark() != last)
+
+    def freeze(self) -> None:
+        """Stops the fence process."""
+        os.kill(self.fence_pid(), signal.SIGSTOP)
+        assert eventually(lambda: ") T " in Path(f"/proc/{self.fence_pid()}/stat").read_text())
+
+    def last_seen(self, seconds: float) -> None:
+        """Writes the mark as the fence would have left it so long ago."""
+        _, pid, directory = self.mark()
+        body = struct.pack("<8sqQI", b"pgfence1", fence_record.now_ns() - int(seconds * SECOND), pid, directory)
+        with open(self.run / "fence", "r+b") as file:
+            os.pwrite(file.fileno(), sealed(body), fence_record.MARK_AT)
+
+    def lease_ends_in(self, seconds: float) -> None:
+        """Changes the record behind the agent's back: the margin begins now, unless it has begun before."""
+        with open(self.run / "fence", "r+b") as file:
+            record, now = fence_record.read_record(file.fileno(), boot_id()), fence_record.now_ns()
+            begins = min(record.deadline - record.margin, now)
+            record.deadline = now + int(seconds * SECOND)
+            record.margin = record.deadline - begins
+            os.pwrite(file.fileno(), record.pack(boot_id()), 0)
+        signals.send(self.fence_pid(), signal.SIGCONT)
 
 
 @pytest.fixture
@@ -101,7 +135,7 @@ def fenced(tmp_path: Path) -> Iterator[FencedServer]:
         os.kill(fenced.child, signal.SIGKILL)
     if (fenced.run / "fence").exists() and signals.started(fenced.fence_pid()):
         os.kill(fenced.fence_pid(), signal.SIGKILL)
-    while eventually(lambda: signals.started(fenced.fence_pid()) == 0) and reaped():
+    while (fenced.run / "fence").exists() and eventually(lambda: signals.started(fenced.fence_pid()) == 0) and reaped():
         pass
 
 
@@ -152,73 +186,81 @@ def test_an_agent_counts_as_frozen_when_it_did_not_tick_since_the_fence_began_to
 
 
 def test_an_obedient_server_is_stopped_fast_before_the_deadline_and_the_ticking_agent_lives(fenced: FencedServer) -> None:
-    server = fenced.server("obedient")
-    fence = Fence(str(fenced.run), str(fenced.data))
-    fence.start()
-    assert fence.alive()
-    deadline = soon(2.5)
-    fence.arm(deadline, Seconds(1.0))
-    assert eventually(lambda: server.poll() is not None)
-    assert soon(0) < deadline - 0.5
-    assert fenced.got == "2 "
-    fence.tick()
-    assert eventually(lambda: soon(0) > deadline + 0.2)
-    assert "stopping PostgreSQL (fast)" in fenced.log()
-    assert "killing" not in fenced.log()
+    server, agent = fenced.server("obedient"), Agent(fenced)
+    agent.tell("arm")
+    fenced.look()
+    assert server.poll() is None
+    fenced.lease_ends_in(LONG)
+    assert server.wait(PATIENCE) == 0 and fenced.got == "2 "
+    agent.tell("expire")
+    fenced.look()
+    assert agent.process.poll() is None
+    assert "stopping PostgreSQL (fast)" in fenced.log() and "killing" not in fenced.log()
 
 
 def test_one_that_rests_looks_as_soon_as_it_is_armed(fenced: FencedServer) -> None:
-    server = fenced.server("obedient")
-    fence = Fence(str(fenced.run), str(fenced.data))
-    fence.start()
-    time.sleep(0.3)  # it has had its first look
-    armed = soon(0)
-    fence.arm(soon(1.0), Seconds(1.0))
-    assert eventually(lambda: server.poll() is not None)
-    assert soon(0) < armed + guard.LONGEST_REST / SECOND - 0.5 and fenced.got == "2 "
+    """This one would rest for an hour."""
+    server, fence = fenced.server("obedient"), Fence(str(fenced.run), str(fenced.data))
+    fence.adopt()
+    code = "import sys; from pgctl.agent.fencing import guard; guard.LONGEST_REST *= 360; guard.main(sys.argv[2:])"
+    command = [sys.executable, "-c", code, fence_process.__file__, fenced.run, fenced.data]
+    fenced.started.append(subprocess.Popen(command, stdout=subprocess.PIPE))
+    assert fenced.started[-1].stdout.read() == b"."
+    fenced.look()
+    fence.arm(soon(LONG), LONG)
+    assert server.wait(PATIENCE) == 0 and fenced.got == "2 "
 
 
-@pytest.mark.parametrize("mode", ["slow", "deaf"])
-def test_one_that_does_not_obey_is_dead_with_all_its_children_at_the_deadline(fenced: FencedServer, mode: str) -> None:
-    server = fenced.server(mode)
-    fence = Fence(str(fenced.run), str(fenced.data))
-    fence.start()
-    deadline = soon(2.5)
-    fence.arm(deadline, Seconds(1.0))
-    assert eventually(lambda: fence.tick() or server.poll() is not None), "who ticks is not killed itself"
-    assert eventually(lambda: fence.tick() or signals.started(fenced.child) == 0)
-    assert soon(0) < deadline
-    assert fenced.got == "2 3 "
+def armed_for(margin: float) -> FenceRecord:
+    """The margin begins now."""
+    return FenceRecord(armed=True, deadline=fence_record.now_ns() + int(margin * SECOND), margin=int(margin * SECOND))
+
+
+def test_one_that_does_not_stop_fast_is_stopped_immediately_before_the_deadline(fenced: FencedServer) -> None:
+    server, stopper, record = fenced.server("slow"), guard.ServerStopper(str(fenced.data)), armed_for(LONG)
+    stopper.act(record, record.deadline - record.margin)
+    assert eventually(lambda: fenced.got == "2 ")
+    stopper.act(record, record.deadline - record.margin // 3)
+    assert server.wait(PATIENCE) == 0 and fenced.got == "2 3 "
+
+
+def test_one_that_does_not_obey_is_dead_with_all_its_children_at_the_deadline(
+    fenced: FencedServer, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    server, stopper, record = fenced.server("deaf"), guard.ServerStopper(str(fenced.data)), armed_for(3)
+    waits = []
+    monkeypatch.setattr(guard, "wait_gone", lambda pid, longest: waits.append(longest))
+    stopper.act(record, record.deadline - record.margin // 3)
+    assert sum(waits) < record.margin // 3, "what it is prepared to wait fits into the rest of the lease"
+    assert server.wait(PATIENCE) == -signal.SIGKILL and eventually(lambda: signals.started(fenced.child) == 0)
+    assert "(immediate)" in capfd.readouterr().err
 
 
 def test_orphans_of_a_killed_postmaster_are_found_and_killed(fenced: FencedServer) -> None:
-    server = fenced.server("deaf")
-    fence = Fence(str(fenced.run), str(fenced.data))
-    fence.start()
-    assert eventually(lambda: fenced.fence_pid() > 0)
-    deadline = soon(2.5)
-    fence.arm(deadline, Seconds(1.0))
-    time.sleep(1.1)  # the fence looks once a second: it has seen which program the server is
+    server, fence = fenced.server("deaf"), fenced.fence()
+    fence.arm(soon(LONG), Seconds(1.0))
+    fenced.look()  # it sees which program the server is
     server.kill()
     server.wait()
     assert signals.started(fenced.child)
-    assert eventually(lambda: fence.tick() or signals.started(fenced.child) == 0)
-    assert soon(0) < deadline + 0.1
+    fence.move(soon(LONG / 4), LONG)
+    fenced.look()
+    assert eventually(lambda: signals.started(fenced.child) == 0)
 
 
 def test_a_deadline_that_moves_and_a_fence_not_armed_leave_the_server_alone(fenced: FencedServer) -> None:
-    server = fenced.server("obedient")
-    fence = Fence(str(fenced.run), str(fenced.data))
-    fence.start()
+    server, fence = fenced.server("obedient"), fenced.fence()
     fence.move(soon(-5), Seconds(1.0))
     assert not fence.armed
-    fence.arm(soon(2), Seconds(1.0))
-    for _ in range(20):
-        fence.move(soon(2), Seconds(1.0))
-        time.sleep(0.08)
+    fence.arm(soon(LONG), Seconds(1.0))
+    fenced.freeze()
+    fence.arm(soon(-5), Seconds(1.0))
+    fence.move(soon(LONG), Seconds(1.0))
+    fenced.look()
     fence.disarm()
+    fenced.lease_ends_in(0)
     fence.move(soon(-5), Seconds(1.0))
-    time.sleep(1.2)
+    fenced.look()
     assert server.poll() is None
     assert fenced.log() == ""
 
@@ -227,8 +269,8 @@ def test_the_record_keeps_the_last_deadline_for_a_later_life(fenced: FencedServe
     """Also a shorter one: the TTL may have been lowered."""
     fence = Fence(str(fenced.run), str(fenced.data))
     fence.start()
-    fence.arm(soon(30), Seconds(1.0))
-    last = soon(20)
+    fence.arm(soon(2 * LONG), Seconds(1.0))
+    last = soon(LONG)
     fence.move(last, Seconds(1.0))
     again = Fence(str(fenced.run), str(fenced.data))
     again.adopt()
@@ -237,14 +279,14 @@ def test_the_record_keeps_the_last_deadline_for_a_later_life(fenced: FencedServe
 
 
 def test_a_foreign_process_under_a_recycled_pid_is_left_alone(fenced: FencedServer) -> None:
-    bystander = subprocess.Popen([sys.executable, "-S", "-c", "import time; time.sleep(60)"], cwd="/")
+    bystander = subprocess.Popen([sys.executable, "-S", "-c", "import time; time.sleep(3600)"], cwd="/")
     fenced.started.append(bystander)
     (fenced.data / "postmaster.pid").write_text(f"{bystander.pid}\n{fenced.data}\n")
     fence = Fence(str(fenced.run), str(fenced.data))
     fence.start()
     fence.arm(soon(-1), Seconds(1.0))
-    time.sleep(1.2)
-    assert bystander.poll() is None
+    fenced.look()
+    assert bystander.poll() is None and fenced.log() == ""
 
 
 AGENT = """
@@ -255,8 +297,11 @@ fence = Fence(sys.argv[1], sys.argv[2])
 fence.start()
 print(fence.armed, flush=True)
 for word in sys.stdin:
+    now = time.clock_gettime(time.CLOCK_BOOTTIME)
     if word.startswith("arm"):
-        fence.arm(Instant(time.clock_gettime(time.CLOCK_BOOTTIME) + float(word.split()[1])), Seconds(1.0))
+        fence.arm(Instant(now + 3600), Seconds(1.0))
+    elif word.startswith("expire"):
+        fence.move(Instant(now), Seconds(1.0))
     elif word.startswith("disarm"):
         fence.disarm()
     print("done", flush=True)
@@ -292,11 +337,12 @@ class Agent:
 def test_a_killed_agent_leaves_a_fence_that_acts_and_then_ends(fenced: FencedServer) -> None:
     server = fenced.server("obedient")
     agent = Agent(fenced)
-    agent.tell("arm 2.5")
+    agent.tell("arm")
     agent.end()
     fence = fenced.fence_pid()
-    assert signals.started(fence)
+    fenced.look()
     assert server.poll() is None
+    fenced.lease_ends_in(0.2)
     assert eventually(lambda: server.poll() is not None)
     assert eventually(lambda: signals.started(fence) == 0)
 
@@ -309,21 +355,23 @@ def test_a_fence_that_is_armed_during_a_look_outlives_its_agent(fenced: FencedSe
     os.mkfifo(pid_file)
     agent = Agent(fenced)
     with open(pid_file, "wb"):  # holds the fence in its first look
-        agent.tell("arm 2.5")
+        agent.tell("arm")
         agent.end()
         real.rename(pid_file)
+    fenced.look()
+    fenced.lease_ends_in(LONG)
     assert eventually(lambda: server.poll() is not None)
 
 
 def test_an_agent_that_comes_back_in_time_adopts_fence_and_deadline(fenced: FencedServer) -> None:
     server = fenced.server("obedient")
     first = Agent(fenced)
-    first.tell("arm 120")
+    first.tell("arm")
     fence = fenced.fence_pid()
     first.end()
     second = Agent(fenced)
     assert second.armed
-    second.tell("arm 120")
+    second.tell("arm")
     assert fenced.fence_pid() == fence and signals.started(fence)
     assert server.poll() is None
     second.tell("disarm")
@@ -336,19 +384,21 @@ def test_a_server_that_somebody_starts_after_the_fence_has_acted_is_left_alone(f
     """Neither the fence of a dead agent stops it, nor that of the next agent, which finds the old lease in the record."""
     first = fenced.server("obedient")
     agent = Agent(fenced)
-    agent.tell("arm 3")
+    agent.tell("arm")
     agent.end()
     fence = fenced.fence_pid()
+    fenced.lease_ends_in(LONG)
     assert eventually(lambda: first.poll() is not None)
     (fenced.data / "postmaster.pid").unlink()
     assert signals.started(fence)
     time.sleep(0.02)  # the kernel tells when a process started in hundredths of a second
     second = fenced.server("obedient")
+    fenced.lease_ends_in(0)
     assert eventually(lambda: signals.started(fence) == 0)
     assert second.poll() is None
     again = Agent(fenced)
     assert not again.armed
-    time.sleep(1.2)  # it would act at its first look
+    fenced.look()
     assert second.poll() is None
     again.end()
 
@@ -356,10 +406,11 @@ def test_a_server_that_somebody_starts_after_the_fence_has_acted_is_left_alone(f
 def test_a_lease_that_ended_without_a_fence_still_ends_its_own_server(fenced: FencedServer) -> None:
     server = fenced.server("obedient")
     agent = Agent(fenced)
-    agent.tell("arm 2.5")
+    agent.tell("arm")
     os.kill(fenced.fence_pid(), signal.SIGKILL)
+    assert signals.wait_gone(fenced.fence_pid(), int(PATIENCE * SECOND))
     agent.end()
-    time.sleep(1.6)
+    fenced.lease_ends_in(LONG)
     again = Agent(fenced)
     assert again.armed
     assert eventually(lambda: server.poll() is not None)
@@ -369,54 +420,53 @@ def test_a_lease_that_ended_without_a_fence_still_ends_its_own_server(fenced: Fe
 def test_a_frozen_agent_is_killed_at_the_deadline(fenced: FencedServer) -> None:
     server = fenced.server("obedient")
     agent = Agent(fenced)
-    agent.tell("arm 2.5")
+    agent.tell("arm")
     agent.process.send_signal(signal.SIGSTOP)
+    fenced.lease_ends_in(0.3)
     assert eventually(lambda: agent.process.poll() is not None)
     assert agent.process.returncode == -signal.SIGKILL
-    assert server.poll() is not None
-    assert "the agent does not respond" in fenced.log()
+    assert eventually(lambda: server.poll() is not None)
+    assert fenced.log().index("PostgreSQL") < fenced.log().index("the agent does not respond")
     agent.end()
 
 
+@pytest.fixture
+def time_stands_still(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For the agent's side."""
+    now = fence_record.now_ns()
+    monkeypatch.setattr(fence_record, "now_ns", lambda: now)
+
+
+@pytest.mark.usefixtures("time_stands_still")
 def test_one_without_a_sign_counts_as_dead_the_sooner_when_it_is_armed(fenced: FencedServer) -> None:
-    fence = Fence(str(fenced.run), str(fenced.data))
-    fence.start()
-    os.kill(fenced.fence_pid(), signal.SIGSTOP)
-
-    def last_seen(seconds: float) -> None:
-        """The mark as that fence would have left it then."""
-        body = struct.pack("<8sqQI", b"pgfence1", int(soon(-seconds) * SECOND), fenced.fence_pid(), directory)
-        with open(fenced.run / "fence", "r+b") as file:
-            os.pwrite(file.fileno(), sealed(body), fence_record.MARK_AT)
-
-    directory = fence_record.checksum(str(fenced.data))
-    last_seen(guard.LONGEST_REST / SECOND + 10)
+    fence = fenced.fence()
+    fenced.freeze()
+    fenced.last_seen(guard.LONGEST_REST / SECOND + 10)
     assert fence.alive(), "it rests"
-    last_seen(26)
+    fenced.last_seen(26)
     assert not fence.alive()
-    fence.arm(soon(60), Seconds(1.0))
+    fence.arm(soon(LONG), Seconds(1.0))
     assert fence.alive(), "it was called just now"
     again = Fence(str(fenced.run), str(fenced.data))
-    os.kill(fenced.fence_pid(), signal.SIGSTOP)
+    fenced.freeze()
     again.adopt()
-    last_seen(4)
+    fenced.last_seen(4)
     assert again.alive()
-    last_seen(6)
+    fenced.last_seen(6)
     assert not again.alive()
 
 
+@pytest.mark.usefixtures("time_stands_still")
 def test_a_killed_or_frozen_fence_is_seen_and_replaced(fenced: FencedServer) -> None:
-    fence = Fence(str(fenced.run), str(fenced.data))
-    fence.start()
-    fence.arm(soon(60), Seconds(1.0))
-    first = fenced.fence_pid()
+    fence, first = fenced.fence(), fenced.fence_pid()
     os.kill(first, signal.SIGKILL)
     assert eventually(lambda: not fence.alive())
     fence.start()
     second = fenced.fence_pid()
     assert second != first and fence.alive()
-    os.kill(second, signal.SIGSTOP)
-    assert eventually(lambda: not fence.alive(), within=10)
+    fenced.freeze()
+    fenced.last_seen(26)
+    assert not fence.alive()
     fence.start()
     assert fenced.fence_pid() not in (first, second) and fence.alive()
     assert signals.started(second) == 0
@@ -427,7 +477,7 @@ def test_the_signals_of_a_terminal_do_not_lift_it(fenced: FencedServer) -> None:
     fence.start()
     for number in (signal.SIGINT, signal.SIGHUP, signal.SIGTERM):
         os.kill(fenced.fence_pid(), number)
-    time.sleep(0.3)
+    fenced.look()
     assert fence.alive()
     assert os.getsid(fenced.fence_pid()) != os.getsid(0)
 
@@ -444,7 +494,9 @@ def test_it_is_built_on_few_modules_that_stand_alone() -> None:
     """Whatever else it imported could keep it from starting, or make it large."""
     root = str(Path(guard.__file__).parents[3])
     code = f"import sys; sys.path.append({root!r}); import pgctl.agent.fencing.guard; print(*sys.modules)"
-    told = subprocess.run([sys.executable, "-I", "-S", "-c", code], capture_output=True, text=True, check=True, timeout=30)
+    told = subprocess.run(
+        [sys.executable, "-I", "-S", "-c", code], capture_output=True, text=True, check=True, timeout=PATIENCE
+    )
     assert sorted(name for name in told.stdout.split() if name.startswith("pgctl")) == [
         "pgctl",
         "pgctl.agent",

@@ -4,9 +4,10 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
+
+from tests.unit.agent.fakes import PATIENCE, eventually
 
 SCRIPT = """
 import ctypes, os, signal, sys, time
@@ -48,20 +49,17 @@ def children(pid: int) -> list[int]:
 def test_signals_are_passed_on_orphans_are_reaped_and_the_code_is_the_agents() -> None:
     process = started()
     assert process.stdout is not None
-    until = time.monotonic() + 5
-    while len(children(process.pid)) != 1 and time.monotonic() < until:
-        time.sleep(0.02)
-    assert len(children(process.pid)) == 1, "a zombie was left"
+    assert eventually(lambda: len(children(process.pid)) == 1), "a zombie was left"
     process.send_signal(signal.SIGHUP)
     assert process.stdout.readline() == "reload\n"
     process.send_signal(signal.SIGTERM)
-    assert process.wait(5) == 7
+    assert process.wait(PATIENCE) == 7
     process.stdout.close()
 
 
 def test_an_agent_that_was_killed_ends_it_too() -> None:
     process = started("killed")
-    assert process.wait(5) == 128 + signal.SIGKILL
+    assert process.wait(PATIENCE) == 128 + signal.SIGKILL
     assert process.stdout is not None
     process.stdout.close()
 
@@ -70,5 +68,5 @@ def test_an_agent_that_was_killed_ends_it_too() -> None:
 def test_the_agent_runs_as_process_1() -> None:
     """It is a child then, and what it complains of reaches the container's log."""
     command = ["unshare", "--fork", "--pid", "--mount-proc", sys.executable, "-m", "pgctl.agent.main", "/nowhere.yml"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False)
     assert done.returncode == 1 and "/nowhere.yml" in done.stderr

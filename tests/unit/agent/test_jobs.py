@@ -37,7 +37,7 @@ from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.units import Seconds
-from tests.unit.agent.fakes import FakeClock, FakeServer, eventually
+from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually
 
 SOURCE = Upstream("a", "192.0.2.1", 5432)
 PRIMARY = ServerConfig(standby=False)
@@ -58,7 +58,7 @@ class JobRunner:
     def outcome(self, job: Job) -> JobState:
         jobs = self.jobs()
         assert jobs.start(job) == ""
-        assert jobs.wait(Seconds(5))
+        assert jobs.wait(PATIENCE)
         found = jobs.latest()
         assert found is not None and found.ended
         return found
@@ -122,7 +122,7 @@ def test_one_job_runs_at_a_time_and_its_end_wakes_the_loop(runner: JobRunner) ->
     assert running is not None and running.job == Clone(source=SOURCE)
     assert eventually(lambda: (jobs.latest() or running).message == "copied 1 of 2 MB")
     runner.server.holds["clone"].set()
-    assert jobs.wait(Seconds(5))
+    assert jobs.wait(PATIENCE)
     assert eventually(lambda: bool(wakes(runner.wakeup)))
 
 
@@ -136,12 +136,12 @@ def wakes(wakeup: Wakeup) -> int:
 def test_an_outcome_stays_until_it_is_taken_note_of(runner: JobRunner) -> None:
     jobs = runner.jobs()
     jobs.start(StartStandby())
-    assert jobs.wait(Seconds(5))
+    assert jobs.wait(PATIENCE)
     first = jobs.latest()
     assert first is not None and first is jobs.latest()
     jobs.start(Stop())
     jobs.forget(first)
-    assert jobs.wait(Seconds(5))
+    assert jobs.wait(PATIENCE)
     second = jobs.latest()
     assert second is not None and isinstance(second.job, Stop)
     jobs.forget(second)
@@ -214,7 +214,7 @@ def test_past_its_point_of_no_return_a_promotion_is_irrevocable(runner: JobRunne
     assert eventually(lambda: jobs.running is not None and jobs.running.irrevocable)
     jobs.cancel("too late")
     runner.server.holds["promote"].set()
-    assert jobs.wait(Seconds(5))
+    assert jobs.wait(PATIENCE)
     found = jobs.latest()
     assert found is not None and found.ok and "stop immediate" not in runner.server.calls
 
@@ -235,7 +235,7 @@ def test_a_promotion_called_off_before_is_not_done(runner: JobRunner) -> None:
     jobs.start(Promote())
     jobs.cancel("the lease is lost")
     runner.server.holds["pre_promote"].set()
-    assert jobs.wait(Seconds(5))
+    assert jobs.wait(PATIENCE)
     found = jobs.latest()
     assert found is not None and not found.ok and not found.irrevocable
     assert runner.server.calls == ["pre_promote"]
@@ -247,7 +247,7 @@ def test_a_cancelled_rebuild_leaves_the_data(runner: JobRunner) -> None:
     jobs.start(Rebuild(source=SOURCE))
     jobs.cancel("the agent ends")
     runner.server.holds["stop immediate"].set()
-    assert jobs.wait(Seconds(5))
+    assert jobs.wait(PATIENCE)
     assert runner.server.calls == ["stop immediate"]
 
 
@@ -296,7 +296,7 @@ def test_what_a_bootstrap_is_at_is_told_at_once(runner):
     running = jobs.running
     assert running is not None and running.state is State.RUNNING_CUSTOM_BOOTSTRAP
     runner.server.holds["bootstrap"].set()
-    assert jobs.wait(Seconds(5))
+    assert jobs.wait(PATIENCE)
 
 
 @pytest.mark.parametrize(("job", "paused"), [

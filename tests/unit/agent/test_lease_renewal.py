@@ -1,6 +1,7 @@
 """The lease's renewal: its rhythm in virtual time, and what its thread does with the store's answers."""
 
 import select
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -16,7 +17,7 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.settings import Settings
 from pgctl.units import Instant, Seconds
 from tests.inproc import CallOutcome, Fault
-from tests.unit.agent.fakes import FakeAgent, eventually
+from tests.unit.agent.fakes import PATIENCE, FakeAgent
 
 UNKNOWN = Answer(EffectOutcome.UNKNOWN, "no reply")
 
@@ -113,6 +114,20 @@ class RenewingAgent(FakeAgent):
         held = self.store.hold_leader("a", ttl=Seconds(12), budget=Seconds(1))
         self.lease.hold(getattr(held, "deadline", None) or Instant(0))
 
+    def start(self) -> None:
+        """Starts the thread, and returns at its first pause. No pause ends by itself."""
+        wait, self._pauses = self.renewer._wake.wait, threading.Semaphore(0)
+        self.renewer._wake.wait = lambda seconds: seconds and (self._pauses.release() or wait(10 * PATIENCE))
+        self.renewer.start()
+        assert self.pauses_again()
+
+    def pauses_again(self, within: float = PATIENCE) -> bool:
+        return self._pauses.acquire(timeout=within)
+
+    def stop(self) -> None:
+        self.renewer.stop(PATIENCE)
+        assert not self.renewer.is_alive()
+
     def woken(self) -> bool:
         return bool(select.select([self.wakeup.fileno()], [], [], 0)[0])
 
@@ -187,53 +202,53 @@ def test_before_the_first_key_there_is_no_lease_and_nobody_is_called(agent: Rene
 
 def test_the_thread_renews_ticks_and_ends(agent: RenewingAgent) -> None:
     agent.lead()
-    agent.renewer.start()
-    assert eventually(lambda: ("move", Instant(1012), Seconds(2.0)) in agent.fence.told)
+    agent.start()
+    assert ("move", Instant(1012), Seconds(2.0)) in agent.fence.told
     assert ("tick",) in agent.fence.told
-    agent.renewer.stop(Seconds(5))
+    agent.stop()
 
 
 def test_a_changed_ttl_is_asked_for_at_once(agent: RenewingAgent) -> None:
-    """And the fence gets the margin of that TTL; a quarter of the old one is 3 s, which nobody waits for here."""
+    """And the fence gets the margin of that TTL."""
     agent.lead()
-    agent.renewer.start()
-    assert eventually(lambda: ("move", Instant(1012), Seconds(2.0)) in agent.fence.told)
+    agent.start()
+    assert ("move", Instant(1012), Seconds(2.0)) in agent.fence.told
     agent.renewer.note_progress(LoopProgress(Settings(ttl=6), agent.clock.now(), agent.clock.now()))
-    assert eventually(lambda: ("move", Instant(1006), Seconds(1.0)) in agent.fence.told, within=1.5)
-    agent.renewer.stop(Seconds(5))
+    assert agent.pauses_again() and ("move", Instant(1006), Seconds(1.0)) in agent.fence.told
+    agent.stop()
 
 
 def test_the_end_of_a_cycle_calls_for_a_renewal_where_readings_help(agent: RenewingAgent) -> None:
     agent.lead()
     agent.store.renewed_after_readings = True
-    agent.renewer.start()
-    assert eventually(lambda: ("move", Instant(1012), Seconds(2.0)) in agent.fence.told)
+    agent.start()
+    assert ("move", Instant(1012), Seconds(2.0)) in agent.fence.told
     for now, renewed in ((1002, False), (1003, True)):
         agent.clock.time = now
         agent.renewer.note_progress(LoopProgress(agent.settings, Instant(now), Instant(now)))
-        expected = ("move", Instant(now + 12), Seconds(2.0))
-        assert eventually(lambda expected=expected: expected in agent.fence.told, within=1.0) is renewed
-    agent.renewer.stop(Seconds(5))
+        assert agent.pauses_again(PATIENCE if renewed else 0.05) is renewed
+        assert (("move", Instant(now + 12), Seconds(2.0)) in agent.fence.told) is renewed
+    agent.stop()
 
 
 def test_a_loop_that_turns_again_is_shown_to_the_fence_at_once(agent: RenewingAgent) -> None:
     agent.lead()
-    agent.renewer.start()
-    assert eventually(lambda: ("tick",) in agent.fence.told)
+    agent.start()
+    assert ("tick",) in agent.fence.told
     agent.clock.time += 40
     agent.fence.told.clear()
     now = agent.clock.now()
     agent.renewer.note_progress(LoopProgress(agent.settings, now, Instant(now - 40)))
-    assert eventually(lambda: ("tick",) in agent.fence.told, within=1.0)
-    agent.renewer.stop(Seconds(5))
+    assert agent.pauses_again() and ("tick",) in agent.fence.told
+    agent.stop()
 
 
 def test_an_agent_whose_loop_no_longer_turns_does_not_tick(agent: RenewingAgent) -> None:
     agent.clock.time += 13
     agent.renewer.note_progress(LoopProgress(agent.settings, Instant(1000), Instant(1000)))
-    agent.renewer.start()
-    assert not eventually(lambda: ("tick",) in agent.fence.told, within=0.3)
-    agent.renewer.stop(Seconds(5))
+    agent.start()
+    assert ("tick",) not in agent.fence.told
+    agent.stop()
 
 
 def test_a_renewal_pings_the_watchdog_and_the_lead_ends_before_the_reset(tmp_path: Path) -> None:

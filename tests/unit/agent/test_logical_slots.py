@@ -8,7 +8,7 @@ import pytest
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Upstream
 from pgctl.units import Seconds
-from tests.unit.agent.fakes import eventually
+from tests.unit.agent.fakes import PATIENCE, eventually
 
 A = Upstream("a", "192.0.2.1", 5432)
 B = Upstream("b", "192.0.2.2", 5432)
@@ -25,7 +25,7 @@ class Bench:
         self.logical_slots = LogicalSlotWorker(self.work)
 
     def work(self, plan: LogicalPlan, stopped: Callable[[], bool]) -> tuple[LogicalResult, tuple[str, ...]]:
-        assert self.go.acquire(timeout=5)
+        assert self.go.acquire(timeout=PATIENCE)
         self.done.append(plan.read_xmins)
         return FOUND, self.fails
 
@@ -38,7 +38,7 @@ class Bench:
         self.end()
 
     def end(self) -> None:
-        self.logical_slots.stop(Seconds(5))
+        self.logical_slots.stop(PATIENCE)
 
 
 def test_one_plan_is_worked_on_at_a_time() -> None:

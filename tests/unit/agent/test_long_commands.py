@@ -15,8 +15,8 @@ from pgctl.model.orders.backups import Backup, BackupList
 from pgctl.model.server_config import Upstream
 from pgctl.model.upgrade import HostReport
 from pgctl.rest import schema
-from pgctl.units import Instant, Seconds
-from tests.unit.agent.fakes import FakeClock
+from pgctl.units import Instant
+from tests.unit.agent.fakes import PATIENCE, FakeClock
 
 BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 42, "77"),))
 REPORT = HostReport(
@@ -40,7 +40,7 @@ class Asked:
 
     def reply(self, path, body=None, method="POST"):
         assert self.begin(path, body, method) is None
-        return self.replies.get(timeout=10)
+        return self.replies.get(timeout=PATIENCE)
 
 
 def raises(error):
@@ -87,14 +87,14 @@ def test_commands_of_a_kind_run_in_turn_and_late_ones_not_at_all():
     def read(cancelled):
         running.append(1)
         most.append(len(running))
-        assert go_on.wait(10)
+        assert go_on.wait(PATIENCE)
         running.pop()
         return BACKUPS
 
     asked = Asked(backups=read)
     assert [asked.begin(schema.BACKUPS, within=within) for within in (9, 0, 9)] == [None] * 3
     go_on.set()
-    assert [asked.replies.get(timeout=10).status for _ in range(2)] == [200] * 2
+    assert [asked.replies.get(timeout=PATIENCE).status for _ in range(2)] == [200] * 2
     assert most == [1, 1]
 
 
@@ -108,11 +108,11 @@ def test_only_so_many_wait_and_the_agents_end_ends_the_first():
         raise ServerError("pg_upgrade was cancelled")
 
     asked = Asked(upgrade_report=report)
-    assert asked.begin(schema.UPGRADE_CHECK) is None and begun.wait(10)
+    assert asked.begin(schema.UPGRADE_CHECK) is None and begun.wait(PATIENCE)
     refused = [asked.begin(schema.UPGRADE_CHECK) for _ in range(6)]
     assert [reply and reply.status for reply in refused] == [None] * 4 + [503] * 2
-    asked.commands.stop(Seconds(10))
-    assert asked.replies.get(timeout=10) == Reply(503, "pg_upgrade was cancelled")
+    asked.commands.stop(PATIENCE)
+    assert asked.replies.get(timeout=PATIENCE) == Reply(503, "pg_upgrade was cancelled")
 
 
 def test_only_a_leader_looks_for_its_last_backup(monkeypatch):
@@ -121,6 +121,6 @@ def test_only_a_leader_looks_for_its_last_backup(monkeypatch):
     asked = Asked(backups=lambda cancelled: looks.put(len(leads)))
     done = threading.Event()
     asked.commands.watch_backups(lambda: leads.pop(0) if leads else done.set())
-    assert done.wait(10)
-    asked.commands.stop(Seconds(10))
+    assert done.wait(PATIENCE)
+    asked.commands.stop(PATIENCE)
     assert [looks.get_nowait(), looks.empty()] == [2, True], "the first time that it leads, and not again for long"

@@ -1,5 +1,6 @@
 """The loop: real cycles over a store in memory and a stand-in for the server."""
 
+import select
 import threading
 from collections.abc import Iterator
 
@@ -8,6 +9,7 @@ import pytest
 from pgctl.agent import cycle_log
 from pgctl.agent.loop import Backoff
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.ha.actions import upkeep
 from pgctl.ha.types.effects import Answer, EffectOutcome
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Host, Lease, View
@@ -16,7 +18,7 @@ from pgctl.model.member import MemberName
 from pgctl.model.server import Phase, ServerState
 from pgctl.units import Instant, Seconds, Wall
 from tests.inproc import CallOutcome, Fault, InprocStore
-from tests.unit.agent.fakes import LoopingAgent, eventually
+from tests.unit.agent.fakes import PATIENCE, FakeClock, LoopingAgent, eventually
 
 
 @pytest.fixture
@@ -27,7 +29,34 @@ def agent() -> Iterator[LoopingAgent]:
     for hold in agent.server.holds.values():
         hold.set()
     if agent.thread.is_alive():
-        agent.thread.join(5)
+        agent.thread.join(PATIENCE)
+
+
+@pytest.fixture
+def timed() -> LoopingAgent:
+    """Its loop waits by a clock that moves only then, and takes no time for that."""
+    agent = LoopingAgent(FakeClock())
+
+    def wait(seconds: float, other: int | None = None) -> bool:
+        if woken(agent):
+            return True
+        agent.clock.sleep(Seconds(seconds))
+        return False
+
+    agent.wakeup.wait = wait
+    return agent
+
+
+def woken(agent: LoopingAgent, within: float = 0) -> bool:
+    return bool(select.select([agent.wakeup], [], [], within)[0])
+
+
+def next_turn(agent: LoopingAgent) -> float:
+    """Runs the next cycle when it is due. Returns how long the loop has waited for it."""
+    begun = agent.clock.now()
+    agent.loop._wait()
+    agent.loop.turn()
+    return agent.clock.now() - begun
 
 
 def test_a_turn_shows_the_view_and_notes_progress(agent: LoopingAgent) -> None:
@@ -39,26 +68,21 @@ def test_a_turn_shows_the_view_and_notes_progress(agent: LoopingAgent) -> None:
     assert agent.shared_store.values().keys() == {"members/a"}
 
 
-def test_a_wakeup_runs_a_cycle_and_stop_ends_the_loop(agent: LoopingAgent) -> None:
-    agent.thread.start()
-    assert eventually(lambda: agent.published_state.read().decision is not None)
-    assert eventually(lambda: agent.clock.now() - agent.cycles > 0.2)
-    before = agent.cycles
-    agent.wakeup.set()
-    assert eventually(lambda: agent.cycles > before, within=0.25)
-    agent.loop.stop()
-    agent.thread.join(2)
-    assert not agent.thread.is_alive()
+def test_a_wakeup_runs_a_cycle_at_once(timed: LoopingAgent) -> None:
+    assert [next_turn(timed) for _ in range(4)][-1] > 0
+    timed.wakeup.set()
+    assert next_turn(timed) == 0
 
 
-def test_however_often_it_is_woken_there_are_twenty_cycles_a_second_at_most(agent: LoopingAgent) -> None:
-    agent.thread.start()
-    begun = agent.clock.now()
-    while agent.clock.now() - begun < 1.5:
-        agent.wakeup.set()
-        agent.clock.sleep(Seconds(0.001))
-    ended = {progress.last_cycle for progress in agent.lease_renewer.noted[1:]}
-    assert 20 <= len(ended) <= 41
+def test_stop_ends_a_loop_that_waits(timed: LoopingAgent) -> None:
+    wait, begun = timed.wakeup.wait, timed.clock.now()
+    timed.wakeup.wait = lambda *given: timed.loop.stop() or wait(*given)
+    assert timed.loop.run() == "" and timed.clock.now() == begun
+
+
+def test_however_often_it_is_woken_there_are_twenty_cycles_a_second_at_most(timed: LoopingAgent) -> None:
+    waits = [timed.wakeup.set() or next_turn(timed) for _ in range(60)]
+    assert waits == [0] * 20 + [1, *[0] * 19] * 2
 
 
 def test_a_bug_is_told_once_with_its_traceback_and_no_progress_is_noted(
@@ -120,7 +144,7 @@ def test_a_fence_that_died_is_put_up_again(agent: LoopingAgent) -> None:
 def test_orders_are_taken_before_the_cycle_but_the_first(agent: LoopingAgent) -> None:
     replies: list[Reply] = []
     now = agent.clock.now()
-    agent.command_queue.put(Command("POST", "/reload", {}, {}, "reload", replies.append, Instant(now + 5)))
+    agent.command_queue.put(Command("POST", "/reload", {}, {}, "reload", replies.append, Instant(now + PATIENCE)))
     agent.loop.turn()
     assert not replies
     agent.loop.turn()
@@ -180,7 +204,7 @@ def test_many_orders_take_as_many_cycles_and_none_is_forgotten(agent: LoopingAge
     now = agent.clock.now()
     for _ in range(3):
         agent.command_queue.put(
-            Command("DELETE", "/restart", {}, {}, "unschedule_restart", replies.append, Instant(now + 5))
+            Command("DELETE", "/restart", {}, {}, "unschedule_restart", replies.append, Instant(now + PATIENCE))
         )
     for _ in range(2):
         agent.loop.turn()
@@ -200,35 +224,38 @@ def test_while_a_job_runs_the_store_is_left_alone_and_its_end_wakes_at_once(agen
 
     agent.shared_store.plan = count
     other = InprocStore(agent.shared_store, "b", agent.clock)
-    other.hold("b", ttl=Seconds(60), budget=Seconds(1))
+    other.hold("b", ttl=Seconds(3600), budget=Seconds(1))
     agent.server.phase, agent.server.holds["start"] = Phase.DOWN, threading.Event()
+
+    def shows(state: str) -> bool:
+        agent.loop.turn()
+        return f'"{state}"' in agent.shared_store.values().get("members/a", "")
+
+    assert eventually(lambda: shows("starting")) and eventually(lambda: "start" in " ".join(agent.server.calls))
+    agent.loop.turn()
+    snapshot = agent.published_state.read()
+    assert snapshot.decision.wake_at - snapshot.view.now > 1
+    before = len(asked)
     agent.watcher.start()
-    agent.thread.start()
-    assert eventually(lambda: '"starting"' in agent.shared_store.values().get("members/a", ""))
-    assert eventually(lambda: agent.clock.now() - agent.cycles > 0.3)
-    before, cycles = len(asked), agent.cycles
     for number in range(30):
         other.put("leader", f"c{number}", budget=Seconds(1))
         other.put("failover", "{}", budget=Seconds(1))
-        agent.clock.sleep(Seconds(0.02))
-    assert (len(asked), agent.cycles) == (before, cycles)
+        assert not woken(agent, within=0.005)
+    assert len(asked) == before
     agent.server.holds["start"].set()
-    assert eventually(lambda: agent.cycles > cycles, within=0.5)
-    assert eventually(lambda: '"running"' in agent.shared_store.values()["members/a"])
-    assert len(asked) - before <= 12
+    assert woken(agent, PATIENCE)
+    assert any(shows("running") for _ in range(3)) and len(asked) - before <= 12
     agent.store.close()
-    agent.watcher.stop(Seconds(2))
+    agent.watcher.stop(PATIENCE)
 
 
-def test_a_synchronous_leader_glances_at_its_server_and_leaves_the_store_alone(agent: LoopingAgent) -> None:
+def test_a_synchronous_leader_glances_at_its_server_and_leaves_the_store_alone(timed: LoopingAgent) -> None:
     """What is new at the server is seen within a second or so, be the next loop ten seconds away."""
-    other = InprocStore(agent.shared_store, "b", agent.clock)
-    other.put("initialize", "7000000000000000001", budget=Seconds(1))
-    other.put("config", '{"synchronous_mode": true}', budget=Seconds(1))
-    agent.server.phase = Phase.PRIMARY
-    agent.thread.start()
-    assert eventually(lambda: agent.clock.now() - agent.cycles > 2.5, within=8)
-    before, decision = agent.cycles, agent.published_state.read().decision
+    timed.write("initialize", "7000000000000000001")
+    timed.write("config", '{"synchronous_mode": true}')
+    timed.server.phase = Phase.PRIMARY
+    assert any(next_turn(timed) > 2 * upkeep.WATCH_EVERY for _ in range(10))
+    decision = timed.published_state.read().decision
     assert decision is not None and decision.rule == "lead.90" and decision.watch_server
-    agent.server.phase = Phase.HUNG
-    assert eventually(lambda: agent.cycles > before, within=2)
+    timed.server.phase = Phase.HUNG
+    assert next_turn(timed) == pytest.approx(upkeep.WATCH_EVERY)

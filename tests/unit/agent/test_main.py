@@ -18,7 +18,7 @@ from pgctl.config import local
 from pgctl.errors import ConfigError
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.units import Instant
-from tests.unit.agent.fakes import eventually
+from tests.unit.agent.fakes import PATIENCE, eventually
 
 
 def document(root: Path, port: int) -> dict[str, object]:
@@ -207,30 +207,30 @@ def test_the_program_runs_until_it_is_told_to_end_and_refuses_a_twin(file: Path)
     """
     first = spawn(file)
     try:
-        assert eventually(lambda: listens(file), within=15)
+        assert eventually(lambda: listens(file))
         store = file.parent / "dcs" / "store.sqlite"
-        assert eventually(lambda: store.exists() and b"members/a" in store.read_bytes() + wal(store), within=10)
+        assert eventually(lambda: store.exists() and b"members/a" in store.read_bytes() + wal(store))
         same = spawn(file)
-        _, told = same.communicate(timeout=20)
+        _, told = same.communicate(timeout=PATIENCE)
         assert same.returncode == 1 and b"another agent looks after the data directory" in told
         twin = spawn(elsewhere(file))
-        _, told = twin.communicate(timeout=20)
+        _, told = twin.communicate(timeout=PATIENCE)
         assert twin.returncode == 1 and b'an agent for a member called "a" runs already' in told
-        promised = Promise(Instant(SystemClock().now() + 60), Ping("b", "", ""))
+        promised = Promise(Instant(SystemClock().now() + 3600), Ping("b", "", ""))
         (run_dir,) = (file.parent / "run-elsewhere").iterdir()
         PromiseFile(str(run_dir)).save(promised)
         comes_back = spawn(elsewhere(file))
-        _, told = comes_back.communicate(timeout=20)
+        _, told = comes_back.communicate(timeout=PATIENCE)
         assert comes_back.returncode == 1 and b"alive already" not in told and b"Another program listens there" in told
         first.send_signal(signal.SIGHUP)
         first.send_signal(signal.SIGTERM)
-        _, told = first.communicate(timeout=20)
+        _, told = first.communicate(timeout=PATIENCE)
         assert first.returncode == 0 and b"pgctl-agent ended" in told
         assert b"Traceback" not in told
     finally:
         first.kill()
         first.wait()
-    assert eventually(lambda: not fence_lives(file.parent), within=5)
+    assert eventually(lambda: not fence_lives(file.parent))
 
 
 def wal(store: Path) -> bytes:

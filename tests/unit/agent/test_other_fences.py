@@ -12,6 +12,7 @@ import pytest
 from pgctl.agent.fencing import other_fences, signals
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.shared.disk_record import boot_id
+from tests.unit.agent.fakes import PATIENCE
 
 STANDS_STILL = "import time; print('.', flush=True); time.sleep(600)"
 
@@ -23,7 +24,7 @@ def earlier(tmp_path):
     for directory in (program.parent, run_dir, data):
         directory.mkdir(parents=True)
     program.write_text(STANDS_STILL)
-    deadline = time.clock_gettime_ns(time.CLOCK_BOOTTIME) + 60 * 10**9
+    deadline = time.clock_gettime_ns(time.CLOCK_BOOTTIME) + 3600 * 10**9
     body = struct.pack("<8s16sQBqqqqQ", b"pgfence1", boot_id(), 7, 1, deadline, 10**9, deadline, 0, 0)
     (run_dir / "fence").write_bytes((body + struct.pack("<I", binascii.crc32(body))).ljust(1024, b"\0"))
     (run_dir / "watchdog").write_text("/dev/none")
@@ -42,7 +43,7 @@ def test_it_is_taken_over_with_its_records(earlier, tmp_path):
     with other_fences.taken_over(str(run_dir), str(data)):
         assert process.poll() is None
         fence.start()
-    assert fence.armed and 50 < fence.deadline - time.clock_gettime(time.CLOCK_BOOTTIME) <= 60
+    assert fence.armed and 3600 - 10 * PATIENCE < fence.deadline - time.clock_gettime(time.CLOCK_BOOTTIME) <= 3600
     assert process.wait(timeout=60) == -signals.SIGKILL
     assert fence.alive() and (run_dir / "watchdog").read_text() == "/dev/none" and not old.exists()
     ((pid, begun, _),) = other_fences.find("elsewhere", str(data))

@@ -22,7 +22,7 @@ from pgctl.model.sync import SyncState
 from pgctl.model.values.votes import Vote
 from pgctl.units import Instant
 from tests.unit.agent import site, snapshots
-from tests.unit.agent.fakes import FakeClock, FakeMembers
+from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeMembers
 from tests.unit.agent.site import END, GB, LOCAL, Agent, answer, cluster
 
 ACCOUNTS = replace(
@@ -54,7 +54,7 @@ def ask(agent: Agent, path: str, method: str = "GET", login: str = "", body: obj
     if body is not None:
         request.data = json.dumps(body).encode()
     try:
-        with urllib.request.build_opener(Asked).open(request, timeout=10) as reply:
+        with urllib.request.build_opener(Asked).open(request, timeout=PATIENCE) as reply:
             return reply.status, reply.read().decode()
     except urllib.error.HTTPError as error:
         with error:

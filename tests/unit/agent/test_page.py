@@ -18,7 +18,7 @@ from pgctl.model.member import MemberName
 from pgctl.model.values.votes import Vote
 from tests.unit.agent import browser, site
 from tests.unit.agent.browser import Browser
-from tests.unit.agent.fakes import eventually
+from tests.unit.agent.fakes import PATIENCE, eventually
 from tests.unit.agent.site import LOCAL, Agent
 
 WITH_ACCOUNTS = replace(
@@ -211,7 +211,9 @@ def test_a_reader_gets_the_command_and_an_operator_the_button(page: Browser, age
 def test_it_works_behind_a_proxy_that_has_a_path_for_each_member(page: Browser, agent: Agent) -> None:
     class Proxy(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            with urllib.request.urlopen(f"http://{agent.address}{self.path.removeprefix('/db/a')}", timeout=10) as answer:
+            with urllib.request.urlopen(
+                f"http://{agent.address}{self.path.removeprefix('/db/a')}", timeout=PATIENCE
+            ) as answer:
                 self.send_response(answer.status)
                 self.send_header("Content-Type", answer.headers["Content-Type"])
                 self.end_headers()

@@ -9,7 +9,7 @@ from pgctl.agent.workers import poolers
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.errors import ServerError
 from pgctl.model.values.poolers import Pooler
-from tests.unit.agent.fakes import FakeServer, eventually
+from tests.unit.agent.fakes import PATIENCE, FakeServer, eventually
 
 APP = Pooler("192.0.2.20", 6432, "app")
 RESUMED = f"resume {APP}"
@@ -74,5 +74,5 @@ def test_a_pause_waits_for_an_earlier_resume_that_is_still_on_its_way(server: Fa
     pausing.join(0.2)
     early = list(server.calls)
     slow.set()
-    pausing.join(5)
+    pausing.join(PATIENCE)
     assert (early, server.calls) == ([RESUMED], [RESUMED, "pause poolers"])

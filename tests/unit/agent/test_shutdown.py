@@ -1,6 +1,5 @@
 """An orderly end: what is handed back after a proven stop, and what is left where it is not proven or not wanted."""
 
-import threading
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -8,7 +7,6 @@ import pytest
 
 from pgctl.agent import shutdown
 from pgctl.agent.driver import Driver
-from pgctl.clock import SystemClock
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.errors import ServerError
 from pgctl.ha.types.effects import ReadCluster
@@ -30,7 +28,7 @@ SYNCHRONOUS = Settings(ttl=5, loop_wait=0.4, synchronous_mode=SyncMode.ON)
 
 class EndingAgent(FakeAgent):
     def __init__(self):
-        super().__init__(Phase.PRIMARY, SystemClock())
+        super().__init__(Phase.PRIMARY)
         self.lease_renewer = FakeLeaseRenewer()
 
     def end(self) -> dict[str, str]:
@@ -134,56 +132,46 @@ def sync_standby() -> EndingAgent:
     return found
 
 
-def leader_of(sync_standby: EndingAgent, answer: Callable[[ClusterStore, Member], None]) -> threading.Thread:
-    """A leader that answers the first member key of `a`."""
-    store = ClusterStore(InprocStore(sync_standby.shared_store, "b", sync_standby.clock), "prod")
-
-    def work() -> None:
-        for _ in range(200):
-            member = store.read(budget=BUDGET).member("a")
-            if member is not None:
-                answer(store, member)
-                return
-            threading.Event().wait(0.01)
-
-    thread = threading.Thread(target=work)
-    thread.start()
-    return thread
+PAUSE = Seconds(0.5)
 
 
-def leave(sync_standby: EndingAgent) -> float:
+def leave(sync_standby: EndingAgent, meanwhile: Callable[[], object] = lambda: None) -> float:
+    """How long it has waited, by its own clock."""
     begun = sync_standby.clock.now()
-    shutdown.request_sync_release(sync_standby.services, sync_standby.driver, lambda: sync_standby.wakeup.wait(0.02))
+
+    def pause() -> None:
+        meanwhile()
+        sync_standby.clock.sleep(PAUSE)
+
+    shutdown.request_sync_release(sync_standby.services, sync_standby.driver, pause)
     return sync_standby.clock.now() - begun
 
 
 def test_it_goes_once_the_leader_has_let_it_go(sync_standby: EndingAgent) -> None:
+    store = ClusterStore(InprocStore(sync_standby.shared_store, "b", sync_standby.clock), "prod")
     seen: list[Member] = []
 
-    def release(store: ClusterStore, member: Member) -> None:
-        seen.append(member)
+    def release() -> None:
+        seen.append(store.read(budget=BUDGET).member("a"))
         store.write_sync(SyncState("b"), expect=store.read(budget=BUDGET).revision("sync"), budget=BUDGET)
 
-    thread = leader_of(sync_standby, release)
-    took = leave(sync_standby)
-    thread.join()
+    assert leave(sync_standby, release) == PAUSE
     assert seen[0].tags.nosync
     assert seen[0].tags.published["nosync"] is True
     assert seen[0].tags.published["sync_priority"] == 0
-    assert took < 1.5
 
 
 def test_a_leader_that_does_not_answer_is_not_waited_for_for_ever(
     sync_standby: EndingAgent, caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert 1.9 < leave(sync_standby) < 4
+    assert leave(sync_standby) == 2
     assert "did not release" in caplog.text
 
 
 def test_who_is_not_listed_says_nothing(sync_standby: EndingAgent) -> None:
     store = ClusterStore(InprocStore(sync_standby.shared_store, "b", sync_standby.clock), "prod")
     store.write_sync(SyncState("b", ("c",)), expect=store.read(budget=BUDGET).revision("sync"), budget=BUDGET)
-    assert leave(sync_standby) < 1
+    assert leave(sync_standby) == 0
     assert store.read(budget=BUDGET).member("a") is None
 
 

@@ -10,6 +10,7 @@ from pgctl.clock import SystemClock
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.units import Seconds
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
+from tests.unit.agent.fakes import PATIENCE
 
 
 @pytest.mark.parametrize(("keys", "awaited", "woken"), [
@@ -34,7 +35,7 @@ def test_keys_that_matter(keys: set[str], awaited: AwaitedChanges, woken: bool) 
     assert matters(frozenset(keys), awaited) is woken
 
 
-def wakes(wakeup: Wakeup, within: float = 3.0) -> bool:
+def wakes(wakeup: Wakeup, within: float = PATIENCE) -> bool:
     heard = bool(select.select([wakeup.fileno()], [], [], within)[0])
     wakeup.clear()
     return heard
@@ -58,4 +59,4 @@ def test_it_wakes_the_loop_for_a_change_and_when_the_store_is_back() -> None:
     shared_store.plan = lambda member, verb: Fault()
     assert wakes(wakeup)
     store.close()
-    watcher.stop(Seconds(5))
+    watcher.stop(PATIENCE)

@@ -15,7 +15,7 @@ from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.settings import Settings
 from pgctl.units import Seconds
-from tests.unit.agent.fakes import FakeAgent, FakeServer, LoopingAgent, eventually
+from tests.unit.agent.fakes import PATIENCE, FakeAgent, FakeClock, FakeServer, LoopingAgent
 from tests.unit.agent.test_driver import requests, sample
 
 
@@ -84,14 +84,14 @@ def test_a_configuration_that_is_still_written_holds_up_a_start_and_no_stop(stuc
     assert driver.perform(WriteConf(ServerConfig())).outcome is EffectOutcome.APPLIED and driver.writes_conf
     assert driver.perform(StartJob(StartStandby())).outcome is EffectOutcome.REJECTED
     assert driver.perform(StartJob(Stop())).outcome is EffectOutcome.APPLIED
-    assert agent.jobs.wait(Seconds(5))
+    assert agent.jobs.wait(PATIENCE)
 
 
 def test_late_work_gives_its_result_to_who_asks_for_the_same_again():
     calls, done, go_on = TimedCalls(), [], threading.Event()
 
     def work(what):
-        go_on.wait(10)
+        go_on.wait(PATIENCE)
         done.append(what)
         return what
 
@@ -99,35 +99,43 @@ def test_late_work_gives_its_result_to_who_asks_for_the_same_again():
         calls.call("lane", lambda: work("first"), Seconds(0.01), same=1)
     with pytest.raises(StillRunning):
         calls.call("lane", lambda: work("second"), Seconds(0.01), same=2)
-    assert calls.busy("lane") and not calls.busy("other") and calls.call("other", lambda: 5, Seconds(10)) == 5
+    assert calls.busy("lane") and not calls.busy("other") and calls.call("other", lambda: 5, PATIENCE) == 5
     go_on.set()
-    assert calls.call("lane", lambda: work("again"), Seconds(20), same=1) == "first"
-    assert calls.call("lane", lambda: work("third"), Seconds(20), same=1) == "third" and done == ["first", "third"]
+    assert calls.call("lane", lambda: work("again"), PATIENCE, same=1) == "first"
+    assert calls.call("lane", lambda: work("third"), PATIENCE, same=1) == "third" and done == ["first", "third"]
     go_on.clear()
     with pytest.raises(StillRunning):
         calls.call("lane", lambda: work("old"), Seconds(0.01), same=1)
     calls.forget("lane")
     go_on.set()
-    assert calls.call("lane", lambda: work("new"), Seconds(20), same=1) == "new"
+    assert calls.call("lane", lambda: work("new"), PATIENCE, same=1) == "new"
     with pytest.raises(ZeroDivisionError):
-        calls.call("lane", lambda: 1 / 0, Seconds(10))
+        calls.call("lane", lambda: 1 / 0, PATIENCE)
 
 
 def test_a_leader_leads_on_while_its_configuration_is_written_and_asks_for_it_until_it_is():
-    agent = LoopingAgent(server=FakeServer(Phase.PRIMARY))
+    agent, writing = LoopingAgent(FakeClock(), FakeServer(Phase.PRIMARY)), []
     written = agent.server.holds["write_conf"] = threading.Event()
+
+    def wait(event, longest):
+        """Only the write takes too long."""
+        while not event.wait(0.001):
+            if not writing and "write_conf" in agent.server.calls:
+                writing.append(event)
+            if event in writing and not written.is_set():
+                return False
+        return True
+
+    def after_a_turn(true):
+        return any(agent.loop.turn() or true() for _ in range(10))
+
+    agent.driver._calls = TimedCalls(wait)
     agent.write("initialize", "7000000000000000001")
     agent.write("config", '{"ttl":5,"loop_wait":1,"retry_timeout":1}')
-    agent.thread.start()
-    try:
-        assert eventually(lambda: agent.driver.writes_conf, 15)
-        before = agent.cycles
-        assert eventually(lambda: agent.cycles > before, 15) and agent.lease.read().held
-        assert agent.loop.memory.conf is None and agent.shared_store.values().keys() >= {"leader", "members/a"}
-        written.set()
-        assert eventually(lambda: agent.loop.memory.conf is not None, 15)
-        assert agent.server.calls.count("write_conf") == 1
-    finally:
-        written.set()
-        agent.loop.stop()
-        agent.thread.join(10)
+    assert after_a_turn(lambda: agent.driver.writes_conf)
+    agent.clock.sleep(Seconds(1))
+    assert after_a_turn(lambda: agent.cycles == agent.clock.now()) and agent.lease.read().held
+    assert agent.loop.memory.conf is None and agent.shared_store.values().keys() >= {"leader", "members/a"}
+    written.set()
+    assert after_a_turn(lambda: agent.loop.memory.conf is not None)
+    assert agent.server.calls.count("write_conf") == 1

@@ -4,6 +4,7 @@ import select
 import threading
 
 from pgctl.agent.shared.wakeup import Wakeup
+from tests.unit.agent.fakes import PATIENCE
 
 
 def is_set(wakeup: Wakeup, timeout: float = 0) -> bool:
@@ -26,6 +27,6 @@ def test_it_wakes_another_thread() -> None:
     wakeup = Wakeup()
     setter = threading.Thread(target=wakeup.set)
     setter.start()
-    assert is_set(wakeup, 5)
+    assert is_set(wakeup, PATIENCE)
     setter.join()
     wakeup.close()
