@@ -17,7 +17,7 @@ from pgctl import __version__
 from pgctl.agent.system import init, logs, memory
 from pgctl.agent.wiring import Agent, store_section
 from pgctl.clock import SystemClock
-from pgctl.config import check, check_access, load, local, machine, sample, table
+from pgctl.config import check, check_access, load, local, machine, privileges, sample, table
 from pgctl.config.reader import Fault
 from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
@@ -69,6 +69,8 @@ def arguments(words: Sequence[str]) -> Arguments:
 
 def main(words: list[str] | None = None) -> int:
     """Runs the program, and returns its exit code."""
+    if words is None:  # the program itself, not a call from another one
+        privileges.guard()
     chosen = arguments(sys.argv[1:] if words is None else words)
     environment = load.take_environment()
     try:
@@ -95,7 +97,9 @@ def main(words: list[str] | None = None) -> int:
 def write_private(path: str, text: str) -> None:
     """Writes a file that only its owner can read. Raises ConfigError, also if the file is not empty."""
     with explained(f"cannot write {path}", kind=ConfigError):
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        new = 0 if os.path.lexists(path) else os.O_CREAT | os.O_EXCL
+        privileges.act_for(privileges.existing(path) if new else path)
+        descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | new, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:
             if os.fstat(descriptor).st_size:
                 raise ConfigError(f"{path} is not empty", hint="Name another file, or remove this one first.")
@@ -106,7 +110,7 @@ def write_private(path: str, text: str) -> None:
 def print_error(error: PgctlError) -> None:
     """Prints message, detail and hint to standard error, one line each."""
     print(f"pgctl-agent: error: {error.message}", file=sys.stderr)
-    for word, text in (("detail", error.detail), ("hint", error.hint)):
+    for word, text in (("detail", error.detail), ("hint", privileges.hint(error))):
         if text:
             print(f"{word}: {text}", file=sys.stderr)
 
@@ -114,11 +118,12 @@ def print_error(error: PgctlError) -> None:
 def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool) -> int:
     """Prints every fault of the configuration to standard error. Warnings alone do not fail. Raises ConfigError."""
     document, _, known = load.document(path, environment)
-    faults = list(check.faults(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports))
-    try:
+    faults: list[Fault] = []
+    try:  # first, because root may become the agent's user here
         faults.extend(_faults_on_trial(local.read(path, environment), environment))
     except PgctlError as error:
         print(f"warning: the server's parameters are not checked: {error.message}", file=sys.stderr)
+    faults[:0] = check.faults(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports)
     for fault in faults:
         word = "error" if fault.error else "warning"
         print(f"{word}: {fault.place}: {fault.message}{'. ' + fault.hint if fault.hint else ''}", file=sys.stderr)
@@ -147,8 +152,11 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
         yield Fault(section.kind, f"cannot be read now: {error}", error=False)
     except ConfigError as error:
         yield Fault(section.kind, f"cannot be used: {error}")
+    postgres = configuration.postgres
+    if program := machine.ThisMachine().program(postgres.bin_names.get("postgres", "postgres"), postgres.bin_dir):
+        privileges.act_for(program)
     dynamic = configuration.bootstrap.dcs.get("postgresql") if configuration.bootstrap else None
-    server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
+    server = Server(postgres, "", SystemClock(), name="", environment=environment)
     for each in server.rejected_parameters(dynamic if isinstance(dynamic, Mapping) else {}, with_own=True):
         yield Fault("postgresql.parameters", f"PostgreSQL cannot take {each}", error=False)
 

@@ -3,7 +3,6 @@
 The configuration and the stores are opened on first use, and closed at the end of the run.
 """
 
-import os
 import pwd
 import socket
 import sys
@@ -16,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.clock import SystemClock
-from pgctl.config import load
+from pgctl.config import load, privileges
 from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory
 from pgctl.dcs.cluster_store import ClusterStore
@@ -282,9 +281,9 @@ class CommandContext:
 def local_user() -> str:
     """Returns the user and host for the cluster's event journal, such as `alice@db1`."""
     try:
-        user = pwd.getpwuid(os.getuid()).pw_name
+        user = pwd.getpwuid(privileges.invoker()).pw_name
     except KeyError:
-        user = str(os.getuid())
+        user = str(privileges.invoker())
     return f"{user}@{socket.gethostname()}"
 
 

@@ -10,6 +10,7 @@ def main() -> str:
     gc.set_threshold(100_000)  # collecting garbage during the imports would take a tenth of the time of `list`
     atexit.register(gc.freeze)  # and collecting it at the exit a seventh
     try:
+        import_module("pgctl.config.privileges").guard()
         import_module("pgctl.cli.program").cli()
     except KeyboardInterrupt:  # only during the import: later the program handles Ctrl-C itself
         return "error: interrupted, and nothing was changed"

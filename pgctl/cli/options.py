@@ -11,7 +11,7 @@ import click
 from pgctl.cli import choices
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import Format
-from pgctl.config import text_files
+from pgctl.config import privileges, text_files
 from pgctl.errors import PgctlError, UsageError
 from pgctl.units import show_bytes
 
@@ -132,7 +132,10 @@ def read_file(path: str, *, limit: int = -1) -> str:
     """Returns the text of a file, or of stdin for `-`. Raises PgctlError, also if it has more than `limit` bytes."""
     source = "stdin" if path == "-" else path
     try:
-        with nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb") as file:
+        with (
+            nullcontext() if path == "-" else privileges.acting_for(path),
+            nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb") as file,
+        ):
             data = file.read(limit + 1 if limit >= 0 else -1)
         if 0 <= limit < len(data):
             raise PgctlError(f"{source} is too large", detail=f"more than {show_bytes(limit)}")

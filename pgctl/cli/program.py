@@ -11,6 +11,7 @@ import pgctl
 from pgctl.cli.command_table import COMMANDS, LOOK, ORDER, SET_UP, load_module
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
+from pgctl.config import privileges
 from pgctl.errors import ExitCode, PgctlError, UsageError
 from pgctl.spelling import did_you_mean
 
@@ -38,7 +39,7 @@ class Program(click.Group):
         except click.Abort:
             code = _interrupted(context)
         except PgctlError as error:
-            messages.print_error(error.message, detail=error.detail, hint=error.hint)
+            messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
             code = error.exit_code
         except OSError as error:
             code = _output_failed(error) if error.errno in _DISK_FULL else _internal_error(error)

@@ -3,7 +3,7 @@
 import select
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
 import psycopg2
@@ -11,11 +11,12 @@ import psycopg2.extensions
 
 from pgctl.cli.context import CommandContext
 from pgctl.clock import SystemClock
-from pgctl.config import load
+from pgctl.config import load, privileges
 from pgctl.errors import PgctlError
 from pgctl.units import Instant
 
 _CONNECT_TIMEOUT = 5
+_NO_ANSWER = "no answer in time"
 NEEDS_PASSWORD = "Set PGPASSFILE or PGPASSWORD, or use --password to be asked."
 """The hint for a server that asks for a password when none was given."""
 
@@ -33,15 +34,22 @@ class Login:
     database: str | None = None
     options: Mapping[str, str] = field(default_factory=dict)
     """Further connection parameters of libpq, such as sslmode."""
+    fallback: "Login | None" = None
+    """The login to try if this one does not get in."""
 
 
 def login(context: CommandContext, username: str | None, password: str | None, database: str | None) -> Login:
-    """Returns the given login, else that of libpq's variables, else that of the agent whose configuration is in use."""
+    """Returns the login by libpq's own rules. Unless the user names one, that of this host's agent is its fallback.
+
+    Call it before the configuration is read, because root may become another user then.
+    """
+    privileges.keep_login()
     environment = load.environment()
-    own_name, own_password = context.configuration().superuser
-    if username or password or not own_name or environment.get("PGUSER"):
+    agent_name, agent_password = context.configuration().superuser
+    if username or password or not agent_name or environment.get("PGUSER") or environment.get("PGSERVICE"):
         return Login(username, password, database)
-    return Login(own_name, own_password or None, database or environment.get("PGDATABASE", "postgres"))
+    agent = Login(agent_name, agent_password or None, database or environment.get("PGDATABASE", "postgres"))
+    return Login(database=database, fallback=agent)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +65,16 @@ class Session:
     """One connection, in autocommit. Also a context manager that closes it."""
 
     def __init__(self, host: str, port: int, login: Login) -> None:
-        """Connects, within five seconds. Raises SqlError."""
+        """Connects, within five seconds for each login. Raises SqlError."""
         self._clock = SystemClock()
+        try:
+            self._connect(host, port, login)
+        except SqlError as error:
+            if login.fallback is None or error.message == _NO_ANSWER:
+                raise
+            self._connect(host, port, login.fallback)
+
+    def _connect(self, host: str, port: int, login: Login) -> None:
         given: dict[str, Any] = {"user": login.username, "password": login.password, "dbname": login.database}
         given |= login.options
         with self._at_most(_CONNECT_TIMEOUT):
@@ -70,6 +86,8 @@ class Session:
                 **{key: value for key, value in given.items() if value is not None},
             )
         self._connection.autocommit = True
+        self.login = replace(login, password=self._connection.info.password or None, fallback=None)
+        """The login that got in, with the password that libpq found for it."""
 
     def __enter__(self) -> Self:
         return self
@@ -107,7 +125,7 @@ class Session:
             reading = [connection.fileno()] if state == psycopg2.extensions.POLL_READ else []
             writing = [connection.fileno()] if state == psycopg2.extensions.POLL_WRITE else []
             if select.select(reading, writing, [], left) == ([], [], []):
-                raise psycopg2.OperationalError("no answer in time")
+                raise psycopg2.OperationalError(_NO_ANSWER)
 
 
 def _explain(error: psycopg2.Error) -> SqlError:

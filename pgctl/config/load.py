@@ -7,9 +7,10 @@ merge, lists and scalars replace, and null deletes. Without a file only the envi
 import os
 import stat
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
-from pgctl.config import build, dcs_url, layers, table, text_files, variables, yaml_text
+from pgctl.config import build, dcs_url, layers, privileges, table, text_files, variables, yaml_text
 from pgctl.config.reader import Fault, Reader
 from pgctl.config.sections import CtlConfiguration
 from pgctl.errors import ConfigError, explained
@@ -57,6 +58,7 @@ def load_ctl(
     text = with_platform_settings(text, environment, agent=False)
     if insecure:
         text = merge.merge_patch(text, {"ctl": {"insecure": True}})[0]
+    act_for_files(text, agent=False)
     reader = Reader(text)
     configuration = build.ctl_configuration(reader, source=source)
     raise_errors(reader.faults, source)
@@ -68,8 +70,28 @@ def ctl_document(
 ) -> tuple[dict[str, Any], str, tuple[Fault, ...]]:
     """As `document`, for the command line: reads `path`, or else the first default file that exists."""
     environment = dict(os.environ) if environment is None else environment
-    named = next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
-    return document(path or named or _default_path(), environment)
+    return document(ctl_path(path, environment), environment)
+
+
+def ctl_path(path: str | None, environment: Mapping[str, str] = os.environ) -> str | None:
+    """The command line's configuration file: `path`, else that of a variable, else the first default that exists."""
+    return path or next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None) or _default_path()
+
+
+def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
+    """Has root become the user who controls the files that an agent, or else the command line, uses. Raises ConfigError.
+
+    The owner of the data directory comes first: the agent runs as that user, and uses all of them, whoever owns them.
+    """
+    if not privileges.is_root():
+        return
+    sections = (*table.STORES, "ctl", "restapi", *(("postgresql", "log", "pgctl") if agent else ()))
+    paths = [privileges.existing(path) for name in sections for path in table.named_files(text.get(name))]
+    data_dir = Reader(text).text("postgresql.data_dir")
+    if data_dir and any(map(privileges.controllers, paths)):
+        with suppress(ConfigError):
+            privileges.act_for(privileges.existing(data_dir))
+    privileges.act_for(*paths)
 
 
 def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str, Any], str, tuple[Fault, ...]]:
@@ -143,6 +165,7 @@ def _default_path() -> str | None:
 
 def _from_path(path: str, faults: list[Fault]) -> dict[str, Any]:
     """Reads a file, or merges a directory's .yml and .yaml files; later names win."""
+    privileges.act_for(path)
     if not os.path.isdir(path):
         return _from_file(path, faults)
     try:
@@ -152,6 +175,7 @@ def _from_path(path: str, faults: list[Fault]) -> dict[str, Any]:
         raise ConfigError(f"cannot read {error.filename}", detail=error.strerror or "") from error
     if not files:
         raise ConfigError(f"no .yml or .yaml file in {path}")
+    privileges.act_for(*files)
     first, *others = (_from_file(name, faults) for name in files)
     for later in others:
         first = layers.lay_over(first, later)

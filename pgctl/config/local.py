@@ -23,7 +23,9 @@ def read(path: str | None, environment: Mapping[str, str]) -> Configuration:
         raise ConfigError(
             "there is no configuration", hint="Name a file, or set PGCTL_SCOPE, PGCTL_NAME and the other variables."
         )
-    reader = Reader(load.with_platform_settings(document, environment, agent=True), list(faults))
+    document = load.with_platform_settings(document, environment, agent=True)
+    load.act_for_files(document, agent=True)
+    reader = Reader(document, list(faults))
     home = os.path.expanduser("~")
     configuration = build.configuration(
         reader, source=source, run_dir=lambda named, data_dir: run_dir(named, data_dir, environment), home=home

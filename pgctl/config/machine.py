@@ -6,6 +6,9 @@ import shutil
 import socket
 from pathlib import Path
 
+from pgctl.config import privileges
+from pgctl.errors import ConfigError
+
 
 def versioned_directories() -> dict[str, int]:
     """The directories where distributions install each major version of PostgreSQL, newest first."""
@@ -37,9 +40,10 @@ class ThisMachine:
     def other_server(self, directory: str, port: int, data_dir: str) -> str:
         """The data directory of another running server that owns this port's socket; empty if there is none."""
         try:
-            with open(f"{directory}/.s.PGSQL.{port}.lock", encoding="utf-8", errors="replace") as lock:
+            path = f"{directory}/.s.PGSQL.{port}.lock"
+            with privileges.acting_for(path), open(path, encoding="utf-8", errors="replace") as lock:
                 process, theirs, *_ = lock.read().split("\n")
-        except (OSError, ValueError):
+        except (OSError, ValueError, ConfigError):
             return ""
         same = os.path.realpath(theirs) == os.path.realpath(data_dir)
         return theirs if not same and os.path.exists(f"/proc/{process.lstrip('-')}") else ""

@@ -8,11 +8,11 @@ import socket
 import subprocess
 import tempfile
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
-from pgctl.config import machine
-from pgctl.errors import PgctlError
+from pgctl.config import machine, privileges
+from pgctl.errors import PgctlError, explained
 from pgctl.model.values.managed_parameters import COMMAND_LINE
 from pgctl.setup.facts import DEBIAN, DebianServer, Host
 from pgctl.setup.layout import Layout
@@ -41,7 +41,7 @@ def read(layout: Layout) -> Host:
         tuple(machine.versioned_directories()) or tuple(filter(None, (os.path.dirname(shutil.which("postgres") or ""),))),
         tuple(map(_debian_server, sorted(Path(DEBIAN).glob("*/*/postgresql.conf")))),
         (*programs, *units),
-        os.geteuid() == 0,
+        privileges.invoker() == 0,
         etcd_room=_room(layout.etcd_data) if empty(f"{layout.etcd_data}/member/wal") else None,
     )
 
@@ -59,7 +59,8 @@ def _addresses() -> tuple[str, ...]:
 
 
 def _debian_server(path: Path) -> DebianServer:
-    text = path.read_text(encoding="utf-8", errors="replace")
+    with explained(f"cannot read {path}"):
+        text = path.read_text(encoding="utf-8", errors="replace")
 
     def setting(name: str) -> str:
         found = re.findall(rf"(?m)^\s*{name}\s*=?\s*'?([^'#\s]+)", text)
@@ -70,7 +71,9 @@ def _debian_server(path: Path) -> DebianServer:
     data = Path(setting("data_directory") or f"/var/lib/postgresql/{name}")
     words = [line.split("#")[0].strip() for line in (text_of(str(path.with_name("start.conf"))) or "").splitlines()]
     starts = next(filter(None, words), "auto") == "auto"
-    return DebianServer(name, int(port) if port.isdigit() else 5432, _used(data), starts, str(data))
+    with privileges.as_root():  # only lists names; a server of another user must not look empty
+        used = _used(data)
+    return DebianServer(name, int(port) if port.isdigit() else 5432, used, starts, str(data))
 
 
 def _used(data: Path) -> bool:
@@ -85,7 +88,8 @@ def parameters_of(server: DebianServer, owner: str) -> dict[str, str]:
 
     Raises PgctlError.
     """
-    rows = run(psql(server, owner, "-At", "-F", "=", "-c", "select name, setting from pg_settings"))
+    with privileges.as_root():  # for runuser
+        rows = run(psql(server, owner, "-At", "-F", "=", "-c", "select name, setting from pg_settings"))
     values = dict(line.split("=", 1) for line in rows.splitlines() if "=" in line)
     return {
         each.name: values[each.name] for each in COMMAND_LINE if values.get(each.name, "off") not in (each.default, "off")
@@ -114,14 +118,15 @@ class Worker:
     """Carries out steps. The files that it writes belong to the owner in `layout`."""
 
     def __init__(self, layout: Layout) -> None:
-        self._owner = layout.owner if os.geteuid() == 0 else ""
+        self._owner = layout.owner
         self._directory = layout.directory
 
     def run(self, steps: Sequence[Step]) -> None:
         """Runs the steps in order. Raises PgctlError for the first that fails; earlier steps are not undone."""
         try:
-            Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
-            self._give(self._directory)
+            with privileges.as_root():
+                Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
+                self._give(self._directory)
             for step in steps:
                 if isinstance(step, File):
                     self._write(step)
@@ -133,7 +138,7 @@ class Worker:
     def _write(self, file: File) -> None:
         """Replaces the file atomically, so that a power failure leaves the old or the new text.
 
-        The directory's owner could put a link there to make root write elsewhere. So the new file is created exclusively.
+        The new file is created exclusively, so that no link in its place is followed.
         """
         if file.keep and os.path.exists(file.path):
             return
@@ -153,13 +158,14 @@ class Worker:
             return
         with tempfile.TemporaryDirectory(prefix="pgctl-") as private:
             new = {name: f"{private}/{os.path.basename(name)}" for name in command.makes}
-            printed = run([new.get(word, word) for word in command.words])
+            with privileges.as_root() if command.root else nullcontext():
+                printed = run([new.get(word, word) for word in command.words])
             for name, made in new.items():
                 text = printed if name == command.output else Path(made).read_text(encoding="utf-8")
                 self._write(File(name, text, 0o600 if name.endswith(".key") else 0o644))
 
     def _give(self, file: str | int) -> None:
-        if self._owner:
+        if os.geteuid() == 0:
             os.chown(file, *pwd.getpwnam(self._owner)[2:4])
 
 

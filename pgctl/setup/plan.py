@@ -7,7 +7,7 @@ from pgctl.setup import authority, configuration
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
 from pgctl.setup.layout import Layout
-from pgctl.setup.steps import Command, File, Step, psql
+from pgctl.setup.steps import Command, File, Step, psql, systemctl
 from pgctl.units import show_bytes
 
 _PACKAGES = {
@@ -18,16 +18,16 @@ _PACKAGES = {
     "pgctl-agent": "Copy the unit files of pgctl to /usr/local/lib/systemd/system: docs/install.md says how.",
 }
 """The hint for each missing program."""
-START_ETCD = Command(("systemctl", "enable", "--now", "pgctl-etcd"))
-STOP_ETCD = Command(("systemctl", "stop", "pgctl-etcd"))
-START_AGENT = Command(("systemctl", "enable", "--now", "pgctl-agent"))
+START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
+STOP_ETCD = systemctl("stop", "pgctl-etcd")
+START_AGENT = systemctl("enable", "--now", "pgctl-agent")
 _ETCD = "/usr/local/bin/etcd"
 """This path comes before Debian's etcd in the search path."""
 _ROOM_FOR_ETCD = 200 * 1024**2
 """Bytes. etcd allocates 128 MB for its log at once."""
 _SUPERUSER_OF_ADOPTED = "pgctl"
 _ONCE = "force-new-cluster: true\n"
-READ_UNITS = Command(("systemctl", "daemon-reload"))
+READ_UNITS = systemctl("daemon-reload")
 
 
 def check(host: Host, *, etcd: bool = True) -> None:
@@ -66,7 +66,7 @@ def hold_back(host: Host, port: int, data_dir: str) -> tuple[Step, ...]:
             )
         if server.starts:
             room = [Command(("mv", "--no-target-directory", data_dir, f"{data_dir}.debian"))] if own else []
-            steps += [Command(("systemctl", "stop", server.unit)), *room, _not_by_itself(server)]
+            steps += [systemctl("stop", server.unit), *room, _not_by_itself(server)]
     return tuple(steps)
 
 
@@ -108,7 +108,7 @@ def adopt(server: DebianServer, text: str, layout: Layout) -> tuple[Step, ...]:
     quiet = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic;\n"
     return (
         File(sql, f"{quiet}set password_encryption = 'scram-sha-256';\n{statements}"),
-        Command(psql(server, layout.owner, "-v", "ON_ERROR_STOP=1", "-f", sql)),
+        Command(psql(server, layout.owner, "-v", "ON_ERROR_STOP=1", "-f", sql), root=True),
         Command(("rm", sql)),
         _not_by_itself(server),
     )
@@ -116,8 +116,8 @@ def adopt(server: DebianServer, text: str, layout: Layout) -> tuple[Step, ...]:
 
 def prepare_etcd(host: Host) -> tuple[Step, ...]:
     """Stops the empty etcd of the distribution, and has systemd find the program that was named."""
-    link = Command(("ln", "-sfn", host.etcd, _ETCD))
-    stop = Command(("systemctl", "disable", "--now", "etcd"))
+    link = Command(("ln", "-sfn", host.etcd, _ETCD), root=True)
+    stop = systemctl("disable", "--now", "etcd")
     return (*((stop,) if host.spare_etcd else ()), *((link,) if host.etcd not in ("", _ETCD) else ()))
 
 
@@ -130,10 +130,10 @@ def reset_votes(text: str, etcd: str, own: str, layout: Layout) -> tuple[Step, .
     etcd = etcd.replace(_ONCE, "")  # an earlier run was interrupted
     return (
         File(layout.etcd, f"{etcd}{_ONCE}"),
-        Command(("systemctl", "restart", "pgctl-etcd")),
+        systemctl("restart", "pgctl-etcd"),
         File(layout.etcd, etcd),
         File(layout.configuration, configuration.with_store_hosts(text, (own,))),
-        Command(("systemctl", "try-reload-or-restart", "pgctl-agent")),
+        systemctl("try-reload-or-restart", "pgctl-agent"),
     )
 
 

@@ -21,15 +21,21 @@ class File(NamedTuple):
 class Command(NamedTuple):
     """A command to run. `makes` are the files that it writes; if all of them exist, it is skipped.
 
-    `words` names those files literally. `output` is the one among them that receives the command's standard output.
+    `words` names those files literally. `output` is the one among them that receives the command's standard output. Only
+    a command with `root` runs as root, and all others as the cluster's owner, who can change the files that they use.
     """
 
     words: tuple[str, ...]
     makes: tuple[str, ...] = ()
     output: str = ""
+    root: bool = False
 
 
 Step = File | Command
+
+
+def systemctl(*words: str) -> Command:
+    return Command(("systemctl", *words), root=True)
 
 
 def psql(server: DebianServer, owner: str, *words: str) -> tuple[str, ...]:

@@ -64,8 +64,9 @@ RESTRICTED = (
     ),
     Restricted(
         ("os.environ", "os.environb", "os.getenv", "os.putenv", "os.unsetenv"),
-        ("config/load.py", "dcs/kubernetes/exec_plugin.py"),
-        "the environment is read in one place; the program of a kubeconfig gets all of it, but for what is pgctl's",
+        ("config/load.py", "config/privileges.py", "dcs/kubernetes/exec_plugin.py"),
+        "the environment is read in one place, and changes with the user; the program of a kubeconfig gets all of it, but "
+        "for what is pgctl's",
     ),
     Restricted(
         ("random", "os.urandom"),

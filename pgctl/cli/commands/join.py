@@ -37,6 +37,7 @@ def join(
     HOST is one of its members. `pgctl setup` prints the whole command line there, and `pgctl token new` prints another one.
     If a run is interrupted, the next one continues it.
     """
+    hosts.act_as_owner()
     shown, here, layout = next_host.read_token(token), hosts.read_host(context, etcd), hosts.LAYOUT
     chosen = hosts.member_name(name, here)
     if not dry_run:

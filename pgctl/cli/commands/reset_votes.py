@@ -30,6 +30,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     The store keeps what this host has of it: the cluster's settings, members and history. Choose the host whose server has
     the newest data. The other hosts join again.
     """
+    hosts.act_as_owner()
     layout = hosts.LAYOUT
     text = hosts.own_file("make a new one")
     if text is None or not configuration.has_vote(text, layout) or host.empty(f"{layout.etcd_data}/member"):

@@ -57,6 +57,7 @@ def setup(
     It gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the next
     hosts. If a run is interrupted, the next one continues it.
     """
+    hosts.act_as_owner()
     here = hosts.read_host(context, etcd)
     if not dry_run:
         plan.check(here, etcd=False)
@@ -81,6 +82,7 @@ def setup(
     plan.check(here, etcd=member.store is None)
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
     host.Worker(hosts.LAYOUT).run(steps)
+    hosts.act_as_owner(keep_root=False)
     hosts.use_file_of_agent(context)
     hosts.wait_until_up(context, member.name)
     cluster = context.read_cluster(journal=False)
@@ -109,7 +111,7 @@ def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) 
     `name` has passed `authority.name_fault`. Raises SqlError.
     """
     password = ""
-    with session.Session(*leader, session.login(context, None, None, None)) as opened:
+    with session.Session(*leader, session.Login(*context.configuration().superuser, "postgres")) as opened:
         quoted = sql_names.quoted(name)
         if not opened.run(_ROLE.format(name=name)).rows:
             password = secrets.token_urlsafe(18)

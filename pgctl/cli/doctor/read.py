@@ -146,6 +146,7 @@ def read(context: CommandContext, name: str | None) -> Reading:
     Raises NoSuchCluster. Raises ConfigError unless the cause is a fault in an agent's configuration, which the checks
     report.
     """
+    context.options = context.options._replace(config_file=load.ctl_path(context.options.config_file))  # HOME may change
     host = read_host(context.options.config_file)
     try:
         scope = context.scope(name)
@@ -184,6 +185,7 @@ def read_host(path: str | None) -> Host | None:
     document, source, known = load.ctl_document(path)
     if not isinstance(document.get("postgresql"), dict):
         return None
+    load.act_for_files(document, agent=True)
     reader = Reader(document)
     machine = ThisMachine() if _owns(reader.text("postgresql.data_dir")) else _SeenByAnother()
     faults = check.faults(document, known, machine=machine, listen_ports=False)

@@ -7,6 +7,7 @@ from contextlib import suppress
 import click
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
+from pgctl.config import privileges
 from pgctl.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
 from pgctl.model import addresses
 from pgctl.model.member import State
@@ -30,6 +31,11 @@ etcd = click.option(
 )
 yes = click.option("--yes", is_flag=True, help="Ask nothing.")
 dry_run = click.option("--dry-run", is_flag=True, help="Change nothing: print each file and command.")
+
+
+def act_as_owner(*, keep_root: bool = True) -> None:
+    """Has root become the owner of this host's files. With `keep_root` the steps that need root can still run."""
+    privileges.act_as(LAYOUT.owner, LAYOUT.directory, keep_root=keep_root)
 
 
 def read_host(context: CommandContext, etcd: str | None = None) -> Host:
@@ -97,6 +103,7 @@ def wait_until_up(context: CommandContext, name: str) -> None:
 def new_token(context: CommandContext) -> str:
     """Creates a token, and returns the command by which another host joins. Raises ConfigError if hosts cannot join so."""
     own = context.configuration()
+    privileges.act_for(LAYOUT.authority_key, LAYOUT.configuration)
     certificate = host.text_of(own.ctl.cacert) if own.ctl.cacert else None
     if certificate is None or host.text_of(LAYOUT.authority_key) is None:
         if configuration.has_vote(host.text_of(LAYOUT.configuration) or "", LAYOUT):

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from pgctl.config import variables
+from pgctl.config import privileges, variables
 from pgctl.dcs.kubernetes import kubeconfig
 from pgctl.dcs.kubernetes.kubeconfig import Entry
 from pgctl.errors import ConfigError, StoreUnreachable
@@ -23,6 +23,8 @@ from pgctl.units import Seconds, Wall
 
 _GROUP = "client.authentication.k8s.io/"
 _VERSIONS = (f"{_GROUP}v1", f"{_GROUP}v1beta1")
+_HARMLESS = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ")
+"""The variables of root that another user's plugin gets."""
 _MODES = ("Never", "IfAvailable", "Always")
 
 
@@ -43,8 +45,8 @@ class ExecPlugin:
 
     @property
     def interactive(self) -> bool:
-        """Whether the plugin may ask questions at the terminal."""
-        return self.mode != "Never" and sys.stdin is not None and sys.stdin.isatty()
+        """Whether the plugin may ask questions at the terminal. Another user's program could type commands into root's."""
+        return self.mode != "Never" and not privileges.dropped() and sys.stdin is not None and sys.stdin.isatty()
 
 
 class PluginCredential(NamedTuple):
@@ -68,11 +70,15 @@ def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None
             detail=f"command={command or 'none'} apiVersion={version or 'none'} interactiveMode={mode}",
             hint=f"apiVersion must be {' or '.join(_VERSIONS)}: a newer version of your cloud's tool writes it.",
         )
+    words = (kubeconfig.beside(user.path, command) if "/" in command else command, *map(str, section.get("args") or ()))
+    environment = {str(each.get("name")): str(each.get("value")) for each in section.get("env") or ()}
+    program = shutil.which(words[0], path=environment.get("PATH")) or (words[0] if "/" in words[0] else "")
+    privileges.act_for(*filter(None, (program, *filter(os.path.isfile, words[1:]))))
     return ExecPlugin(
-        (kubeconfig.beside(user.path, command) if "/" in command else command, *map(str, section.get("args") or ())),
+        words,
         version,
         mode,
-        {str(each.get("name")): str(each.get("value")) for each in section.get("env") or ()},
+        environment,
         cluster if section.get("provideClusterInfo") else None,
         str(section.get("installHint") or ""),
     )
@@ -86,6 +92,8 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
     spec = {"interactive": interactive, **({"cluster": plugin.cluster} if plugin.cluster else {})}
     info = json.dumps({"apiVersion": plugin.version, "kind": "ExecCredential", "spec": spec})
     inherited = {name: value for name, value in os.environ.items() if not variables.recognised(name)}
+    if privileges.dropped():
+        inherited = {name: value for name, value in inherited.items() if name in _HARMLESS}
     try:
         ended = subprocess.run(
             plugin.command,
@@ -94,6 +102,7 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
             stdout=subprocess.PIPE,
             stderr=None if interactive else subprocess.PIPE,
             timeout=max(0.0, timeout),
+            start_new_session=privileges.dropped(),
             check=False,
         )
     except subprocess.TimeoutExpired as error:

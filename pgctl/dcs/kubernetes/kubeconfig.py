@@ -9,7 +9,7 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from pgctl.config import text_files, yaml_text
+from pgctl.config import privileges, text_files, yaml_text
 from pgctl.errors import ConfigError
 
 Section = Mapping[str, Any]
@@ -41,6 +41,7 @@ def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
             detail=f"this is not a pod with a service account, and there is no {' nor '.join(paths)}",
             hint="In a pod, let its service account's token be mounted; elsewhere set KUBECONFIG.",
         )
+    privileges.act_for(*existing)
     entries = dict[tuple[str, str], Entry]()
     for path in existing:
         document = _mapping(_yaml(path), path)
@@ -75,6 +76,7 @@ def beside(path: str, name: str) -> str:
 
 def text_of(path: str) -> str:
     """A file's text. Raises ConfigError."""
+    privileges.act_for(path)
     try:
         with open(path, "rb") as file:
             return text_files.decode(file.read())

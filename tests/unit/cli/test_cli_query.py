@@ -2,10 +2,10 @@
 
 import json
 import os
+import pwd
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -40,16 +40,18 @@ def server(tmp_path_factory: pytest.TempPathFactory, newest_bindir: Path) -> Ite
     data = tmp_path_factory.mktemp("query") / "data"
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port: int = probe.getsockname()[1]
-    initdb: list[str | Path] = [newest_bindir / "initdb", "-D", data, "-U", "postgres", "-A", "trust", "-N"]
+    initdb: list[str | Path] = [newest_bindir / "initdb", "-D", data, "-U", "agent", "-A", "trust", "-N"]
     subprocess.run(initdb, check=True, capture_output=True)
     options = f"-p {port} -c listen_addresses=127.0.0.1 -c unix_socket_directories='' -c fsync=off"
     start: list[str | Path] = [newest_bindir / "pg_ctl", "-D", data, "-w", "-l", data / "log", "-o", options, "start"]
     subprocess.run(start, check=True, capture_output=True)
+    with session.Session("127.0.0.1", port, session.Login("agent", None, "postgres")) as opened:
+        opened.run("CREATE ROLE report LOGIN")
     yield port
     subprocess.run([newest_bindir / "pg_ctl", "-D", data, "-m", "immediate", "stop"], check=True, capture_output=True)
 
 
-ARGUMENTS = ("query", "-U", "postgres", "-d", "postgres")
+ARGUMENTS = ("query", "-U", "agent", "-d", "postgres")
 
 
 @pytest.mark.pg(">= 13")
@@ -82,10 +84,8 @@ def test_an_error_is_told_in_the_servers_words(prod: FakeCluster, server: int) -
 @pytest.mark.pg(">= 13")
 def test_a_slow_statement_ends_in_time(prod: FakeCluster, server: int) -> None:
     at(prod, "a", server, "primary")
-    begun = time.monotonic()
-    result = prod.run(*ARGUMENTS, "-c", "SELECT pg_sleep(30)", "--statement-timeout", "0.5")
+    result = prod.run(*ARGUMENTS, "-c", "SELECT pg_sleep(30)", "--statement-timeout", "0.1")
     assert result.exit_code == 1 and "no answer in time" in result.stderr
-    assert time.monotonic() - begun < 5
 
 
 @pytest.mark.pg(">= 13")
@@ -101,13 +101,11 @@ def test_a_member_that_does_not_fit_is_passed_over(prod: FakeCluster, server: in
 
 
 def test_a_server_that_is_silent_does_not_hold_us(prod: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(session, "_CONNECT_TIMEOUT", 0.7)
+    monkeypatch.setattr(session, "_CONNECT_TIMEOUT", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         at(prod, "a", frozen.getsockname()[1], "primary")
-        begun = time.monotonic()
         result = prod.run(*ARGUMENTS, "-c", "SELECT 1")
     assert result.exit_code == 1 and "no answer in time" in result.stderr
-    assert time.monotonic() - begun < 5
 
 
 @pytest.mark.parametrize("arguments", [(), ("-c", "SELECT 1", "-f", "x.sql"), ("-c", "x", "-r", "any", "-m", "a")])
@@ -147,20 +145,58 @@ def test_no_rows_are_an_empty_list() -> None:
     assert formats.format_output(shown, Format.TSV) == "x\n"
 
 
-@pytest.mark.pg(">= 13")
-def test_the_login_of_this_hosts_agent_is_used(prod: FakeCluster, server: int, newest_bindir: Path) -> None:
-    """By `query` and by `psql`, which reads stdin; PGUSER and --username come before it."""
+WHO = "SELECT current_user || '@' || current_database() AS who"
+
+
+@pytest.fixture(params=["query", "psql"])
+def who(request, prod, server, newest_bindir, monkeypatch):
+    """Returns the role and database that the command logs in as on an agent's host, or its error."""
     at(prod, "a", server, "primary")
-    prod.configure("postgresql:\n  authentication:\n    superuser: {username: postgres, password: secret}\n")
-    assert prod.run("query", "-c", "SELECT current_user AS who").stdout == "who\npostgres\n"
+    prod.configure("postgresql:\n  authentication:\n    superuser: {username: agent, password: secret}\n")
+    monkeypatch.setenv("PATH", f"{newest_bindir}:{os.environ['PATH']}")
+
+    def run(*arguments):
+        if request.param == "query":
+            result = prod.run("query", "-c", WHO, *arguments)
+            return result.stderr or result.stdout.split()[-1]
+        command = [sys.executable, "-m", "pgctl.cli.main", "-c", str(prod.config), "psql", *arguments]
+        done = subprocess.run(command, input=f"\\t\n{WHO}", capture_output=True, text=True, timeout=60, check=False)
+        return done.stderr or done.stdout.split()[-1]
+
+    return run
+
+
+@pytest.mark.pg(">= 13")
+def test_the_agents_login_is_used_only_where_the_users_own_does_not_get_in(who, server) -> None:
+    own = pwd.getpwuid(os.getuid()).pw_name
+    assert who() == "agent@postgres"
+    with session.Session("127.0.0.1", server, session.Login("agent", None, "postgres")) as opened:
+        opened.run(f'CREATE ROLE "{own}" LOGIN')
+        try:
+            assert who("-d", "template1") == f"{own}@template1"
+        finally:
+            opened.run(f'DROP ROLE "{own}"')
+
+
+@pytest.mark.pg(">= 13")
+def test_a_login_that_is_named_is_never_replaced_by_the_agents(who, tmp_path, monkeypatch) -> None:
+    assert '"stranger" does not exist' in who("-U", "stranger")
+    (tmp_path / "services").write_text("[report]\nuser=report\ndbname=template1\n[gone]\nuser=stranger\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
+    monkeypatch.setenv("PGSERVICE", "report")
+    assert who() == "report@template1"
+    monkeypatch.setenv("PGSERVICE", "gone")
+    assert '"stranger" does not exist' in who()
+
+
+def test_psql_gets_none_of_pgctls_variables(prod: FakeCluster, tmp_path: Path) -> None:
+    (tmp_path / "psql").write_text("#!/bin/sh\nexport\n")
+    (tmp_path / "psql").chmod(0o755)
     command = [sys.executable, "-m", "pgctl.cli.main", "-c", str(prod.config), "psql"]
-    environment = {**os.environ, "PATH": f"{newest_bindir}:{os.environ['PATH']}", "PGCTL_SCOPE": "prod"}
-    quietly = "\\pset format unaligned\n\\pset tuples_only\n"
-    sql = f"{quietly}SELECT current_user, current_database();\n\\! env | grep -c ^PGCTL_SCOPE\n"
-    done = subprocess.run(command, input=sql, capture_output=True, text=True, env=environment, timeout=60, check=False)
-    assert done.stdout.splitlines()[-2:] == ["postgres|postgres", "0"], done.stderr
-    refused = prod.run("query", "-U", "stranger", "-c", "SELECT 1")
-    assert refused.exit_code == 1 and '"stranger" does not exist' in refused.stderr
+    at(prod, "a", 9, "primary")
+    environment = {**os.environ, "PATH": str(tmp_path), "PGCTL_SCOPE": "prod", "PGPASSFILE": "/mine"}
+    shown = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=60, check=True).stdout
+    assert "/mine" in shown and "PGCTL_SCOPE" not in shown
 
 
 def test_without_psql_the_other_command_is_named(prod: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

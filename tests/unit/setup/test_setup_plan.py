@@ -83,7 +83,7 @@ def test_an_empty_server_of_the_distribution_is_held_back_and_one_that_is_used_i
     empty = DebianServer("15/main", 5432, used=False, starts=True)
     stop, file = plan.hold_back(HOST._replace(servers=(empty,)), 5432, DATA)
     assert isinstance(file, File) and file.path == "/etc/postgresql/15/main/start.conf" and "\ndisabled\n" in file.text
-    assert stop == Command(("systemctl", "stop", "postgresql@15-main.service"))
+    assert stop == Command(("systemctl", "stop", "postgresql@15-main.service"), root=True)
     assert plan.hold_back(HOST._replace(servers=(empty,)), 5433, DATA) == ()
     assert plan.hold_back(HOST._replace(servers=(empty._replace(starts=False),)), 5432, DATA) == ()
     with pytest.raises(ConfigError, match="15/main has port 5432, and databases of its own"):
@@ -165,3 +165,18 @@ def test_another_etcd_is_found_before_that_of_the_distribution():
     (link,) = plan.prepare_etcd(HOST._replace(etcd="/opt/etcd/etcd"))
     assert link.words == ("ln", "-sfn", "/opt/etcd/etcd", "/usr/local/bin/etcd")
     assert plan.prepare_etcd(HOST._replace(etcd="/usr/local/bin/etcd")) == ()
+
+
+def test_root_runs_only_what_needs_it():
+    empty = DebianServer("15/main", 5432, used=False, starts=True, data_dir=DATA)
+    here = HOST._replace(servers=(empty,), spare_etcd=True, etcd="/opt/etcd/etcd")
+    adopted = plan.adopted(MEMBER, empty, "", {})
+    found = (
+        *plan.first_host(MEMBER, here, LAYOUT, text()),
+        *plan.first_host(adopted, here, LAYOUT, text(adopted)),
+        *plan.reset_votes(text(), "", "192.0.2.1:2379", LAYOUT),
+        plan.STOP_ETCD,
+    )
+    commands = [step for step in found if isinstance(step, Command)]
+    assert {step.words[0] for step in commands if step.root} == {"systemctl", "ln", "runuser"}
+    assert {step.words[0] for step in commands if not step.root} == {"openssl", "sh", "mv", "rm"}

@@ -26,7 +26,7 @@ _STANDBYS = ("replica", "standby", "standby-leader")
 @click.option("-f", "--file", metavar="FILE", help="A file with the SQL to run.  [-: stdin]")
 @options.output_format("tsv", name="")
 @click.option("--delimiter", default="\t", help="Between the columns of tsv.  [default: tab]")
-@click.option("-U", "--username", metavar="NAME", help="The database user.  [default: this host's agent's, or as psql]")
+@click.option("-U", "--username", metavar="NAME", help="The database user.  [default: as psql, else the agent's]")
 @click.option("--password", "ask_password", is_flag=True, help="Ask for the password.")
 @click.option("-d", "--dbname", metavar="NAME", help="The database.  [default: as psql]")
 @options.role_or_member
@@ -56,8 +56,8 @@ def query(
     """Run SQL on a member.
 
     The SQL runs on the leader, unless --role or --member is given. If several members have the role, the first that answers
-    is used. On a member's host the agent's login is used, if its configuration is readable. --username, PG* variables and
-    the password file work as with psql. Only the last statement's result is shown.
+    is used. --username, PG* variables, the password file and the service file work as with psql. If they name no user and
+    do not get in, the login of this host's agent is used. Only the last statement's result is shown.
     """
     if (command is None) == (file is None):
         raise UsageError("give either --command or --file")

@@ -19,6 +19,7 @@ from pgctl.cli.upgrade import hosts as host_checks
 from pgctl.cli.upgrade import way_back as ways_back
 from pgctl.cli.upgrade.checks import Obstacle
 from pgctl.cli.upgrade.reading import Reading
+from pgctl.config import privileges
 from pgctl.errors import ExitCode, RequestRefused, UsageError
 from pgctl.model.cluster import Cluster
 from pgctl.model.orders.forecast import Forecast
@@ -83,6 +84,7 @@ def upgrade(
         raise UsageError("--sql belongs to --check --to")
     if in_place and to is None and not (back or finish):
         raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
+    privileges.keep_login()
     found, look_only = context.read_cluster(cluster), check or dry_run
     if back:
         return _back(context, found, look_only, force)
