@@ -6,7 +6,8 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,8 +18,9 @@ from pgctl.cli.commands.look import list as list_command
 from pgctl.cli.context import CommandContext
 from pgctl.cli.demo import files, plan, supervisor
 from pgctl.cli.demo.plan import KINDS, SUPERUSER, Plan
-from pgctl.config import load
-from pgctl.errors import ExitCode, PgctlError, ServerError, UsageError
+from pgctl.clock import SystemClock
+from pgctl.config import load, privileges
+from pgctl.errors import ExitCode, PgctlError, ServerError, UsageError, explained
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 
@@ -96,6 +98,8 @@ def start(wanted: Demo, nodes: int | None, dcs: str | None, *, detach: bool, fre
         if not detach:
             _watch(found, wanted, "Ctrl-C leaves the demo running.")
         return ExitCode.DONE
+    if found:
+        supervisor.stop_orphans(found, SystemClock())
     made = plan.refresh(found) if found else plan.new(wanted.directory, nodes or 3, dcs or "sqlite")
     click.echo(f"{'Continuing' if found else 'Building'} {len(made.nodes)} members in {made.directory}")
     files.write_all(made)
@@ -187,27 +191,40 @@ def what_to_try(made: Plan) -> list[str]:
 
 
 def stop(wanted: Demo) -> ExitCode:
-    """Stops the demo of this directory; its data stays."""
-    if running := files.supervisor(wanted.directory):
-        click.echo("Stopping, the standbys first")
-        with suppress(ProcessLookupError):
-            os.kill(running, signal.SIGTERM)
-        files.wait_for_end(wanted.directory)
-    if found := files.read_plan(wanted.directory):
-        files.remove_user_file(found, wanted.user_file)
-    status(wanted)
-    return ExitCode.DONE
+    """Stops the demo of this directory; its data stays. Returns 1 if it still runs."""
+    with _in_directory(wanted):
+        if running := files.supervisor(wanted.directory):
+            click.echo("Stopping, the standbys first")
+            with suppress(ProcessLookupError):
+                os.kill(running, signal.SIGTERM)
+            files.wait_for_end(wanted.directory)
+        if found := files.read_plan(wanted.directory):
+            supervisor.stop_orphans(found, SystemClock())
+    if found and wanted.user_file:
+        with privileges.acting_for(privileges.existing(wanted.user_file)):
+            files.remove_user_file(found, wanted.user_file)
+    return ExitCode.FAILED if status(wanted) is ExitCode.DONE else ExitCode.DONE
 
 
 def status(wanted: Demo) -> ExitCode:
     """Prints whether the demo runs. Returns 1 if it does not."""
-    running = files.supervisor(wanted.directory)
-    if files.read_plan(wanted.directory) is None:
+    with _in_directory(wanted):
+        running = files.supervisor(wanted.directory) or files.recorded_processes(wanted.directory)
+        found = files.read_plan(wanted.directory)
+    if found is None:
         click.echo(f"There is no demo in {wanted.directory}.")
     else:
         state = "runs" if running else f"is stopped; `{wanted.command}` continues it"
         click.echo(f"The demo {state}. Data, logs and configuration are in {wanted.directory}.")
     return ExitCode.DONE if running else ExitCode.FAILED
+
+
+@contextmanager
+def _in_directory(wanted: Demo) -> Iterator[None]:
+    """Root acts as the demo's owner, who decides which processes its files name."""
+    place = privileges.existing(wanted.directory)
+    with explained(f"cannot control the demo in {wanted.directory}"), privileges.acting_for(place):
+        yield
 
 
 def _remove(made: Plan) -> None:

@@ -13,7 +13,7 @@ import yaml
 
 from pgctl.cli.demo import plan as plans
 from pgctl.cli.demo.plan import Plan
-from pgctl.errors import ConfigError, explained
+from pgctl.errors import ConfigError, ServerError, explained
 
 _OWNER_MARK = "# of the demo in "
 
@@ -35,7 +35,7 @@ def write_all(plan: Plan) -> None:
         for part in ("dcs", *(node.name for node in plan.nodes)):
             os.makedirs(plan.path(part), mode=0o700, exist_ok=True)
         os.chmod(plan.directory, 0o700)
-        _write(plan.path("demo.json"), json.dumps(asdict(plan), indent=1) + "\n")
+        _write(plan.path("demo.json"), json.dumps({"version": plans.VERSION, **asdict(plan)}, indent=1) + "\n")
         for node in plan.nodes:
             _write(plan.agent_file(node), _yaml(plans.agent_document(plan, node)))
         _write(plan.ctl_file, _yaml(plans.ctl_document(plan)))
@@ -81,13 +81,35 @@ def take_lock(plan: Plan) -> IO[str] | None:
 
 
 def supervisor(directory: str) -> int:
-    """Returns the process id of this demo's supervisor, or 0 if none runs."""
-    with suppress(FileNotFoundError, ValueError), open(Path(directory, "demo.lock"), encoding="utf-8") as file:
+    """Returns the process id of this demo's supervisor, or 0 if none runs. Raises ServerError if it cannot be told."""
+    with suppress(FileNotFoundError), open(Path(directory, "demo.lock"), encoding="utf-8") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
-            return int(file.read())
+            text = file.read()
+            if pid := int(text) if text.isdecimal() else recorded_processes(directory).get("supervisor"):
+                return pid
+            raise ServerError(f"the demo in {directory} is starting or stopping", hint="Try again.") from None
     return 0
+
+
+def recorded_processes(directory: str) -> dict[str, int]:
+    """Returns name → id of the running processes of a demo that an earlier release started.
+
+    That release lists them with their start times in `processes.json`, and its agents outlive their supervisor.
+    """
+    with suppress(OSError, ValueError, TypeError, AttributeError):
+        recorded = json.loads(Path(directory, "processes.json").read_text(encoding="utf-8"))
+        return {name: int(pid) for name, (pid, started) in recorded.items() if _started(int(pid)) == started}
+    return {}
+
+
+def _started(pid: int) -> int:
+    """Returns when a process started, in clock ticks since boot, or -1 if it has ended. Source: proc(5)."""
+    with suppress(OSError):
+        fields = Path(f"/proc/{pid}/stat").read_text(encoding="latin-1").rpartition(")")[2].split()
+        return -1 if fields[0] in "ZX" else int(fields[19])
+    return -1
 
 
 def wait_for_end(directory: str) -> None:

@@ -13,6 +13,8 @@ from pgctl.model.settings import NEW_CLUSTER
 MARK = "# written by pgctl demo"
 """First line of every file that the demo writes, and may therefore write again."""
 
+VERSION = 1
+"""Of `demo.json`. A file without a version has the same fields."""
 SCOPE = "demo"
 SUPERUSER = "postgres"
 KINDS: Mapping[str, tuple[str, int]] = {"etcd3": ("etcd", 2), "etcd": ("etcd", 2), "consul": ("consul", 4)}
@@ -135,6 +137,9 @@ def refresh(plan: Plan) -> Plan:
 def from_document(document: Any, directory: str) -> Plan:
     """The plan in `document`, moved to `directory`. Raises ConfigError when it is not one."""
     try:
+        document = {**document}
+        if document.pop("version", VERSION) != VERSION:
+            raise KeyError("version")
         nodes, server = tuple(Node(**node) for node in document["nodes"]), document["server"]
         server = server and StoreServer(**{**server, "ports": tuple(server["ports"])})
         return Plan(**{**document, "directory": directory, "nodes": nodes, "server": server})

@@ -6,15 +6,19 @@ It logs to stdout.
 """
 
 import ctypes
+import os
 import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from pgctl.cli.demo import files
 from pgctl.cli.demo.plan import Plan
+from pgctl.clock import Clock
+from pgctl.units import Seconds
 
 _STOP_TIME = 40.0
 """Seconds after which a process is killed. An agent needs them to stop its server after a checkpoint."""
@@ -50,20 +54,43 @@ def _start(command: list[str], log_file: str) -> Child:
 
 
 def stop(plan: Plan, children: Mapping[str, Child]) -> None:
-    """Stops the standbys first, so that none is promoted when the leader stops, and the store last."""
-    members = {node.name for node in plan.nodes}
-    order = sorted(children, key=lambda name: (name not in members, not plan.is_standby(name)))
-    for name in order:
+    """Stops the children, and kills those that do not end in time."""
+    for name in _stop_order(plan, children):
         children[name].terminate()
         children[name].send_signal(signal.SIGCONT)
         try:
             children[name].wait(_STOP_TIME)
         except subprocess.TimeoutExpired:
             children[name].kill()
+    _stop_servers(plan)
+
+
+def stop_orphans(plan: Plan, clock: Clock) -> None:
+    """As `stop`, for the processes that the supervisor of an earlier release has left. Raises OSError."""
+    orphans = files.recorded_processes(plan.directory)
+    for name in _stop_order(plan, orphans):
+        for numbers in ((signal.SIGTERM, signal.SIGCONT), (signal.SIGKILL,)):
+            deadline = clock.now() + _STOP_TIME
+            for number in numbers if name in files.recorded_processes(plan.directory) else ():
+                with suppress(ProcessLookupError):
+                    os.kill(orphans[name], number)
+            while name in files.recorded_processes(plan.directory) and clock.now() < deadline:
+                clock.sleep(Seconds(0.05))
+    if orphans:
+        _stop_servers(plan)
+
+
+def _stop_order(plan: Plan, names: Iterable[str]) -> list[str]:
+    """The standbys come first, so that none is promoted when the leader stops, and the DCS last."""
+    members = {node.name for node in plan.nodes}
+    return sorted(names, key=lambda name: (name not in members, not plan.is_standby(name)))
+
+
+def _stop_servers(plan: Plan) -> None:
     for node in plan.nodes:  # an agent that was killed has left its server
         if Path(plan.data_dir(node), "postmaster.pid").exists():
             command = [f"{plan.bin_dir}/pg_ctl", "stop", "-m", "immediate", "-D", plan.data_dir(node)]
-            subprocess.run(command, check=False, timeout=_STOP_TIME)
+            subprocess.run(command, capture_output=True, input=b"", start_new_session=True, check=False, timeout=_STOP_TIME)
 
 
 def _wait_for_owner(ended: threading.Event) -> None:
