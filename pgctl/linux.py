@@ -9,6 +9,7 @@ import os
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 """The same on every architecture but Alpha and MIPS: asm-generic/unistd.h."""
 _MFD_CLOEXEC = 1
+_PR_SET_DUMPABLE = 4
 
 
 def pidfd_open(pid: int) -> int:
@@ -31,6 +32,11 @@ def memfd_create(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
+
+
+def allow_own_user() -> None:
+    """Lets processes of the same user open /proc/PID/fd again, which a change of user forbids. Raises OSError."""
+    _call("prctl", _PR_SET_DUMPABLE, 1, 0, 0, 0)
 
 
 def _call(function: str, *arguments: int | bytes) -> int:

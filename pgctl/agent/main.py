@@ -13,7 +13,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 
-from pgctl import __version__
+from pgctl import __version__, linux
 from pgctl.agent.system import init, logs, memory
 from pgctl.agent.wiring import Agent, store_section
 from pgctl.clock import SystemClock
@@ -120,7 +120,7 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
     document, _, known = load.document(path, environment)
     faults: list[Fault] = []
     try:  # first, because root may become the agent's user here
-        faults.extend(_faults_on_trial(local.read(path, environment), environment))
+        faults.extend(_faults_on_trial(_read(path, environment), environment))
     except PgctlError as error:
         print(f"warning: the server's parameters are not checked: {error.message}", file=sys.stderr)
     faults[:0] = check.faults(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports)
@@ -128,6 +128,17 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
         word = "error" if fault.error else "warning"
         print(f"{word}: {fault.place}: {fault.message}{'. ' + fault.hint if fault.hint else ''}", file=sys.stderr)
     return ExitCode.FAILED if any(fault.error for fault in faults) else ExitCode.DONE
+
+
+def _read(path: str | None, environment: Mapping[str, str]) -> Configuration:
+    """Reads the configuration. Root becomes the user who controls it, or the server's binary. Raises ConfigError."""
+    configuration = local.read(path, environment)
+    postgres = configuration.postgres
+    if program := machine.ThisMachine().program(postgres.bin_names.get("postgres", "postgres"), postgres.bin_dir):
+        privileges.act_for(program)
+    if privileges.dropped():
+        linux.allow_own_user()  # PostgreSQL's binaries read files from this process's memory
+    return configuration
 
 
 def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Fault]:
@@ -152,11 +163,8 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
         yield Fault(section.kind, f"cannot be read now: {error}", error=False)
     except ConfigError as error:
         yield Fault(section.kind, f"cannot be used: {error}")
-    postgres = configuration.postgres
-    if program := machine.ThisMachine().program(postgres.bin_names.get("postgres", "postgres"), postgres.bin_dir):
-        privileges.act_for(program)
     dynamic = configuration.bootstrap.dcs.get("postgresql") if configuration.bootstrap else None
-    server = Server(postgres, "", SystemClock(), name="", environment=environment)
+    server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
     for each in server.rejected_parameters(dynamic if isinstance(dynamic, Mapping) else {}, with_own=True):
         yield Fault("postgresql.parameters", f"PostgreSQL cannot take {each}", error=False)
 
@@ -164,7 +172,7 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
 def run(path: str | None, environment: Mapping[str, str]) -> int:
     """Runs the agent until it ends. Raises PgctlError if it cannot start."""
     memory.use_one_arena()
-    configuration = local.read(path, environment)
+    configuration = _read(path, environment)
     logs.set_up(configuration.log)
     log.info(
         "pgctl-agent %s  member=%s cluster=%s configuration=%s",

@@ -16,6 +16,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
+from pgctl import linux
 from pgctl.errors import ConfigError, PgctlError, explained
 
 ANYBODY = -1
@@ -247,7 +248,7 @@ def _lend_login(uid: int) -> dict[str, str]:
     for name, default in LIBPQ_FILES.items():
         path = os.environ.get(name) or os.path.expanduser(default)
         if os.path.isfile(path) and not controllers(path):
-            copy = os.memfd_create(name)
+            copy = linux.memfd_create(name)
             with open(path, "rb") as file:
                 os.write(copy, file.read())
             os.fchmod(copy, 0o600)

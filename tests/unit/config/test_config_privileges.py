@@ -140,6 +140,14 @@ postgresql: {{listen: '127.0.0.1:5432', data_dir: {place}/data, bin_dir: {place}
 
 
 @needs_root
+def test_validation_as_another_user_still_asks_the_server(place, newest_bindir):
+    text = f"""{AGENT}sqlite: {{path: {place}/store.db}}
+postgresql: {{listen: '127.0.0.1:5432', data_dir: {place}/data, bin_dir: {newest_bindir}, parameters: {{work_mem: x}}}}"""
+    done = python("-m", "pgctl.agent.main", "--validate-config", "-i", write(place / "pgctl.yaml", text, USER))
+    assert "PostgreSQL cannot take" in done.stderr and "work_mem" in done.stderr, done.stderr
+
+
+@needs_root
 def test_a_checkout_that_only_root_can_reach_uses_the_sqlite_file_of_another_user(place):
     """As after `make demo` below /root: the modules of the DCS are imported after root has become that user."""
     shutil.copytree(Path(privileges.__file__).parents[1], place / "private/checkout/pgctl")
