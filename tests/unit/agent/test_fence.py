@@ -90,21 +90,27 @@ class FencedServer:
 
     def mark(self) -> tuple[int, int, int]:
         with open(self.run / "fence", "rb") as file:
-            return fence_record.read_mark(file.fileno())
+            marks = []  # one that is being written reads as process 0, and a signal to that would reach this group
+            assert eventually(lambda: marks.append(fence_record.read_mark(file.fileno())) or marks[-1][1])
+            return marks[-1]
 
     def fence_pid(self) -> int:
         return self.mark()[1]
 
+    def fence_state(self) -> str:
+        """S while it waits for its next check, T when it is stopped."""
+        return Path(f"/proc/{self.fence_pid()}/stat").read_text().rpartition(") ")[2][0]
+
     def look(self) -> None:
-        """Returns after the fence has made a whole check. It writes its mark when it begins one."""
-        for _ in range(2):
+        """Returns after the fence has made a whole check. Each check reads the record, writes the mark, and acts."""
+        for _ in range(3):
             last = self.mark()
             assert eventually(lambda last=last: os.kill(last[1], signal.SIGCONT) or self.mark() != last)
 
     def freeze(self) -> None:
         """Stops the fence process."""
         os.kill(self.fence_pid(), signal.SIGSTOP)
-        assert eventually(lambda: ") T " in Path(f"/proc/{self.fence_pid()}/stat").read_text())
+        assert eventually(lambda: self.fence_state() == "T")
 
     def last_seen(self, seconds: float) -> None:
         """Writes the mark as the fence would have left it so long ago."""
@@ -206,7 +212,7 @@ def test_one_that_rests_looks_as_soon_as_it_is_armed(fenced: FencedServer) -> No
     command = [sys.executable, "-c", code, fence_process.__file__, fenced.run, fenced.data]
     fenced.started.append(subprocess.Popen(command, stdout=subprocess.PIPE))
     assert fenced.started[-1].stdout.read() == b"."
-    fenced.look()
+    assert eventually(lambda: fenced.fence_state() == "S")
     fence.arm(soon(LONG), LONG)
     assert server.wait(PATIENCE) == 0 and fenced.got == "2 "
 
