@@ -59,7 +59,7 @@ class Connection(BaseHTTPRequestHandler):
         self.since = handler.clock.now()
         """When the connection was accepted, or last got a reply."""
         self.changing = False
-        """A complete request to change something waits for its reply."""
+        """A complete request to change something waits for its reply, and so does not give way to another connection."""
         self.steps = self._run()
         self.wait = Wait(Instant(0))
         self._local = local
@@ -160,7 +160,7 @@ class Connection(BaseHTTPRequestHandler):
         refusal = yield from self._handler.refusal(request, requester)
         if refusal is None and request.changes:
             request = replace(request, body=(yield from self._body(_LARGE if request.is_anonymous else schema.BODY_LIMIT)))
-            self.changing = True
+            self.changing = not request.is_anonymous  # else anybody could fill all places with such requests
         self.close_connection |= self._unread
         return refusal or (yield from self._handler.answer(request, requester))
 

@@ -1006,6 +1006,15 @@ def test_a_client_that_waits_for_a_command_does_not_give_way(site: Site, monkeyp
         assert reply(waiting)[0] == 202
 
 
+def test_commands_without_an_account_keep_no_health_check_out(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (16, 4096))
+    with ExitStack() as stack:
+        for _ in range(5):
+            stack.enter_context(site.connect()).sendall(post("/join", b'{"secret": "x"}'))
+            site.order()
+        assert status(site.send(CLOSE)) == 200
+
+
 def test_a_request_without_an_account_takes_no_turn_of_the_large_bodies(site: Site) -> None:
     """The ping of a leader with many slots needs one."""
     assert status(site.send(b"POST /join HTTP/1.1\r\nContent-Length: 16385\r\n\r\n")) == 413
