@@ -81,7 +81,7 @@ def _newer_etcd(directory: Path) -> Iterator[Server]:
 
 @contextmanager
 def _consul(directory: Path) -> Iterator[Server]:
-    with services_consul.consul(directory) as server:
+    with services_consul.deployed(directory) as server:
         yield server
 
 

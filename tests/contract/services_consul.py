@@ -1,4 +1,4 @@
-"""Consul for the contract tests: one server with a configuration of its own, its state on disk."""
+"""Consul for the contract tests: servers and client agents, each with a configuration of its own and its state on disk."""
 
 import contextlib
 import json
@@ -118,7 +118,55 @@ class Consul:
         self._token = token
 
 
+class ClientAgent(Consul):
+    """A client agent with one server behind it, as Consul is deployed. Both are frozen, killed and started together."""
+
+    def __init__(self, directory: Path, server: Consul, settings: Mapping[str, object]) -> None:
+        super().__init__(directory, name="client", settings={**settings, **_client_of(server)})
+        self._server = server
+
+    def start(self) -> None:
+        self._server.start()
+        super().start()
+
+    def signal(self, number: signal.Signals) -> None:
+        super().signal(number)
+        self._server.signal(number)
+
+    def kill(self) -> None:
+        super().kill()
+        self._server.kill()
+
+    def healthy(self) -> bool:
+        """Whether it writes, and the catalog has its node, which a session with checks needs."""
+        with contextlib.suppress(OSError):
+            return super().healthy() and bool(self.ask("GET", f"/v1/health/node/{self.name}", timeout=1))
+        return False
+
+
+def _client_of(server: Consul) -> Mapping[str, object]:
+    return {"server": False, "bootstrap_expect": 0, "retry_join": [f"127.0.0.1:{server.gossip}"], "retry_interval": "200ms"}
+
+
 @contextlib.contextmanager
+def _running(one: Consul) -> Iterator[Consul]:
+    try:
+        one.start()
+        wait_for(one.healthy, within=60, what=f"{one.url} to be healthy")
+        yield one
+    finally:
+        one.kill()
+
+
+def deployed(
+    directory: Path, *, least_ttl: str = "100ms", settings: Mapping[str, object] | None = None, token: str = ""
+) -> contextlib.AbstractContextManager[Consul]:
+    """A running client agent and its server; `settings` are for both. The agent rewords the server's errors."""
+    agent = ClientAgent(directory, Consul(directory, least_ttl=least_ttl, settings=settings), settings or {})
+    agent.as_whom(token)
+    return _running(agent)
+
+
 def consul(
     directory: Path,
     *,
@@ -126,19 +174,14 @@ def consul(
     settings: Mapping[str, object] | None = None,
     token: str = "",
     secure: int = -1,
-) -> Iterator[Consul]:
-    """A running Consul, able to write at the start. `least_ttl` is far below Consul's own: tests are in a hurry.
+) -> contextlib.AbstractContextManager[Consul]:
+    """A running server without a client agent, able to write at the start.
 
-    `secure`: a port on which it speaks TLS, by what `settings` say.
+    `least_ttl` is far below Consul's own: tests are in a hurry. `secure`: a port with TLS, by what `settings` say.
     """
     server = Consul(directory, least_ttl=least_ttl, settings=settings, secure=secure)
     server.as_whom(token)
-    try:
-        server.start()
-        wait_for(server.healthy, within=30, what=f"{server.url} to be healthy")
-        yield server
-    finally:
-        server.kill()
+    return _running(server)
 
 
 @contextlib.contextmanager
@@ -158,17 +201,9 @@ def ensemble(directory: Path, nodes: int) -> Iterator[Sequence[Consul]]:
             server.kill()
 
 
-@contextlib.contextmanager
-def client_agent(directory: Path, servers: Sequence[Consul]) -> Iterator[Consul]:
+def client_agent(directory: Path, servers: Sequence[Consul]) -> contextlib.AbstractContextManager[Consul]:
     """The agent that people run beside each program, of a name that is used once."""
-    joining = {"server": False, "bootstrap_expect": 0, "retry_join": [f"127.0.0.1:{servers[0].gossip}"]}
-    agent = Consul(directory, name=f"beside-{uuid.uuid4().hex[:8]}", settings=joining)
-    try:
-        agent.start()
-        wait_for(agent.healthy, within=30, what=f"{agent.url} to be healthy")
-        yield agent
-    finally:
-        agent.kill()
+    return _running(Consul(directory, name=f"beside-{uuid.uuid4().hex[:8]}", settings=_client_of(servers[0])))
 
 
 @contextlib.contextmanager

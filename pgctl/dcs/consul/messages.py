@@ -22,6 +22,8 @@ Listing = tuple[object, object]
 """What python-consul returns for a read: Consul's index, and the entries or None."""
 
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_FORWARDED = re.compile(r"^(?:rpc error making call: )+")
+"""Each agent that forwards a request, such as a client agent to a server, puts this before the server's error."""
 _DENIED = ("permission denied", "missing node registration")
 _REFUSED = (*_DENIED, "acl not found", "unknown token", "rpc rate limit exceeded")
 _NOT_BEGUN = ("no cluster leader", "failed to get conn", "no known consul servers")
@@ -95,7 +97,12 @@ def failure_reasons(body: str) -> tuple[str, ...]:
     """Why a transaction was rolled back, from the body of its status 409. Raises ValueError."""
     if not (errors := rows(fields(json.loads(body)).get("Errors"))):
         raise ValueError("no reason given")
-    return tuple(str(error.get("What", "")) for error in errors)
+    return tuple(_original(str(error.get("What", ""))) for error in errors)
+
+
+def _original(text: str) -> str:
+    """An error as the server worded it, however many agents forwarded it."""
+    return _FORWARDED.sub("", text.strip())
 
 
 def lock_failed(reasons: Iterable[str]) -> bool:
@@ -105,7 +112,7 @@ def lock_failed(reasons: Iterable[str]) -> bool:
 
 def outcome(status: int, text: str) -> RequestOutcome:
     """Classifies an error answer other than a rollback. The text takes precedence over the status."""
-    lowered = text.lower()
+    lowered = _original(text).lower()
     if lowered.startswith("invalid session ttl"):
         return RequestOutcome.TTL_REFUSED
     if lowered.startswith("invalid session") or lowered.startswith("session id") and "not found" in lowered:
@@ -119,7 +126,7 @@ def outcome(status: int, text: str) -> RequestOutcome:
 
 def refusal(status: int, text: str) -> NotSent | NoReply | Refusal:
     """The exception for an error answer other than a rollback."""
-    text = text.strip() or f"status {status}"
+    text = _original(text) or f"status {status}"
     hint = "Give consul.token a policy that allows it." if "denied" in text.lower() or "acl" in text.lower() else ""
     return client_errors.error_for("Consul", text, outcome(status, text), hint)
 
