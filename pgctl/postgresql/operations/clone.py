@@ -7,6 +7,7 @@ Source: PostgreSQL 15, pg_basebackup.
 
 import logging
 import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -143,13 +144,14 @@ def _base_backup(instance: Instance, section: object, source: Upstream, in_haste
         physical_slots.create_on_upstream(instance, source, instance.after(_SLOT_LIMIT))
     if source.slot:
         extra.append(f"--slot={source.slot}")
-    mapped = any(argument.startswith("--tablespace-mapping") for argument in extra)
-    spaces = [] if mapped else _tablespaces(instance, source)
+    mapped, extra = tablespace_mappings(extra)
+    places = _tablespaces(instance, source, mapped)
+    spaces = list(places.values())
     role = _replication_role(instance, source)
     target = conninfo.text(conninfo.upstream_keywords(source, role, instance.options.krbsrvname, major))
     with files.writing(instance.data_dir):
         staged = staging.prepare(instance.data_dir, spaces, major)
-    extra += [f"--tablespace-mapping={_escaped(space)}={_escaped(space / staged.name)}" for space in spaces]
+    extra += [f"--tablespace-mapping={_escaped(old)}={_escaped(new / staged.name)}" for old, new in places.items()]
     command = [instance.program("pg_basebackup"), f"--pgdata={staged}", f"--dbname={target}", "-X", "stream"]
     try:
         with login.files_for([(source.host, source.port)], role) as environment:
@@ -176,15 +178,33 @@ def _replication_role(instance: Instance, source: Upstream) -> Credentials:
     return connection.accepted(instance, source, instance.section.replication, deadline)
 
 
-def _tablespaces(instance: Instance, source: Upstream) -> list[Path]:
-    """The locations of the source's tablespaces, which the copy uses too; empty if the query fails."""
+def _tablespaces(instance: Instance, source: Upstream, mapped: dict[Path, Path]) -> dict[Path, Path]:
+    """The location of each tablespace on the source → its location here. Only the `mapped` ones if the query fails."""
     sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
     try:
         rows = connection.ask(instance, source, sql, None, instance.after(_SLOT_LIMIT))
     except ServerError as error:
         log.info("the tablespaces of %s are not known: %s", source.name, error)
-        return []
-    return [Path(str(row[0])) for row in rows if str(row[0]).startswith("/")]
+        return mapped
+    locations = (Path(str(row[0])) for row in rows if str(row[0]).startswith("/"))
+    return {location: mapped.get(location, location) for location in locations}
+
+
+def tablespace_mappings(arguments: list[str]) -> tuple[dict[Path, Path], list[str]]:
+    """The operator's mappings of tablespaces, and the other arguments.
+
+    A mapped tablespace is staged like any other, or an interrupted clone would leave files that nothing marks as ours. A
+    malformed mapping stays among the arguments, for pg_basebackup to explain.
+    """
+    mapped, others = {}, []
+    for argument in arguments:
+        name, *paths = (part.replace("\\=", "=") for part in re.split(r"(?<!\\)=", argument))
+        if name == "--tablespace-mapping" and len(paths) == 2 and all(map(os.path.isabs, paths)):
+            old, new = (Path(os.path.normpath(path)) for path in paths)
+            mapped[old] = new
+        else:
+            others.append(argument)
+    return mapped, others
 
 
 def _escaped(path: Path) -> str:

@@ -23,6 +23,7 @@ NAME = ".pgctl-clone"
 
 def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
     """The directory to copy to, which does not exist yet. Raises ServerError, and OSError."""
+    discard(data_dir, tablespaces)  # first: what `finish` has moved into a tablespace is known by the staged links
     for space in tablespaces:
         found = sorted(space.glob(f"PG_{major}_*"))
         if found:
@@ -33,7 +34,6 @@ def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
             )
     if not data_dir.exists():
         data_dir.mkdir(mode=0o700, parents=True)
-    discard(data_dir, tablespaces)
     staged = Path(tempfile.mkdtemp(prefix=f"{NAME}-", dir=data_dir))
     staged.rmdir()  # pg_basebackup makes it with the mode that the source's has
     return staged

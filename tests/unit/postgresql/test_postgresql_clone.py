@@ -31,6 +31,12 @@ def test_basebackup_options(own: object, major: int, accepted: list[str], left_o
     assert clone.basebackup_arguments(own, major) == (accepted, left_out)
 
 
+def test_mappings_of_tablespaces_are_read_as_pg_basebackup_does() -> None:
+    others = ["--max-rate=1M", "--tablespace-mapping=/a", "--tablespace-mapping=a=/b", "--tablespace-mapping=/a=/b=/c"]
+    found = clone.tablespace_mappings([r"--tablespace-mapping=/a\=b/=/c/../d", *others])
+    assert found == ({Path("/a=b"): Path("/d")}, others)
+
+
 def test_a_replica_methods_command(instance: Instance) -> None:
     own = {"command": "/bin/restore 'a b'", "no_leader": 1, "keep_data": True, "threads": 4}
     assert clone.custom_command(instance, "mine", own, "host=x") == [
