@@ -20,6 +20,8 @@ _ORDER = (
 """Patroni writes keywords in the same order, so equal settings give equal strings."""
 _NEEDS = {"sslcrldir": version.SSLCRLDIR, "sslnegotiation": version.SSLNEGOTIATION}
 _SECRETS = frozenset({"password", "sslpassword"})
+_NEXT_HOST_AFTER = 5
+"""Seconds after which the next host of a list is tried. For a host without power the kernel would wait two minutes."""
 
 
 def text(keywords: Mapping[str, object]) -> str:
@@ -58,6 +60,8 @@ def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
         "application_name": instance.name,
         "krbsrvname": instance.options.krbsrvname,
     }
+    if target_session(upstream):  # a WAL receiver ignores connect_timeout; this one also ends a connection attempt
+        keywords["tcp_user_timeout"] = _NEXT_HOST_AFTER * 1000
     return text(keywords | target_session(upstream))
 
 
@@ -81,6 +85,7 @@ def upstream_keywords(upstream: Upstream, role: Credentials, krbsrvname: str, ma
     keywords: dict[str, object] = {**options, "user": role.username, "host": upstream.host}
     keywords |= {"service": _SERVICE} if service_text(role) else {}
     keywords |= {"port": upstream.port, "krbsrvname": krbsrvname, **target_session(upstream)}
+    keywords |= {"connect_timeout": _NEXT_HOST_AFTER} if target_session(upstream) else {}
     return {name: str(value) for name, value in keywords.items() if value not in (None, "")}
 
 

@@ -198,8 +198,24 @@ def _open(
         if "replication" not in keywords
         else "-c datestyle=iso -c client_encoding=UTF8",
     }
-    until = Instant(min(deadline, instance.clock.now() + _CONNECT))
-    return _log_in(instance, role, keywords_with_role, until)
+    return _first_host(instance, role, keywords_with_role, deadline)
+
+
+def _first_host(instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant) -> "Connection":
+    """Logs in to the first host of a list that accepts it. Each host gets its share of the time that is left.
+
+    An asynchronous libpq has no timeout, and would wait for an unreachable host without ever trying the next one.
+    """
+    hosts = keywords["host"].split(",")
+    failures: list[ServerError] = []
+    for tried, host in enumerate(hosts):
+        now = instance.clock.now()
+        until = Instant(now + min(_CONNECT, (deadline - now) / (len(hosts) - tried)))
+        try:
+            return _log_in(instance, role, {**keywords, "host": host}, until)
+        except ServerError as error:
+            failures.append(error)
+    raise next((error for error in failures if isinstance(error, SessionRefused)), failures[-1])
 
 
 def _log_in(instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant) -> "Connection":
