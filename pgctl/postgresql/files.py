@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from pgctl import linux
+from pgctl import file_versions, linux
 from pgctl.errors import ServerError, explained
 from pgctl.model.server import DiskRoom
 from pgctl.units import Wall
@@ -37,6 +37,13 @@ def read_text(path: Path) -> str | None:
     with explained(f'could not read "{path}"'), suppress(FileNotFoundError):
         return path.read_text("utf-8", "surrogateescape")
     return None
+
+
+def read_own(path: Path, newest: int = 1) -> str | None:
+    """As `read_text`, for a file in a format of pgctl's own. Raises ServerError also for a version after `newest`."""
+    text = read_text(path)
+    file_versions.check_text(path, text or "", newest)
+    return text
 
 
 def write_if_changed(path: Path, text: str, mode: int | None = None) -> bool:

@@ -21,6 +21,7 @@ import select
 import sys
 import threading
 
+from pgctl import file_versions
 from pgctl.agent.fencing import process, signals
 from pgctl.agent.fencing import record as fence_record
 from pgctl.agent.fencing.record import LOCK, RECORD, SIZE, FenceRecord
@@ -54,6 +55,7 @@ class Fence:
             if self._file < 0:
                 self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
                 os.posix_fallocate(self._file, 0, SIZE)
+            file_versions.check_record(path, os.pread(self._file, SIZE, 0), fence_record.MAGIC)
             self._record = fence_record.read_record(self._file, self._boot) or FenceRecord()
             self._record.armed = self._record.armed and not self._outlived(self._record)
             self._record.agent_pid = os.getpid()

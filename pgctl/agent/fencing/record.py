@@ -20,7 +20,7 @@ MARK_AT, SIZE = 512, 1024
 
 _STUCK, _STUCK_AT_REST = 5 * SECOND, 25 * SECOND
 """A fence that is silent for this long is stuck, armed and disarmed. Each is over twice its longest wait (`guard`)."""
-_MAGIC = b"pgfence1"
+MAGIC = b"pgfence1"
 _RECORD = struct.Struct("<8s16sQ?qqqqQ")
 _MARK = struct.Struct("<8sqQI")
 
@@ -45,13 +45,13 @@ class FenceRecord:
 
     def pack(self, boot: bytes) -> bytes:
         lease, agent = (self.armed, self.deadline, self.margin), (self.alive, self.agent_pid, self.agent_started)
-        return sealed(_RECORD.pack(_MAGIC, boot, self.sequence, *lease, *agent))
+        return sealed(_RECORD.pack(MAGIC, boot, self.sequence, *lease, *agent))
 
 
 def read_record(file: int, boot: bytes) -> FenceRecord | None:
     """The record in an open file; None when it is torn, blank, or of another boot."""
     record = disk_record.read(file, _RECORD.size)
-    return FenceRecord(*_RECORD.unpack(record)[2:]) if record.startswith(_MAGIC + boot) else None
+    return FenceRecord(*_RECORD.unpack(record)[2:]) if record.startswith(MAGIC + boot) else None
 
 
 def agent_lives(record: FenceRecord) -> bool:
@@ -69,7 +69,7 @@ def answers_for(record: FenceRecord, server: int) -> bool:
 
 def write_mark(file: int, now: int, data_dir: str) -> None:
     """Writes the fence's sign of life beside the record."""
-    os.pwrite(file, sealed(_MARK.pack(_MAGIC, now, os.getpid(), checksum(data_dir))), MARK_AT)
+    os.pwrite(file, sealed(_MARK.pack(MAGIC, now, os.getpid(), checksum(data_dir))), MARK_AT)
 
 
 def read_mark(file: int) -> tuple[int, int, int]:

@@ -20,6 +20,7 @@ import struct
 import threading
 from collections.abc import Callable
 
+from pgctl import file_versions
 from pgctl.agent.shared import disk_record
 from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
 from pgctl.agent.shared.lease import SharedLease
@@ -40,9 +41,13 @@ class PromiseFile:
         self._boot = boot_id()
 
     def load(self) -> Promise | None:
-        """The promise of a previous agent since this boot, long expired if it made none. None if that is unknown."""
+        """The promise of a previous agent since this boot, long expired if it made none. None if that is unknown.
+
+        Raises ServerError if a later release wrote it.
+        """
         with open(self._path, "a+b") as file:
             os.posix_fallocate(file.fileno(), 0, SIZE)
+            file_versions.check_record(self._path, os.pread(file.fileno(), SIZE, 0), _MAGIC)
             record = disk_record.read(file.fileno(), _RECORD.size)
         if not record.startswith(_MAGIC + self._boot):
             return None

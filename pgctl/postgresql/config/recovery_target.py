@@ -4,11 +4,11 @@ While it exists, a standby is configured without any source of WAL. So it stays 
 server, the agent or the host. A promotion removes the file.
 """
 
-import json
 from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
 
+from pgctl import file_versions
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 
@@ -24,7 +24,7 @@ ALONE = {
 
 def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
     """Writes the mark, with the settings by which the server reaches the moment. Raises ServerError."""
-    text = json.dumps({"to": to.isoformat(), "recovery": dict(recovery)})
+    text = file_versions.dumps({"to": to.isoformat(), "recovery": dict(recovery)})
     files.write(_mark(data_dir), text)
 
 
@@ -49,4 +49,4 @@ def _mark(data_dir: Path) -> Path:
 
 
 def _read(data_dir: Path) -> Mapping[str, object]:
-    return json_values.fields(json_values.load(files.read_text(_mark(data_dir)) or "{}"))
+    return json_values.fields(json_values.load(files.read_own(_mark(data_dir)) or "{}"))

@@ -36,7 +36,7 @@ def written_at(data_dir: Path) -> float | None:
     The time is kept in a separate file, because restoring a backup by hand changes the time of all files.
     """
     try:
-        text, record = files.read_text(data_dir / _NAME), files.read_text(data_dir / _TIME)
+        text, record = files.read_text(data_dir / _NAME), files.read_own(data_dir / _TIME)
     except ServerError:
         return None
     since, _, digest = (record or "").strip().partition(" ")

@@ -8,13 +8,13 @@ Files that may belong to another server are left alone. A tablespace's version d
 still have the recorded inode. WAL must have the recorded system identifier. No running server may link to either.
 """
 
-import json
 import logging
 import os
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl import file_versions
 from pgctl.errors import ServerError
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
@@ -48,7 +48,7 @@ def note(data_dir: Path) -> None:
         left = (each for each in before.tablespaces if each not in found.tablespaces and _is_there(*each))
         found = found._replace(tablespaces=(*found.tablespaces, *left))
         if found != before:
-            files.write(path, json.dumps({**found._asdict(), "tablespaces": dict(found.tablespaces)}), 0o600)
+            files.write(path, file_versions.dumps({**found._asdict(), "tablespaces": dict(found.tablespaces)}), 0o600)
     except (OSError, ServerError) as error:
         log.debug("could not record the locations of tablespaces and pg_wal: %s", error)
 
@@ -85,7 +85,7 @@ def _record(data_dir: Path) -> Path:
 
 
 def _read(path: Path) -> Places:
-    found = json_values.fields(json_values.load(files.read_text(path) or ""))
+    found = json_values.fields(json_values.load(files.read_own(path) or ""))
     pairs = json_values.fields(found.get("tablespaces")).items()
     own = tuple((path, inode) for path, inode in pairs if isinstance(inode, int))
     return Places(str(found.get("wal", "")), str(found.get("cluster", "")), own)

@@ -137,7 +137,7 @@ def _private_directory(instance: Instance) -> Path:
 
 
 def _remove_former(instance: Instance) -> None:
-    former = Path((files.read_text(files.unfinished(instance.data_dir)) or "").strip())
+    former = Path((files.read_own(files.unfinished(instance.data_dir)) or "").strip())
     if former.name.startswith(_PREFIX):
         shutil.rmtree(former, ignore_errors=True)
 

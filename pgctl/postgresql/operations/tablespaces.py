@@ -51,7 +51,7 @@ def take_back(data_dir: Path) -> bool:
 
 
 def _listed(data_dir: Path) -> list[Path]:
-    return [Path(path) for path in json.loads(files.read_text(data_dir / _LIST) or "[]")]
+    return [Path(path) for path in json.loads(files.read_own(data_dir / _LIST) or "[]")]
 
 
 def _linked(data_dir: Path) -> Iterator[tuple[Path, Path]]:

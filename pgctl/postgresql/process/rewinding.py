@@ -52,7 +52,7 @@ def _path(data_dir: Path) -> Path:
 
 def _marked(data_dir: Path) -> list[str]:
     """The marked pg_control, and the source's timeline; empty if no rewind was begun."""
-    return (files.read_text(_path(data_dir)) or "").split()
+    return (files.read_own(_path(data_dir)) or "").split()
 
 
 def _identity(data_dir: Path) -> str:

@@ -19,7 +19,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, start
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.upgrade import column_marks, definitions, place, publisher, sessions, subscriber, trial
-from pgctl.postgresql.upgrade.definitions import Definitions
+from pgctl.postgresql.upgrade.definitions import Definitions, Recorded
 from pgctl.postgresql.upgrade.in_place import DataUpgrade
 from pgctl.postgresql.upgrade.publisher import Published
 from pgctl.postgresql.upgrade.sessions import Open
@@ -55,22 +55,22 @@ def remember_beginning(instance: Instance, begins: Published, former: str) -> No
 
 def remember_definitions(instance: Instance, found: dict[str, Definitions]) -> None:
     """Writes down the definitions of the followed server, to find later changes. Raises ServerError."""
-    files.write(instance.data_dir / DEFINITIONS, json.dumps(found), 0o600)
+    files.write(instance.data_dir / DEFINITIONS, definitions.dumps(found), 0o600)
 
 
 def beginning(instance: Instance) -> Published:
     """Where the data here end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
-    text = files.read_text(instance.data_dir / place.BEGINNING)
+    text = files.read_own(instance.data_dir / place.BEGINNING)
     if text is None:
         raise ServerError("it is not known where the data here end")
     position, databases, _ = json.loads(text)
     return Published(Lsn(position), tuple(databases))
 
 
-def known_definitions(instance: Instance) -> dict[str, Definitions]:
-    """The definitions with which the new version here was made."""
-    found: dict[str, Definitions] = json.loads(files.read_text(instance.data_dir / DEFINITIONS) or "{}")
-    return found
+def known_definitions(instance: Instance) -> Recorded:
+    """The definitions with which the new version here was made. Raises ServerError."""
+    path = instance.data_dir / DEFINITIONS
+    return definitions.loads(path, files.read_text(path) or "{}")
 
 
 @contextmanager

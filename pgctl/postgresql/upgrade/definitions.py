@@ -5,12 +5,17 @@ what maintenance changes, such as statistics and file numbers, and what `carried
 owns it, such as a column for its table. Temporary objects are ignored. So are built-in objects, except those that can be
 granted or altered.
 
+Digests are kept in a file for as long as a rollback is possible, and pgctl may be updated meanwhile. So any change to what
+they cover needs a new `VERSION`, and the digests of earlier versions must remain computable.
+
 Source: PostgreSQL 17, 53 System Catalogs, and 9.27.5 Object Information and Addressing Functions.
 """
 
-from collections.abc import Iterable, Mapping
+import json
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
+from pgctl import file_versions
 from pgctl.errors import ServerError
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.upgrade.publisher import PUBLICATION
@@ -23,6 +28,17 @@ _FIRST_OF_USERS = 16384
 
 Definitions = Mapping[str, str]
 """Object, such as `table public.t`, → a digest of its whole definition."""
+
+VERSION = 2
+_COVERED_BY = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
+"""Version → the columns that its digests cover, although `without` names them."""
+
+
+class Recorded(NamedTuple):
+    """The definitions in a file, and the versions that their digests may have."""
+
+    databases: dict[str, Definitions]
+    versions: tuple[int, ...]
 
 
 class _Part(NamedTuple):
@@ -106,20 +122,19 @@ FROM (SELECT class, object, md5(string_agg(row, '' ORDER BY catalog, row)) AS di
 WHERE concat(o.schema, o.identity) !~ '^"?pg_(toast|temp)'"""
 
 
-def _select(part: _Part) -> str:
+def _select(part: _Part, version: int) -> str:
     owner = part.owner if "x." in part.owner else f"'{part.owner or part.catalog}'::regclass"
     key = part.key if "x." in part.key else f"x.{part.key}"
     where = f"{key}::bigint >= {_FIRST_OF_USERS}" + (f" OR {part.where}" if part.where else "")
-    left_out = "{" + ",".join(("oid", *part.without.split())) + "}"
+    left_out = "{" + ",".join(("oid", *sorted(set(part.without.split()) - _COVERED_BY[version]))) + "}"
     return (
         f"SELECT '{part.catalog}' AS catalog, ({owner})::oid AS class, ({key})::bigint::oid AS object, "
         f"md5((to_jsonb(x) - '{left_out}'::text[])::text) AS row FROM {part.catalog} x WHERE ({where}) AND {part.only}"
     )
 
 
-_DATABASE, _CLUSTER = (
-    _DIGESTS.format(parts=" UNION ALL ".join(map(_select, parts))) for parts in (_OF_DATABASE, _OF_CLUSTER)
-)
+def _query(parts: Iterable[_Part], version: int) -> str:
+    return _DIGESTS.format(parts=" UNION ALL ".join(_select(part, version) for part in parts))
 
 
 _STAMP = "SELECT " + ", ".join(
@@ -128,24 +143,37 @@ _STAMP = "SELECT " + ", ".join(
 )
 
 
-def of_database(conn: Connection, until: Instant) -> Definitions:
+def of_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
     """The definitions of a database. Raises ServerError."""
-    return dict(conn.rows(_DATABASE, None, until))
+    return dict(conn.rows(_query(_OF_DATABASE, version), None, until))
 
 
-def of_cluster(conn: Connection, until: Instant) -> Definitions:
+def of_cluster(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
     """The definitions of roles, databases and tablespaces. Raises ServerError."""
-    return dict(conn.rows(_CLUSTER, None, until))
+    return dict(conn.rows(_query(_OF_CLUSTER, version), None, until))
 
 
-def of_all(among: Iterable[tuple[str, Connection]], until: Instant) -> dict[str, Definitions]:
+def of_all(among: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
     """The definitions of each database, and under "" those of the whole cluster. Raises ServerError."""
     found: dict[str, Definitions] = {}
     for name, conn in among:
-        found[name] = of_database(conn, until)
+        found[name] = of_database(conn, until, version)
         if "" not in found:
-            found[""] = of_cluster(conn, until)
+            found[""] = of_cluster(conn, until, version)
     return found
+
+
+def dumps(databases: Mapping[str, Definitions]) -> str:
+    """The text of a file with these definitions."""
+    return file_versions.dumps(databases, VERSION)
+
+
+def loads(path: object, text: str) -> Recorded:
+    """The definitions in the text of a file. Raises ServerError if a later release wrote it."""
+    file_versions.check_text(path, text, VERSION)
+    databases: dict[str, Definitions] = json.loads(text)
+    named = tuple(version for version in _COVERED_BY if databases.pop(file_versions.key(version), None) is not None)
+    return Recorded(databases, named or (2, 1))  # both were written before the file named its version
 
 
 def stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
@@ -161,16 +189,27 @@ def changed(before: Definitions, now: Definitions) -> tuple[str, ...]:
     return tuple(sorted(name for name in before.keys() | now.keys() if before.get(name) != now.get(name)))
 
 
-def require_same(known: dict[str, Definitions], now: dict[str, Definitions], hint: str = ORDER_AGAIN) -> None:
-    """Raises ServerError with the objects whose definitions differ from the other version's."""
-    named = []
-    for database in sorted(known | now):
-        objects = changed(known.get(database, {}), now.get(database, {}))
-        named += [f"{each} in {database}" if database else each for each in objects]
-    if named:
-        more = f", and {len(named) - _NAMED} more" if len(named) > _NAMED else ""
-        raise ServerError(
-            "definitions have changed, and the other version does not have them",
-            detail=", ".join(named[:_NAMED]) + more,
-            hint=hint,
-        )
+def require_same(
+    known: Recorded, among: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = ORDER_AGAIN
+) -> None:
+    """Raises ServerError with the objects whose definitions in the databases of `among` differ from the recorded ones."""
+    differences = []
+    for version in known.versions:
+        differences.append(_differing(known.databases, of_all(among(), until, version)))
+        if not differences[-1]:
+            return
+    named = min(differences, key=len)  # by the wrong version every table and role differs
+    more = f", and {len(named) - _NAMED} more" if len(named) > _NAMED else ""
+    raise ServerError(
+        "definitions have changed, and the other version does not have them",
+        detail=", ".join(named[:_NAMED]) + more,
+        hint=hint,
+    )
+
+
+def _differing(known: dict[str, Definitions], now: dict[str, Definitions]) -> list[str]:
+    return [
+        f"{each} in {database}" if database else each
+        for database in sorted(known | now)
+        for each in changed(known.get(database, {}), now.get(database, {}))
+    ]

@@ -5,7 +5,6 @@ have stopped, it waits for the last change, and `carried` copies the rest. Only 
 compared again.
 """
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -113,9 +112,9 @@ class Handover:
 
     def _compare_definitions(self, until: Instant) -> None:
         (first, *_) = self.first.values()
-        known = json.loads(first.row("SELECT pg_read_file(%s)", [build.DEFINITIONS], until)[0])
+        known = definitions.loads(build.DEFINITIONS, first.row("SELECT pg_read_file(%s)", [build.DEFINITIONS], until)[0])
         hint = _TAKE_BACK if self.returns else definitions.ORDER_AGAIN
-        definitions.require_same(known, definitions.of_all(self.serving.items(), until), hint)
+        definitions.require_same(known, self.serving.items, until, hint)
 
     def _require_same_numbers(self, until: Instant) -> None:
         """Compares the numbers of rows in large tables."""

@@ -14,6 +14,7 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
+from pgctl import file_versions
 from pgctl.errors import NotBegun, ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.server import ControlData
@@ -34,8 +35,6 @@ _PRELOAD, _LOCKS = "shared_preload_libraries", "max_locks_per_transaction"
 """The present parameters that both versions need: pg_dump locks every table at once."""
 _PLAIN = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
 """For the old server while pg_upgrade reads it: nothing may delay it."""
-_LIKE = "like.json"
-"""A file in the upgrade's directory with what `upgrade` needs to know about the stopped server."""
 _RENEWED_WITHIN = 60.0
 _SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replication_slots WHERE slot_type = 'logical'"
 _DROP = "SELECT pg_drop_replication_slot(%s)"
@@ -96,7 +95,7 @@ class DataUpgrade:
         control = controldata.read(new)
         assert control is not None
         known = {"owner": owner, "locks": settings[_LOCKS]}
-        place.mark(instance.data_dir, _LIKE, json.dumps(known))
+        place.mark(instance.data_dir, place.LIKE, file_versions.dumps(known))
         place.mark(instance.data_dir, place.IDENTIFIER, control.system_identifier)
         return control.system_identifier
 
@@ -129,7 +128,7 @@ class DataUpgrade:
     def _run(self, until: Instant | None) -> Instance:
         """Runs pg_upgrade. Returns the instance with the new data in its final place."""
         instance, work = self.instance, place.work_of(self.instance.data_dir)
-        known = json.loads(files.read_text(work / _LIKE) or "{}")
+        known = json.loads(files.read_own(work / place.LIKE) or "{}")
         major = files.known_major(work / "data")
         old = instance.with_programs(programs.directory(instance))
         new = programs.with_major(instance, major).at(work / "data")

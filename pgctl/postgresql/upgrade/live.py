@@ -47,8 +47,8 @@ class LiveUpgrade:
     def follow(self, source: Upstream, until: Instant) -> None:
         """Subscribes the running new version to the serving server, and runs ANALYZE. Raises ServerError."""
         begins, here = build.beginning(self.instance), self._here(until)
-        serving = sessions.each(self._there(source, until), until)
-        definitions.require_same(build.known_definitions(self.instance), definitions.of_all(serving, until))
+        serving = partial(sessions.each, self._there(source, until), until)
+        definitions.require_same(build.known_definitions(self.instance), serving, until)
         subscriber.subscribe(here, partial(self._conninfo, source, until), begins, until)
         self._wait_for_workers(len(begins.databases), until)
         for name in begins.databases:

@@ -32,6 +32,8 @@ IDENTIFIER, BEGUN, _COMPLETE = "identifier", "begun", "complete"
 """
 COPY, _UNFINISHED = "copy", "unfinished"
 """The mark of a copy of the new version's server, which this member has not switched to yet."""
+LIKE = "like.json"
+"""A file in the upgrade's directory with what pg_upgrade needs to know about the stopped server."""
 BEGINNING = "pgctl.upgrade.json"
 """A file in data made by a live upgrade: where their subscriptions begin, and the previous system identifier."""
 
@@ -170,6 +172,8 @@ def settle(instance: Instance, *, keep_copy: bool = False) -> str:
     place, work = instance.data_dir.resolve(), work_of(instance.data_dir)
     if not work.is_dir() or (keep_copy and copied(instance.data_dir) and not (work / _COMPLETE).exists()):
         return ""
+    for name in (IDENTIFIER, BEGUN, _COMPLETE, COPY, LIKE):
+        files.read_own(work / name)  # what a later release has begun is not for this one to repair
     begun = (work / BEGUN).exists()
     with files.writing(place.parent):
         if begun:

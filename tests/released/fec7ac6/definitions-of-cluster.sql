@@ -1,0 +1,8 @@
+SELECT concat_ws(' ', o.type, o.identity), digest
+FROM (SELECT class, object, md5(string_agg(row, '' ORDER BY catalog, row)) AS digest FROM (SELECT 'pg_authid' AS catalog, ('pg_authid'::regclass)::oid AS class, (x.oid)::bigint::oid AS object, md5((to_jsonb(x) - '{oid,rolpassword}'::text[])::text) AS row FROM pg_authid x WHERE (x.oid::bigint >= 16384 OR true) AND true
+UNION ALL SELECT 'pg_auth_members' AS catalog, ('pg_authid'::regclass)::oid AS class, (x.member)::bigint::oid AS object, md5((to_jsonb(x) - '{oid}'::text[])::text) AS row FROM pg_auth_members x WHERE (x.member::bigint >= 16384 OR true) AND true
+UNION ALL SELECT 'pg_database' AS catalog, ('pg_database'::regclass)::oid AS class, (x.oid)::bigint::oid AS object, md5((to_jsonb(x) - '{oid,datfrozenxid,datminmxid}'::text[])::text) AS row FROM pg_database x WHERE (x.oid::bigint >= 16384 OR true) AND true
+UNION ALL SELECT 'pg_tablespace' AS catalog, ('pg_tablespace'::regclass)::oid AS class, (x.oid)::bigint::oid AS object, md5((to_jsonb(x) - '{oid}'::text[])::text) AS row FROM pg_tablespace x WHERE (x.oid::bigint >= 16384 OR true) AND true
+UNION ALL SELECT 'pg_db_role_setting' AS catalog, (CASE WHEN x.setrole <> 0 THEN 'pg_authid'::regclass ELSE 'pg_database'::regclass END)::oid AS class, (CASE WHEN x.setrole <> 0 THEN x.setrole ELSE x.setdatabase END)::bigint::oid AS object, md5((to_jsonb(x) - '{oid}'::text[])::text) AS row FROM pg_db_role_setting x WHERE (CASE WHEN x.setrole <> 0 THEN x.setrole ELSE x.setdatabase END::bigint >= 16384 OR true) AND true) p GROUP BY 1, 2) d,
+     pg_identify_object(class, object, 0) o
+WHERE concat(o.schema, o.identity) !~ '^"?pg_(toast|temp)'
