@@ -10,11 +10,14 @@ commits in order, so a synced commit includes the earlier ones. Source: sqlite.o
 
 import contextlib
 import os
+import socket
 import sqlite3
+import stat
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+from pgctl import file_versions
 from pgctl.clock import Clock
 from pgctl.dcs import retry
 from pgctl.errors import OutcomeUnknown, PgctlError, StoreUnreachable
@@ -75,12 +78,16 @@ class StoreFile:
             connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
             connection.execute("BEGIN IMMEDIATE")
             try:
+                before = _revision(connection)
                 _expire(connection, self._clock.now())
                 yield connection
+                changed = _revision(connection) != before
             except BaseException:
                 _roll_back(connection)
                 raise
             self._commit(connection)
+        if changed:
+            wake_watchers(self.path)
 
     def close(self) -> None:
         """Closes the file after any running transaction. May be called twice."""
@@ -174,6 +181,22 @@ class StoreFile:
         self._connection = None
 
 
+def wake_watchers(path: Path) -> None:
+    """Notifies agents of earlier releases of a change. They do not poll, and would see it up to five seconds late.
+
+    Each waits for an empty datagram on its socket in `<path>.watch`. A socket's address is limited to 107 bytes, so it is
+    named by way of the open directory.
+    """
+    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+        directory = os.open(f"{path}.watch", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        stack.callback(os.close, directory)
+        sender = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
+        for name in os.listdir(directory):
+            with contextlib.suppress(OSError):  # its owner is gone, or has a notification already
+                if stat.S_ISSOCK(os.lstat(name, dir_fd=directory).st_mode):  # root follows no link
+                    sender.sendto(b"", f"/proc/self/fd/{directory}/{name}")
+
+
 def set_mode_and_owner(path: Path, mode: int) -> None:
     """Sets the mode of a new file. As root, also gives it to the owner of the directory.
 
@@ -227,13 +250,16 @@ def _check(connection: sqlite3.Connection, path: Path) -> None:
             connection.execute(statement)
     elif application != _APPLICATION_ID:
         raise StoreUnreachable(f"{path} is a database of another program", hint="Choose another path for the store.")
-    elif (version := connection.execute("PRAGMA user_version").fetchone()[0]) != _VERSION:
-        raise StoreUnreachable(f"store file {path} has format {version}, this version of pgctl knows {_VERSION}")
+    file_versions.check(path, connection.execute("PRAGMA user_version").fetchone()[0], _VERSION, StoreUnreachable)
     boot = _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
     if connection.execute("SELECT boot FROM state").fetchone()[0] != boot:
         # Deadlines count from boot. Those of an earlier boot are meaningless, and their holders are dead.
         connection.execute("UPDATE leases SET deadline = 0")
         connection.execute("UPDATE state SET boot = ?", (boot,))
+
+
+def _revision(connection: sqlite3.Connection) -> int:
+    return int(connection.execute("SELECT revision FROM state").fetchone()[0])
 
 
 def _expire(connection: sqlite3.Connection, now: Instant) -> None:
