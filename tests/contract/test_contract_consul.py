@@ -357,7 +357,7 @@ def believed_and_taken(holder: Store, other: Store, ttl: Seconds, lose: Callable
 
 
 @pytest.mark.parametrize("checks", [(), ("serfHealth",)], ids=["", "with checks"])
-@pytest.mark.parametrize(("lose", "ttl"), [(ended_in_order, 3), pytest.param(killed, 30, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("lose", "ttl"), [(ended_in_order, 5), pytest.param(killed, 30, marks=pytest.mark.slow)])
 def test_nobody_else_leads_before_a_holder_without_its_agent_has_given_up(
     three: Sequence[Consul], opened: Open, tmp_path: Path, lose: Lose, ttl: float, checks: Sequence[str]
 ) -> None:
@@ -401,7 +401,7 @@ def test_without_the_right_to_a_node_of_their_own_sessions_end_with_the_agent_an
     holder, other = opened(guarded, "a", token=token(guarded, rules)), opened(guarded, "b", token=MASTER)
     with caplog.at_level(logging.WARNING, "pgctl"):
         for _ in range(2):
-            assert isinstance(holder.put("members/a", "1", ttl=Seconds(4), budget=SOON), Applied)
+            assert isinstance(holder.put("members/a", "1", ttl=Seconds(6), budget=SOON), Applied)
 
     def deregister() -> None:
         leader = max(rows(guarded, "prod/leader"), key=lambda row: int(row["ModifyIndex"]))
@@ -410,13 +410,13 @@ def test_without_the_right_to_a_node_of_their_own_sessions_end_with_the_agent_an
         assert "members/a" not in other.snapshot(budget=SOON).items
         made = guarded.ask("PUT", "/v1/session/create", b'{"Checks": []}')
         assert isinstance(made, dict) and not guarded.ask("PUT", f"/v1/kv/{leader['Key']}?acquire={made['ID']}", b"patroni")
-        assert isinstance(holder.renew(ttl=Seconds(4), budget=SOON), Rejected)
-        assert isinstance(holder.put("members/a", "2", ttl=Seconds(4), budget=SOON), Applied)
+        assert isinstance(holder.renew(ttl=Seconds(6), budget=SOON), Rejected)
+        assert isinstance(holder.put("members/a", "2", ttl=Seconds(6), budget=SOON), Applied)
 
-    believed, taken = believed_and_taken(holder, other, Seconds(4), deregister)
+    believed, taken = believed_and_taken(holder, other, Seconds(6), deregister)
     assert taken >= believed
     (said,) = [record.getMessage() for record in caplog.records if record.name.startswith("pgctl")]
-    assert "(Permission denied)" in said and "after up to 6.7s" in said and 'node "pgctl-sessions"' in said
+    assert "(Permission denied)" in said and "after up to 10s" in said and 'node "pgctl-sessions"' in said
 
 
 @pytest.mark.parametrize("consistency", ["default", "consistent", "stale"])
