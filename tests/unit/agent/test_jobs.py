@@ -37,7 +37,7 @@ from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.units import Seconds
-from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually
+from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
 
 SOURCE = Upstream("a", "192.0.2.1", 5432)
 PRIMARY = ServerConfig(standby=False)
@@ -322,3 +322,11 @@ def test_clients_go_on_when_the_primary_does(runner: JobRunner) -> None:
 
 def test_there_is_a_function_for_every_kind_of_job() -> None:
     assert {kind.__name__ for kind in TABLE} == {kind.__name__ for kind in Job.__subclasses__()}
+
+
+def test_a_job_that_gets_no_thread_blocks_no_later_one(runner: JobRunner, monkeypatch: pytest.MonkeyPatch) -> None:
+    jobs = runner.jobs()
+    with monkeypatch.context() as patched:
+        patched.setattr(threading.Thread, "start", no_thread)
+        assert "can't start new thread" in jobs.start(Stop())
+    assert jobs.latest() is None and jobs.start(Stop()) == "" and jobs.wait(PATIENCE)

@@ -8,7 +8,7 @@ import pytest
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Upstream
 from pgctl.units import Seconds
-from tests.unit.agent.fakes import PATIENCE, eventually
+from tests.unit.agent.fakes import PATIENCE, eventually, no_thread
 
 A = Upstream("a", "192.0.2.1", 5432)
 B = Upstream("b", "192.0.2.2", 5432)
@@ -71,3 +71,12 @@ def test_the_same_failure_is_told_once(caplog: pytest.LogCaptureFixture) -> None
 
 def test_one_that_was_never_needed_ends_at_once() -> None:
     LogicalSlotWorker(lambda plan, stopped: (FOUND, ())).stop(Seconds(1))
+
+
+def test_without_a_thread_the_cycle_continues_and_a_later_plan_is_worked_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = Bench()
+    with monkeypatch.context() as patched:
+        patched.setattr(threading.Thread, "start", no_thread)
+        bench.logical_slots.submit(LogicalPlan(read_xmins=("one",)))
+    bench.play(LogicalPlan(read_xmins=("two",)))
+    assert bench.done == [("two",)]

@@ -16,7 +16,7 @@ from pgctl.model.server_config import Upstream
 from pgctl.model.upgrade import HostReport
 from pgctl.rest import schema
 from pgctl.units import Instant
-from tests.unit.agent.fakes import PATIENCE, FakeClock
+from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread
 
 BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 42, "77"),))
 REPORT = HostReport(
@@ -124,3 +124,10 @@ def test_only_a_leader_looks_for_its_last_backup(monkeypatch):
     assert done.wait(PATIENCE)
     asked.commands.stop(PATIENCE)
     assert [looks.get_nowait(), looks.empty()] == [2, True], "the first time that it leads, and not again for long"
+
+
+def test_a_command_that_gets_no_thread_is_refused(monkeypatch):
+    monkeypatch.setattr(threading.Thread, "start", no_thread)
+    asked = Asked()
+    assert asked.begin(schema.BACKUPS).status == 503
+    asked.commands.stop(PATIENCE)
