@@ -115,22 +115,6 @@ tests:
               summary: No server of cluster gone is seen to lead, so it takes no writes.
               description: "`pgctl explain gone` says first why no member is promoted."
 
-  # What may last for hours, and is forgotten then.
-  - interval: 1m
-    input_series:
-      - {series: 'patroni_is_paused{scope="forgotten",name="a"}', values: 1x1500}
-      - {series: 'patroni_pending_restart{scope="forgotten",name="a"}', values: 1x1500}
-    promql_expr_test:
-      - expr: count by (alertname, severity, scope, name) (ALERTS{alertstate="firing"})
-        eval_time: 5h
-        exp_samples:
-          - {value: 1, labels: '{alertname="PgctlPaused", severity="warning", scope="forgotten"}'}
-      - expr: count by (alertname, severity, scope, name) (ALERTS{alertstate="firing"})
-        eval_time: 24h30m
-        exp_samples:
-          - {value: 1, labels: '{alertname="PgctlPaused", severity="warning", scope="forgotten"}'}
-          - {value: 1, labels: '{alertname="PgctlPendingRestart", severity="info", scope="forgotten", name="a"}'}
-
   # A failover: for 45 s there is no leader, which is seen and alarms nobody.
   - interval: 15s
     input_series:

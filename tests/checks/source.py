@@ -3,7 +3,7 @@
 import ast
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -39,6 +39,7 @@ class SourceFile:
         return any(fnmatchcase(self.path, pattern) for pattern in patterns)
 
 
+@cache
 def package_files():
     """All files of the package, by path."""
     top = ROOT / PACKAGE

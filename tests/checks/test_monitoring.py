@@ -37,7 +37,7 @@ def test_each_alert_waits_and_says_what_to_do(rule):
 
 
 def test_prometheus_fires_the_alerts_when_it_should():
-    promtool("test", "rules", MONITORING / "alerts_test.yml")
+    promtool("test", "rules", *MONITORING.glob("*_test.yml"))
 
 
 def test_prometheus_reads_what_the_dashboard_asks(tmp_path):

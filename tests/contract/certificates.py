@@ -94,4 +94,5 @@ policy = any
 commonName = supplied
 """
 """For `openssl ca`, which alone signs for a time that is over."""
-NEW = ("-newkey", "rsa:2048", "-nodes")
+NEW = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
+"""Not RSA, whose keys take a hundred times as long to make."""
