@@ -58,7 +58,7 @@ def test_waiting_ends_at_the_deadline_and_names_who_is_left(child: "subprocess.P
 
 
 def test_waiting_for_nobody_is_over_at_once() -> None:
-    assert process.wait([], CLOCK, Instant(CLOCK.now() + 60)) == ()
+    assert process.wait([], CLOCK, Instant(CLOCK.now() + 3600)) == ()
 
 
 def test_a_postmaster_is_known_by_its_directory(child: "subprocess.Popen[bytes]", tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase, ServerState
 from pgctl.units import Instant, Wall
-from tests.scenarios import reader
+from tests.scenarios import reader, timeline_words
 
 
 @pytest.mark.parametrize(("state", "recovered"), [("running", False), ("stopped", True), (None, True)])
@@ -24,7 +24,8 @@ def test_the_key_of_a_leader_that_was_stopped_is_none_to_follow(state: str | Non
     assert backup.to_be_recovered(view) is recovered
 
 
-def test_a_member_that_was_seen_is_remembered_when_its_key_ends():
+def test_a_member_that_was_seen_is_remembered_when_its_key_ends(monkeypatch):
+    monkeypatch.setattr(reader, "READERS", reader.READERS | timeline_words.READERS)
     restored = ["host b", 'server down control "in production"', 'to-recover "the end of its WAL"', "memory leaderless 1"]
     seen = decide.decide(reader.read([*restored, "member a"]))
     later = decide.decide(replace(reader.read(restored), memory=seen.memory))

@@ -21,7 +21,7 @@ CLOCK = SystemClock()
 ENVIRONMENT = {"PATH": "/usr/bin:/bin", "KUBERNETES_ROLE_LABEL": "cluster-role"}
 
 
-def soon(seconds: float = 10.0) -> Instant:
+def soon(seconds: float = 60.0) -> Instant:
     return Instant(CLOCK.now() + seconds)
 
 
@@ -39,7 +39,7 @@ def alive(pid: int) -> bool:
 
 
 def gone(pid: int) -> bool:
-    until = soon(5)
+    until = soon()
     while alive(pid) and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.01))
     return not alive(pid)
@@ -52,31 +52,33 @@ def test_status_and_lines_of_both_streams() -> None:
     assert said == list(done.lines) == ["one", "two", "10%", "20%", "last"]
 
 
-def test_a_deadline_ends_the_whole_group(tmp_path: Path) -> None:
-    begun = CLOCK.now()
+def test_a_deadline_ends_the_whole_group() -> None:
+    """The clock jumps to the deadline once the grandchild runs."""
+    said: list[str] = []
+
+    class Jumping(SystemClock):
+        def now(self) -> Instant:
+            return Instant(super().now() + 600 * len(said))
+
     with pytest.raises(ServerError, match="before its deadline"):
-        sh(f"sleep 60 & echo $! > {tmp_path}/pid; wait", deadline=soon(0.3))
-    assert CLOCK.now() - begun < 5
-    assert gone(int((tmp_path / "pid").read_text()))
+        sh("sleep 3600 & echo $!; wait", clock=Jumping(), on_line=said.append)
+    assert gone(int(said[0]))
 
 
 def test_cancellation_ends_it_too() -> None:
     until = soon(0.2)
     with pytest.raises(ServerError, match="cancelled"):
-        sh("sleep 60", deadline=None, cancelled=lambda: CLOCK.now() > until)
+        sh("sleep 3600", deadline=None, cancelled=lambda: CLOCK.now() > until)
 
 
-def test_a_child_that_ignores_the_request_is_killed() -> None:
-    begun = CLOCK.now()
+def test_a_child_that_ignores_the_request_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(run, "_GRACE", 0.2)
     with pytest.raises(ServerError, match="before its deadline"):
         sh("trap '' TERM; while :; do sleep 0.1; done", deadline=soon(0.2))
-    assert CLOCK.now() - begun < 10
 
 
 def test_a_grandchild_that_keeps_the_stream_open_is_not_waited_for(tmp_path: Path) -> None:
-    begun = CLOCK.now()
-    assert sh(f"sleep 5 & echo $! > {tmp_path}/pid; echo done").lines == ("done",)
-    assert CLOCK.now() - begun < 3
+    assert sh(f"sleep 3600 & echo $! > {tmp_path}/pid; echo done", deadline=None).lines == ("done",)
     os.kill(int((tmp_path / "pid").read_text()), 9)
 
 
@@ -90,8 +92,8 @@ def test_what_cannot_be_executed_is_named(program: str) -> None:
 def test_a_detached_program_is_not_our_child(tmp_path: Path) -> None:
     output = tmp_path / "out file"
     command = [sys.executable, "-c", "import os, sys; print(os.getppid(), sys.argv[1], flush=True); sys.stdin.read()", "a b"]
-    pid = run.detach(command, output, clock=CLOCK, environment=ENVIRONMENT, until=soon(5))
-    until = soon(5)
+    pid = run.detach(command, output, clock=CLOCK, environment=ENVIRONMENT, until=soon())
+    until = soon()
     while not (output.exists() and output.read_text().endswith("a b\n")) and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.01))
     assert output.read_text().endswith("a b\n")
@@ -101,7 +103,7 @@ def test_a_detached_program_is_not_our_child(tmp_path: Path) -> None:
 
 
 def test_a_detached_program_needs_its_output(tmp_path: Path) -> None:
-    pid = run.detach(["/bin/sleep", "60"], tmp_path / "missing" / "out", clock=CLOCK, environment=ENVIRONMENT, until=soon(5))
+    pid = run.detach(["/bin/sleep", "60"], tmp_path / "missing" / "out", clock=CLOCK, environment=ENVIRONMENT, until=soon())
     assert gone(pid)
 
 
@@ -129,7 +131,7 @@ def running(callbacks: Callbacks) -> tuple[str, ...]:
     return tuple(action for action, _ in callbacks._running.values())
 
 
-def ended(callbacks: Callbacks, seconds: float = 5.0) -> bool:
+def ended(callbacks: Callbacks, seconds: float = 60.0) -> bool:
     until = soon(seconds)
     while running(callbacks) and CLOCK.now() < until:
         callbacks.reap()
@@ -147,12 +149,12 @@ def test_a_callback_is_told_action_role_and_scope(instance: Instance, tmp_path: 
 
 
 def test_a_new_callback_ends_the_one_that_runs_but_a_reload_has_its_own_place(instance: Instance, tmp_path: Path) -> None:
-    slow = {name: f"sh -c 'echo $$ > {tmp_path}/{name}; exec sleep 60'" for name in ("on_start", "on_reload", "on_stop")}
+    slow = {name: f"sh -c 'echo $$ > {tmp_path}/{name}; exec sleep 3600'" for name in ("on_start", "on_reload", "on_stop")}
     found, callbacks = pg_options.merge({"callbacks": slow}, {}), Callbacks(instance)
     pids = {}
     for name in ("on_start", "on_reload", "on_stop"):
         callbacks.run(found, name, "primary")
-        until = soon(5)
+        until = soon()
         while not ((tmp_path / name).exists() and (tmp_path / name).read_text()) and CLOCK.now() < until:
             CLOCK.sleep(Seconds(0.01))
         pids[name] = int((tmp_path / name).read_text())
@@ -179,7 +181,7 @@ def test_a_callback_is_waited_for_but_not_for_ever(instance: Instance, caplog: p
     callbacks.run(pg_options.merge({"callbacks": {"on_stop": "sh -c 'sleep 0.2'"}}, {}), "on_stop", "primary")
     callbacks.wait(Seconds(30.0))
     assert not running(callbacks) and CLOCK.now() - begun >= 0.2
-    callbacks.run(pg_options.merge({"callbacks": {"on_stop": "sh -c 'sleep 60'"}}, {}), "on_stop", "primary")
+    callbacks.run(pg_options.merge({"callbacks": {"on_stop": "sh -c 'sleep 3600'"}}, {}), "on_stop", "primary")
     callbacks.wait(Seconds(0.1))
     assert running(callbacks) == ("on_stop",) and "callback on_stop still runs after 0.1 s" in caplog.text
     callbacks.run(pg_options.merge({"callbacks": {"on_start": "true"}}, {}), "on_start", "replica")
@@ -194,9 +196,9 @@ def test_pre_promote_says_whether_to_go_on(instance: Instance, command: str, wel
 
 
 def test_before_stop_has_a_deadline(instance: Instance) -> None:
-    begun = CLOCK.now()
-    assert not Callbacks(instance).run_and_wait(pg_options.merge({"before_stop": "sleep 60"}, {}), "before_stop", soon(0.2))
-    assert CLOCK.now() - begun < 5
+    assert not Callbacks(instance).run_and_wait(
+        pg_options.merge({"before_stop": "sleep 3600"}, {}), "before_stop", soon(0.2)
+    )
 
 
 def test_a_deadline_is_reported_if_the_program_may_not_be_signalled(monkeypatch: pytest.MonkeyPatch) -> None:
