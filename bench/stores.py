@@ -1,4 +1,5 @@
-"""What each store costs: requests of an idle cluster, from a change to the wake-up, and the time to import its backend.
+"""What each store costs: requests of an idle cluster, from a change to the wake-up, the time to import its backend,
+how late a lease expires, and by how much a call to a frozen server overruns its budget.
 
 Agents, servers and stores are real: one server of each kind that is at hand. Requests are counted at a proxy before it,
 the rest is measured without the proxy. A change is heard by the agent's own watcher.
@@ -7,12 +8,14 @@ the rest is measured without the proxy. A change is heard by the agent's own wat
 import argparse
 import random
 import re
+import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping
-from contextlib import ExitStack
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -24,6 +27,8 @@ from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher
 from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.dcs.store import Applied
+from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.units import Seconds
 from tests.contract import services, services_kubernetes
 from tests.contract.conftest import Backend, backend_of, served
@@ -40,6 +45,7 @@ PROGRAMS: Mapping[str, str] = {
     "kubernetes": "kube-apiserver --version",
 }
 _SOON = Seconds(10)
+_BRIEF = Seconds(0.5)
 _SETTLE = Seconds(20)
 """After so long, a cluster that has come up does nothing that it would not do every minute."""
 
@@ -81,13 +87,18 @@ def _measure(kind: str, options: argparse.Namespace, directory: Path) -> None:
         writes, wakes = _wakes(backend, options.count)
         report.share("a write, until it is answered", writes)
         report.share("a change, until another agent wakes", wakes)
+        reading = partial(backend.open().snapshot, budget=_SOON)
+        report.share("a reading", [_seconds(reading) for _ in range(options.count)])
+        report.share("a lease, from its deadline until it is gone", [_late(backend, number) for number in range(5)])
+        if server is not None:
+            report.share("a call to a frozen server, beyond its budget", _overruns(backend, server))
         report.share("importing the backend", [_import(kind) for _ in range(11)])
         if server is not None:
             _count(kind, server, options, directory)
 
 
 def _embedded(directory: Path) -> Backend:
-    return backend_of(StoreSection("sqlite", {"path": str(directory / "store")}, "bench", "wake"), 0.5)
+    return backend_of(StoreSection("sqlite", {"path": str(directory / "store")}, "bench", "wake"))
 
 
 def version(kind: str, server: Server | None) -> str:
@@ -141,6 +152,46 @@ def _wakes(backend: Backend, count: int) -> tuple[list[float], list[float]]:
     store.close()
     watcher.stop(_SOON)
     return writes, wakes
+
+
+# --- deadlines ---
+
+
+def _seconds(call: Callable[[], object]) -> float:
+    """Until the call returns, or fails for want of an answer."""
+    begun = time.monotonic()
+    with suppress(StoreUnreachable, OutcomeUnknown):
+        call()
+    return time.monotonic() - begun
+
+
+def _late(backend: Backend, number: int) -> float:
+    """Seconds from the deadline of a leader lock that is not renewed until another member finds it free."""
+    clock, scope = SystemClock(), f"late{number}"
+    holder, other = backend.open(scope), backend.open(scope)
+    held = holder.hold("a", ttl=Seconds(2), budget=_SOON)
+    assert isinstance(held, Applied) and held.deadline is not None
+    services.wait_for(lambda: "leader" not in other.snapshot(budget=_SOON).items, what="the lease to expire")
+    return clock.now() - held.deadline
+
+
+def _overruns(backend: Backend, server: Server) -> list[float]:
+    """Seconds by which each kind of call outlasts its budget while the server is frozen."""
+    store, ttl = backend.open("frozen"), Seconds(60)
+    store.hold("a", ttl=ttl, budget=_SOON)
+    calls = (
+        store.snapshot,
+        partial(store.renew, ttl=ttl),
+        partial(store.put, "config", "{}"),
+        partial(store.delete, "sync"),
+        partial(store.hold, "a", ttl=ttl),
+    )
+    server.signal(signal.SIGSTOP)
+    try:
+        return [_seconds(partial(call, budget=_BRIEF)) - _BRIEF for call in calls]
+    finally:
+        server.signal(signal.SIGCONT)
+        services.wait_for(server.healthy, what="the server")
 
 
 # --- the import ---

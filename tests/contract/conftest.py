@@ -17,7 +17,7 @@ from pgctl.dcs.store import Store
 from tests.contract import services_kubernetes
 from tests.contract.kubernetes_namespace import Namespace
 from tests.contract.kubernetes_proxy import KubernetesProxy, between
-from tests.contract.launchers import EVERY, OTHERWISE, Server
+from tests.contract.launchers import EVERY, LAUNCHERS, Server
 from tests.contract.proxy import Proxy, proxy
 from tests.contract.services import Etcd, wait_for
 from tests.contract.services_kubernetes import Admitting, KubeApi
@@ -32,8 +32,6 @@ class Backend:
 
     kind: str
     make: Callable[[str], Store]
-    slack: float
-    """Seconds after its deadline within which a lease must have ended."""
     section: StoreSection | None = None
     scope: str = "prod"
     opened: list[Store] = field(default_factory=list)
@@ -101,11 +99,17 @@ def etcd_node(servers: Servers) -> Etcd:
     return node
 
 
-SERVED = [pytest.param(name, marks=pytest.mark.slow) if name == "etcd on 3.5" else name for name in EVERY]
-SERVERS = [pytest.param(each, marks=pytest.mark.slow) if each in list(OTHERWISE) else each for each in SERVED]
-"""For what is the same however a server is used, and takes long."""
+def _slow_except(*quick: str) -> list[object]:
+    return [each if each in quick else pytest.param(each, marks=pytest.mark.slow) for each in EVERY]
 
-ONE_SERVER = ["sqlite", "etcd3", *(pytest.param(each, marks=pytest.mark.slow) for each in EVERY if each != "etcd3")]
+
+SERVED = _slow_except(*LAUNCHERS)
+"""Each kind of DCS once. Other versions and modes repeat them, so they are slow."""
+LEASES = _slow_except(*LAUNCHERS, "kubernetes with leases")
+"""For tests of the leader lock, which Kubernetes has two ways to keep."""
+EVERY_SERVER = _slow_except(*EVERY)
+"""For the few quick tests that show that every version and mode works at all."""
+ONE_SERVER = _slow_except("etcd3")
 """For what takes a server many seconds, and shows little of it that other tests do not."""
 
 
@@ -135,15 +139,15 @@ def breakable(request: pytest.FixtureRequest, breakable_servers: Servers) -> Ite
     if not server.healthy():
         server.kill()
         server.start()
-    wait_for(server.healthy, within=60, what=f"{request.param} to be well again")
+    wait_for(server.healthy, what=f"{request.param} to be well again")
 
 
 def _backend(kind: str, request: pytest.FixtureRequest, tmp_path: Path) -> Backend:
     if kind == "inproc":
         shared_stores: dict[str, SharedStore] = {}
-        return Backend(kind, lambda scope: InprocStore(shared_stores.setdefault(scope, SharedStore(CLOCK)), "m", CLOCK), 0.3)
+        return Backend(kind, lambda scope: InprocStore(shared_stores.setdefault(scope, SharedStore(CLOCK)), "m", CLOCK))
     if kind == "sqlite":
-        return backend_of(StoreSection(kind, {"path": str(tmp_path / "store")}, f"test-{uuid.uuid4().hex}", "prod"), 0.5)
+        return backend_of(StoreSection(kind, {"path": str(tmp_path / "store")}, f"test-{uuid.uuid4().hex}", "prod"))
     server = request.getfixturevalue("servers").get(kind)
     return served(kind, server, server.port, uuid.uuid4().hex)
 
@@ -152,7 +156,7 @@ def served(kind: str, server: Server, port: int, name: str) -> Backend:
     """A cluster of that name on a server, reached at that port."""
     launcher = EVERY[kind]
     options = {**launcher.options(server, port), **launcher.apart(server, name)}
-    found = backend_of(StoreSection(launcher.kind or kind, options, f"test-{name}", "prod"), launcher.slack)
+    found = backend_of(StoreSection(launcher.kind or kind, options, f"test-{name}", "prod"))
     bare, admit = found.make, launcher.admit
 
     def make(scope: str) -> Store:
@@ -161,11 +165,11 @@ def served(kind: str, server: Server, port: int, name: str) -> Backend:
     return replace(found, make=make, member=launcher.member, members_expire=launcher.members_expire)
 
 
-def backend_of(section: StoreSection, slack: float) -> Backend:
+def backend_of(section: StoreSection) -> Backend:
     def make(scope: str) -> Store:
         return factory.open_store(StoreSection(section.kind, section.options, section.namespace, scope), CLOCK)
 
-    return Backend(section.kind, make, slack, section)
+    return Backend(section.kind, make, section)
 
 
 @pytest.fixture

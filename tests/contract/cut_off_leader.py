@@ -241,7 +241,7 @@ def running(kind: Kind, directory: Path) -> Iterator[int]:
             found[:] = filter(kind.leads, MEMBERS)
             return len(found) == 1
 
-        wait_for(led, within=60, what="a leader of the store")
+        wait_for(led, what="a leader of the store")
         yield found[0]
     finally:
         for process in processes:
@@ -267,7 +267,7 @@ class Holder:
         self._thread = threading.Thread(target=self._renew)
 
     def start(self) -> None:
-        wait_for(self._take, within=30, what="the key")
+        wait_for(self._take, what="the key")
         self._thread.start()
 
     def stop(self) -> None:
@@ -323,7 +323,7 @@ def play(name: str, directory: Path) -> None:
             holder = Holder(ours)
             holder.start()
             try:
-                wait_for(lambda: written(theirs, "old") and read(ours, "config") == "old", within=30, what="a write")
+                wait_for(lambda: written(theirs, "old") and read(ours, "config") == "old", what="a write")
                 _cut_off(cut, ours, theirs, holder)
                 _joined(cut, ours, holder)
             finally:
@@ -333,11 +333,11 @@ def play(name: str, directory: Path) -> None:
 def _cut_off(cut: int, ours: Store, theirs: Store, holder: Holder) -> None:
     ip("link", "set", f"peers{cut}", "down")
     began = time.monotonic()
-    wait_for(lambda: written(theirs, "new"), within=60, what="a new leader")
+    wait_for(lambda: written(theirs, "new"), what="a new leader")
     say("the others write again", began)
     with ThreadPoolExecutor(1) as pool:
         telling = pool.submit(told, ours, 3.0)
-        wait_for(lambda: read(theirs, "leader") is None, within=60, what="the key to be free")
+        wait_for(lambda: read(theirs, "leader") is None, what="the key to be free")
         free = CLOCK.now()
         say(f"the key is free; its holder believed in it until {free - holder.believed:.3f} s before", began)
         heard = telling.result()
@@ -350,9 +350,9 @@ def _cut_off(cut: int, ours: Store, theirs: Store, holder: Holder) -> None:
 def _joined(cut: int, ours: Store, holder: Holder) -> None:
     ip("link", "set", f"peers{cut}", "up")
     began = time.monotonic()
-    wait_for(lambda: read(ours, "config") == "new", within=60, what="the one that was cut off to hear of it")
+    wait_for(lambda: read(ours, "config") == "new", what="the one that was cut off to hear of it")
     say("the one that was cut off has heard", began)
-    wait_for(lambda: bool(holder.lost), within=60, what="the old holder to be told no")
+    wait_for(lambda: bool(holder.lost), what="the old holder to be told no")
     say(f"and the old holder: {holder.lost}", began)
     assert read(ours, "leader") == "b"
 

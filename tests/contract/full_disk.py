@@ -74,7 +74,7 @@ def come_back(server: Server) -> None:
         say("it is started again")
         server.kill()
         server.start()
-    wait_for(server.healthy, within=60, what="the server to be well again")
+    wait_for(server.healthy, what="the server to be well again")
 
 
 def number_of(store: Store) -> int:
@@ -101,7 +101,7 @@ def play(kind: str, directory: Path) -> None:
         found = number_of(store)
         say(f"value {found} is there")
         assert found in (last, last + 1)
-        wait_for(lambda: answer(lambda: store.put("config", "-1", budget=SOON)) == "Applied", within=30, what="a write")
+        wait_for(lambda: answer(lambda: store.put("config", "-1", budget=SOON)) == "Applied", what="a write")
         assert number_of(store) == -1
         assert isinstance(store.renew(ttl=TTL, budget=SOON), Applied)
         store.close()

@@ -14,14 +14,15 @@ from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
-from pgctl.ha.types.jobs import Job
+from pgctl.ha.types.jobs import Bootstrap, Job
 from pgctl.ha.types.view import JobState
-from pgctl.model.server import ServerState
+from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import ServerConfig, SlotPlan
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.units import Seconds
 from tests.contract.lab import Commit, Fate
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, DYNAMIC, Member, member, soon
+from tests.contract.services import PATIENCE
 from tests.signals import send_all
 
 TABLE = "CREATE TABLE public.rows (id int)"
@@ -82,6 +83,8 @@ class RealLab:
 
     def begin(self, member: str, job: Job) -> JobState | None:
         jobs = self._jobs[member]
+        if isinstance(job, Bootstrap) and self.look(member).phase is Phase.EMPTY:
+            self._members[member].server.copy_initdb(SMALL_SEGMENTS)
         refusal = jobs.start(job)
         assert not refusal, refusal
         return jobs.latest()
@@ -102,7 +105,7 @@ class RealLab:
         self._members[member].server.change_slots(plan)
 
     def look(self, member: str) -> ServerState:
-        return self._members[member].server.probe(Seconds(2.0))
+        return self._members[member].server.probe(Seconds(0.5 if member in self._stopped else PATIENCE))
 
     def rows(self, member: str) -> frozenset[int]:
         with suppress(psycopg2.OperationalError), closing(self.session(member)) as found, found.cursor() as cursor:
@@ -113,7 +116,9 @@ class RealLab:
     def session(self, member: str) -> psycopg2.extensions.connection:
         section = self._members[member].section
         sockets = Path(section.data_dir).parent / "sockets"
-        found = psycopg2.connect(host=str(sockets), port=section.port, user="postgres", dbname="postgres", connect_timeout=5)
+        found = psycopg2.connect(
+            host=str(sockets), port=section.port, user="postgres", dbname="postgres", connect_timeout=60
+        )
         found.autocommit = True
         return found
 
@@ -124,7 +129,7 @@ class RealLab:
         self._rows += 1
         client = RealCommit(self, member, self._rows)
         client.start()
-        assert client.connected.wait(10)
+        assert client.connected.wait(PATIENCE)
         return client
 
     def waits(self, member: str, backend: int) -> bool:
@@ -174,11 +179,11 @@ class RealLab:
     def empty_disk(self, member: str) -> None:
         self._ballast.unlink()
 
-    def until(self, holds: Callable[[], bool], seconds: float = 20.0) -> bool:
+    def until(self, holds: Callable[[], bool], seconds: float = PATIENCE) -> bool:
         until = soon(seconds)
-        while not holds() and CLOCK.now() < until:
+        while not (held := holds()) and CLOCK.now() < until:
             CLOCK.sleep(Seconds(0.03))
-        return holds()
+        return held
 
     def close(self) -> None:
         for name in list(self._stopped):

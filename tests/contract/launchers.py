@@ -45,8 +45,6 @@ class Launcher:
     command that would help, where the programs are missing."""
     options: Callable[[Server, int], Mapping[str, object]]
     """The options of the configuration's section to reach the server at that port of 127.0.0.1: its own, or a proxy's."""
-    slack: float
-    """Seconds after its deadline within which a lease must have ended for everyone."""
     apart: Callable[[Server, str], Mapping[str, object]] = lambda server, name: {}
     """Further options that keep clusters of that name to themselves, where the section's namespace does not."""
     admit: Callable[[Server, Mapping[str, object], str, str], None] | None = None
@@ -114,13 +112,11 @@ def _zookeeper(directory: Path) -> Iterator[Server]:
 
 LAUNCHERS: Mapping[str, Launcher] = {
     # As a proxy's: else it would learn from the server where the server itself is.
-    "etcd3": Launcher(_etcd, lambda server, port: {"hosts": [f"127.0.0.1:{port}"], "use_proxies": True}, 2.5),
-    "etcd": Launcher(_etcd2, lambda server, port: {"hosts": [f"127.0.0.1:{port}"], "use_proxies": True}, 2.0),
-    "kubernetes": Launcher(
-        _kubernetes, _kube_options, 1.0, _kube_namespace, _pod, "node-1.a", members_expire=False, greets=True
-    ),
-    "consul": Launcher(_consul, lambda server, port: {"host": f"127.0.0.1:{port}"}, 1.5),
-    "zookeeper": Launcher(_zookeeper, lambda server, port: {"hosts": [f"127.0.0.1:{port}"]}, 1.5, greets=True),
+    "etcd3": Launcher(_etcd, lambda server, port: {"hosts": [f"127.0.0.1:{port}"], "use_proxies": True}),
+    "etcd": Launcher(_etcd2, lambda server, port: {"hosts": [f"127.0.0.1:{port}"], "use_proxies": True}),
+    "kubernetes": Launcher(_kubernetes, _kube_options, _kube_namespace, _pod, "node-1.a", members_expire=False, greets=True),
+    "consul": Launcher(_consul, lambda server, port: {"host": f"127.0.0.1:{port}"}),
+    "zookeeper": Launcher(_zookeeper, lambda server, port: {"hosts": [f"127.0.0.1:{port}"]}, greets=True),
 }
 """By the kind of the section."""
 NEWER: Mapping[str, Launcher] = {

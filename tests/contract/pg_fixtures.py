@@ -3,13 +3,16 @@
 `Member` is one server with its section and the `Server` that the agent would use.
 """
 
+import atexit
 import os
+import shutil
+import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from pgctl.cli.demo import host
 from pgctl.clock import SystemClock
 from pgctl.config.sections import BootstrapSection, Credentials, PostgresSection
 from pgctl.errors import ServerError
@@ -18,11 +21,13 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import bootstrap
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Row
 from pgctl.units import Instant, Seconds
+from tests.contract.services import PATIENCE, free_ports, wait_for
 
 CLOCK = SystemClock()
 PASSWORDS = {"postgres": "s3cret: it's\\", "replicator": "tell 'nobody", "rewinder": "hush%s"}
@@ -38,12 +43,34 @@ DYNAMIC: dict[str, object] = {
 }
 
 
-def soon(seconds: float = 30.0) -> Instant:
+def soon(seconds: float = PATIENCE) -> Instant:
     return Instant(CLOCK.now() + seconds)
+
+
+_INITIALIZED: dict[str, Path] = {}
+"""What initdb made, by what it was given."""
 
 
 class TriedServer(Server):
     """With what tests do to it besides."""
+
+    def copy_initdb(self, section: BootstrapSection) -> None:
+        """Leaves the data directory as a bootstrap does after initdb, which runs once a process. `bootstrap` finishes it."""
+        instance = self._instance
+        given = repr(
+            (
+                instance.section.bin_dir,
+                instance.section.superuser.username,
+                instance.section.superuser.password,
+                section.initdb,
+            )
+        )
+        if given not in _INITIALIZED:
+            place = Path(tempfile.mkdtemp(prefix="initdb-"))
+            atexit.register(shutil.rmtree, place, ignore_errors=True)
+            bootstrap.create_data(instance.at(place / "data"), section)
+            _INITIALIZED[given] = place / "data"
+        subprocess.run(["cp", "-a", "--sparse=always", "-T", _INITIALIZED[given], instance.data_dir], check=True)
 
     def restart(self, conf: ServerConfig, *, deadline: Instant) -> None:
         self.check_restart(conf)
@@ -70,9 +97,9 @@ class Member:
         return Upstream(self.name, "127.0.0.1", self.section.port, slot_name(of.name) if of else None)
 
     def look(self) -> ServerState:
-        return self.server.probe(Seconds(5.0))
+        return self.server.probe(Seconds(PATIENCE))
 
-    def look_until(self, phase: Phase, seconds: float = 10.0) -> ServerState:
+    def look_until(self, phase: Phase, seconds: float = PATIENCE) -> ServerState:
         """The first look that finds `phase`; the last one, when none does in time."""
         until = soon(seconds)
         while (state := self.look()).phase is not phase and CLOCK.now() < until:
@@ -92,21 +119,24 @@ class Member:
     def standby_conf(self, of: "Member", *, slot: bool = True) -> ServerConfig:
         return ServerConfig(standby=True, upstream=of.upstream(self if slot else None), postgresql=DYNAMIC)
 
-    def bootstrap(self) -> "Member":
-        self.server.bootstrap(BOOTSTRAP, self.primary_conf())
+    def bootstrap(self, section: BootstrapSection = BOOTSTRAP, *, own_initdb: bool = False) -> "Member":
+        """A new cluster. All have the same system identifier, except those with their `own_initdb`."""
+        if not own_initdb and self.look().phase is Phase.EMPTY:
+            self.server.copy_initdb(section)
+        self.server.bootstrap(section, self.primary_conf())
         return self
 
     def clone_of(self, source: "Member") -> "Member":
         """A copy of `source`, streaming from it through a slot of its own."""
         self.server.clone(source.upstream(self), self.standby_conf(source))
         self.server.start(self.standby_conf(source), deadline=soon())
-        until = soon()
-        while not any(one.application_name == self.name and one.state == "streaming" for one in source.look().senders):
-            assert CLOCK.now() < until, f"{self.name} does not stream from {source.name}"
-            CLOCK.sleep(Seconds(0.02))
+        wait_for(
+            lambda: any(one.application_name == self.name and one.state == "streaming" for one in source.look().senders),
+            what=f"{self.name} to stream from {source.name}",
+        )
         return self
 
-    def caught_up(self, with_: "Member", seconds: float = 10.0) -> bool:
+    def caught_up(self, with_: "Member", seconds: float = PATIENCE) -> bool:
         """Whether this standby replays, in time, what `with_` has flushed by now."""
         goal, until = with_.look().lsn or 0, soon(seconds)
         while (self.look().replay_lsn or 0) < goal and CLOCK.now() < until:
@@ -122,13 +152,13 @@ def member(tmp: Path, name: str, bin_dir: Path, **section: object) -> Iterator[M
     written = PostgresSection(
         data_dir=str(tmp / name / "data"),
         listen_hosts=("127.0.0.1",),
-        port=host.free_ports(1)[0],
+        port=free_ports(1)[0],
         bin_dir=str(bin_dir),
         pgpass=str(tmp / name / "pgpass"),
         superuser=Credentials("postgres", PASSWORDS["postgres"]),
         replication=Credentials("replicator", PASSWORDS["replicator"]),
         rewind=Credentials("rewinder", PASSWORDS["rewinder"]),
-        local={"parameters": {"unix_socket_directories": str(sockets), "fsync": "off"}},
+        local={"parameters": {"unix_socket_directories": str(sockets), "fsync": "off"}, "basebackup": ["no-sync"]},
     )
     written = replace(written, **section)
     environment = {"PATH": os.environ.get("PATH", "/usr/bin:/bin"), "PATRONI_SECRET": "x"}

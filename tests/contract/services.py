@@ -2,6 +2,8 @@
 
 import base64
 import contextlib
+import fcntl
+import functools
 import json
 import os
 import shutil
@@ -20,11 +22,12 @@ import pytest
 from pgctl.cli.demo import host
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.errors import OutcomeUnknown
-from tests.contract.timing import Timer
 from tests.signals import send
 
 ETCD_HINT = "needs etcd: apt-get install etcd-server (or put the program in PATH)"
 NEWER_ETCD_HINT = "needs etcd 3.5 beside: make services (or put the program in PATH as etcd-3.5)"
+PATIENCE = 60.0
+"""Seconds after which a test gives up on what it waits for. It is no bound on time: only what never comes takes so long."""
 
 
 def find(name: str) -> str:
@@ -51,16 +54,38 @@ def newer_etcd_program() -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    return list(host.free_ports(count))
+    """Ports that no other process of the tests gets from here, also while their server is not started yet or is down."""
+    found: list[int] = []
+    while len(found) < count:
+        (port,) = host.free_ports(1)
+        with contextlib.suppress(BlockingIOError, PermissionError):  # another process has it
+            fcntl.lockf(_reservations(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+            found.append(port)
+    return found
 
 
-def wait_for(happened: Callable[[], bool], *, within: float, what: str) -> float:
-    """Seconds until `happened`; what a busy machine costs is not counted."""
-    timer = Timer()
+@functools.cache
+def _reservations() -> int:
+    """An empty file whose locked bytes are ports; the locks end with the process. Not in TMPDIR: each run has its own."""
+    return os.open(f"/tmp/pgctl-test-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+
+
+def wait_for(happened: Callable[[], object], *, what: str, within: float = PATIENCE) -> None:
+    """Polls until `happened`. `within` can only lengthen the patience, so that no wait is a bound on time."""
+    patience = max(within, PATIENCE)
+    until = time.monotonic() + patience
     while not happened():
-        assert timer.own < within, f"waited {within} s for {what}"
+        if time.monotonic() > until:
+            raise AssertionError(f"waited {patience} s for {what}")
         time.sleep(0.02)
-    return timer.real
+
+
+@functools.cache
+def _without_fsync(program: str) -> tuple[str, ...]:
+    """The option for it, if this etcd has it. The help of 3.4 does not say so, but only a known option gets to --version."""
+    option = "--unsafe-no-fsync"
+    tried = subprocess.run([program, option, "--version"], capture_output=True, check=False)
+    return () if tried.returncode else (option,)
 
 
 class Etcd:
@@ -76,12 +101,14 @@ class Etcd:
         *arguments: str,
         scheme: str = "http",
         program: str = "",
+        fsync: bool = False,
     ) -> None:
+        program = program or etcd_program()
         self.port = client
         self.url = f"{scheme}://127.0.0.1:{client}"
         self._log = directory / f"{name}.log"
         self._command = [
-            program or etcd_program(),
+            program,
             "--name",
             name,
             "--data-dir",
@@ -100,6 +127,7 @@ class Etcd:
             "50",
             "--election-timeout",
             "500",
+            *(() if fsync else _without_fsync(program)),
             *arguments,
         ]
         self._process: subprocess.Popen[bytes] | None = None
@@ -138,7 +166,7 @@ class Etcd:
     def post(self, path: str, document: Mapping[str, object]) -> Mapping[str, object]:
         """What another program asks of it."""
         request = urllib.request.Request(self.url + path, json.dumps(document).encode(), method="POST")
-        with urllib.request.urlopen(request, timeout=5) as answer:
+        with urllib.request.urlopen(request, timeout=PATIENCE) as answer:
             found: Mapping[str, object] = json.load(answer)
             return found
 
@@ -146,7 +174,7 @@ class Etcd:
         """The same of its v2 API."""
         body = b"" if document is None else json.dumps(document).encode()
         asked = {"content-type": "application/json", **(headers or {})}
-        with urllib.request.urlopen(urllib.request.Request(self.url + path, body, asked, method="PUT"), timeout=5):
+        with urllib.request.urlopen(urllib.request.Request(self.url + path, body, asked, method="PUT"), timeout=PATIENCE):
             pass
 
 
@@ -165,7 +193,13 @@ def settled(write: Callable[[], Applied | Rejected]) -> Applied | Rejected:
 
 @contextlib.contextmanager
 def etcd(
-    directory: Path, nodes: int = 1, *arguments: str, scheme: str = "http", program: str = "", speaks_http: bool = True
+    directory: Path,
+    nodes: int = 1,
+    *arguments: str,
+    scheme: str = "http",
+    program: str = "",
+    speaks_http: bool = True,
+    fsync: bool = False,
 ) -> Iterator[Sequence[Etcd]]:
     """A running cluster of `nodes`, healthy at the start where plain HTTP tells; of that program, or the one in PATH."""
     program = program or etcd_program()
@@ -173,7 +207,7 @@ def etcd(
     names = [f"n{number}" for number in range(nodes)]
     cluster = ",".join(f"{name}=http://127.0.0.1:{port}" for name, port in zip(names, ports[nodes:], strict=True))
     running = [
-        Etcd(directory, name, client, peer, cluster, *arguments, scheme=scheme, program=program)
+        Etcd(directory, name, client, peer, cluster, *arguments, scheme=scheme, program=program, fsync=fsync)
         for name, client, peer in zip(names, ports[:nodes], ports[nodes:], strict=True)
     ]
     try:
@@ -181,7 +215,7 @@ def etcd(
             node.start()
         if scheme == "http" and speaks_http:
             for node in running:
-                wait_for(node.healthy, within=30, what=f"{node.url} to be healthy")
+                wait_for(node.healthy, what=f"{node.url} to be healthy")
         yield running
     finally:
         for node in running:
@@ -199,7 +233,7 @@ def joined(member: Etcd, directory: Path, name: str, *, learner: bool = False) -
     try:
         node.start()
         if not learner:
-            wait_for(node.healthy, within=30, what=f"{node.url} to be healthy")
+            wait_for(node.healthy, what=f"{node.url} to be healthy")
         yield node
     finally:
         node.kill()
@@ -218,7 +252,7 @@ def leave(member: Etcd, name: str) -> None:
             return True  # it was to remove itself, and has ended before it answered
         return True
 
-    wait_for(removed, within=20, what=f"{name} to be removed")
+    wait_for(removed, what=f"{name} to be removed")
 
 
 def listed(answer: Mapping[str, object]) -> list[dict[str, Any]]:

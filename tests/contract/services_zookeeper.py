@@ -48,11 +48,13 @@ class Zookeeper:
             f"clientPort={self._port}",
             "clientPortAddress=127.0.0.1",
             "tickTime=500",
-            "maxSessionTimeout=120000",
+            "maxSessionTimeout=600000",
             "minSessionTimeout=500",
             "initLimit=20",
             "syncLimit=10",
             "maxClientCnxns=0",
+            "forceSync=no",
+            "preAllocSize=1024",
             "admin.enableServer=false",
             "4lw.commands.whitelist=*",
             *more,
@@ -125,7 +127,7 @@ def ensemble(directory: Path, nodes: int, *settings: str, java: Sequence[str] = 
         for server in running:
             server.start()
         for server in running:
-            wait_for(server.healthy, within=60, what=f"ZooKeeper at port {server.port} to be healthy")
+            wait_for(server.healthy, what=f"ZooKeeper at port {server.port} to be healthy")
         yield running
     finally:
         for server in running:

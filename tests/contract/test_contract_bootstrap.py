@@ -13,6 +13,7 @@ from pgctl.postgresql import run
 from pgctl.postgresql.config import settings_copy
 from pgctl.units import Seconds
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, DYNAMIC, Member, member, soon, stop_fast
+from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -79,10 +80,9 @@ def test_a_recovery_pauses_at_its_target_where_that_is_asked_for(tmp_path: Path,
         }
         with ThreadPoolExecutor() as pool:
             restored = pool.submit(restore, delta, beta.section.data_dir, recovery_conf=recovery)
-            until = soon(60)
-            while not (said := [line for line in delta.progress if "pg_wal_replay_resume" in line]):
-                assert CLOCK.now() < until and not restored.done(), delta.progress
-                CLOCK.sleep(Seconds(0.1))
+            wait_for(lambda: restored.done() or "pg_wal_replay_resume" in "".join(delta.progress), what="the pause")
+            said = [line for line in delta.progress if "pg_wal_replay_resume" in line]
+            assert said, delta.progress
             *psql, resume = shlex.split(said[0].partition("go on: ")[2])
             assert subprocess.check_output([*psql, "SELECT n FROM t", "-At"]) == b"7\n"
             assert delta.look().phase is not Phase.PRIMARY
@@ -104,7 +104,7 @@ def test_what_an_interrupted_initdb_leaves_is_no_data_directory(tmp_path: Path, 
         with pytest.raises(KeyboardInterrupt):
             alpha.server.for_job(cut, bool).bootstrap(unclean, alpha.primary_conf())
         assert list(Path(alpha.section.data_dir).glob("*/global/pg_control")) and alpha.look().phase is Phase.EMPTY
-        alpha.bootstrap()
+        alpha.bootstrap(own_initdb=True)
         assert alpha.look().phase is Phase.PRIMARY and not list(Path(alpha.section.data_dir).glob("*/global/pg_control"))
 
 

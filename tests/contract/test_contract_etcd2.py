@@ -25,8 +25,8 @@ from tests.contract.services import Etcd, wait_for
 
 pytestmark = pytest.mark.contract
 
-SOON = Seconds(10)
-TTL = Seconds(30)
+SOON = Seconds(30)
+TTL = Seconds(120)
 CLOCK = SystemClock()
 
 Open = Callable[..., Store]
@@ -96,7 +96,7 @@ def test_a_renewal_wakes_nobody(node: Etcd, opened: Open) -> None:
     a.hold("a", ttl=TTL, budget=SOON)
     heard: list[frozenset[str]] = []
     since = b.snapshot(budget=SOON).revision
-    watching = threading.Thread(target=lambda: b.watch(since, heard.append, budget=Seconds(1.5)))
+    watching = threading.Thread(target=lambda: b.watch(since, heard.append, budget=Seconds(1.5)), daemon=True)
     watching.start()
     for _ in range(3):
         assert isinstance(a.renew(ttl=TTL, budget=SOON), Applied)
@@ -162,11 +162,11 @@ def test_what_etcd_has_forgotten_is_told_as_anything_may_have_changed(node: Etcd
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda number: b.put("status", str(number), budget=SOON), range(1100)))
     heard: list[frozenset[str]] = []
-    watching = threading.Thread(target=lambda: a.watch(since, heard.append, budget=Seconds(20)))
+    watching = threading.Thread(target=lambda: a.watch(since, heard.append, budget=Seconds(3600)), daemon=True)
     watching.start()
-    wait_for(lambda: frozenset() in heard, within=5, what="the empty set")
+    wait_for(lambda: frozenset() in heard, what="the empty set")
     b.put("config", "1", budget=SOON)
-    wait_for(lambda: frozenset({"config"}) in heard, within=5, what="the next change")
+    wait_for(lambda: frozenset({"config"}) in heard, what="the next change")
     a.close()
     watching.join()
 
@@ -198,14 +198,13 @@ def test_one_dead_node_of_three_is_got_round_and_the_others_are_learnt(tmp_path:
         store = opened(three[:1])
         assert isinstance(store.hold("a", ttl=TTL, budget=SOON), Applied)
         three[0].kill()
-        wait_for(lambda: three[1].healthy() and three[2].healthy(), within=20, what="the other two to agree")
+        wait_for(lambda: three[1].healthy() and three[2].healthy(), what="the other two to agree")
         assert isinstance(store.renew(ttl=TTL, budget=SOON), Applied)
         assert store.snapshot(budget=SOON).items["leader"].mine
         heard: list[frozenset[str]] = []
-        watching = threading.Thread(target=lambda: store.watch(Revision(0), heard.append, budget=Seconds(20)))
+        watching = threading.Thread(target=lambda: store.watch(Revision(0), heard.append, budget=Seconds(3600)), daemon=True)
         watching.start()
-        time.sleep(0.3)
         assert isinstance(store.put("config", "1", budget=SOON), Applied)
-        wait_for(lambda: any("config" in keys for keys in heard), within=5, what="the change")
+        wait_for(lambda: any("config" in keys for keys in heard), what="the change")
         store.close()
         watching.join()

@@ -25,7 +25,7 @@ from tests.contract.services import Etcd, settled, wait_for
 pytestmark = [pytest.mark.contract, pytest.mark.store("etcd3")]
 
 SOON, BRIEF = Seconds(10), Seconds(1)
-TTL = Seconds(30)
+TTL = Seconds(120)
 ROOT = {"username": "root", "password": "pw"}
 
 Open = Callable[..., Store]
@@ -83,17 +83,17 @@ def test_a_watch_whose_token_has_ended_asks_for_another(tmp_path: Path, opened: 
         since = store.snapshot(budget=SOON).revision
         time.sleep(2.5)
         heard: list[frozenset[str]] = []
-        watching = threading.Thread(target=lambda: store.watch(since, heard.append, budget=SOON))
+        watching = threading.Thread(target=lambda: store.watch(since, heard.append, budget=SOON), daemon=True)
         watching.start()
         assert isinstance(other.put("config", "1", budget=SOON), Applied)
-        wait_for(lambda: frozenset({"config"}) in heard, within=5, what="the change")
+        wait_for(lambda: frozenset({"config"}) in heard, what="the change")
         store.close()
         watching.join()
 
 
 def test_a_learner_that_is_named_first_costs_no_write(tmp_path: Path, opened: Open) -> None:
     with services.etcd(tmp_path) as (voter,), services.joined(voter, tmp_path, "learner", learner=True) as learner:
-        wait_for(lambda: speaks(learner.url), within=20, what="the learner")
+        wait_for(lambda: speaks(learner.url), what="the learner")
         store = opened(hosts=[learner.url, voter.url])
         assert isinstance(store.put("config", "1", budget=SOON), Applied)
         assert store.snapshot(budget=SOON).items["config"].value == "1"
@@ -105,7 +105,7 @@ def test_an_address_for_grpc_alone_is_not_learnt(tmp_path: Path, opened: Open, c
     url = f"http://127.0.0.1:{port}"
     arguments = ("--listen-client-http-urls", url)
     with services.etcd(tmp_path, 1, *arguments, program=services.newer_etcd_program(), speaks_http=False) as (node,):
-        wait_for(lambda: speaks(url), within=20, what="etcd")
+        wait_for(lambda: speaks(url), what="etcd")
         store = opened(host=url)
         with caplog.at_level(logging.WARNING):
             assert isinstance(store.put("config", "1", budget=SOON), Applied)
@@ -128,7 +128,7 @@ def test_a_certificate_with_a_name_is_refused_in_etcds_own_words(tmp_path: Path,
     with services.etcd(tmp_path, 1, *files, scheme="https") as (node,):
         options = authority.client()
         unnamed = opened(url=node.url, **options, **ROOT)
-        wait_for(lambda: answers(unnamed), within=20, what="etcd")
+        wait_for(lambda: answers(unnamed), what="etcd")
         ask_for_passwords(node, Tls(**options))
         assert answers(unnamed)
         client_cert, client_key = authority.issue("named", "/CN=somebody")

@@ -22,8 +22,8 @@ from tests.contract.services import Etcd, settled, text, wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.store("etcd3")]
 
-SOON = Seconds(10)
-TTL = Seconds(30)
+SOON = Seconds(30)
+TTL = Seconds(120)
 TOO_MANY = 32
 
 Open = Callable[..., Store]
@@ -54,7 +54,7 @@ def test_a_member_that_was_left_behind_tells_nothing_old(three: Sequence[Etcd], 
     old, new = uuid.uuid4().hex, uuid.uuid4().hex
     store, alone = opened(others, use_proxies=True), opened([behind], use_proxies=True)
     assert isinstance(settled(lambda: store.put("config", old, budget=SOON)), Applied)
-    wait_for(lambda: old in on_disk(behind), within=5, what="it to have what was written")
+    wait_for(lambda: old in on_disk(behind), what="it to have what was written")
     behind.signal(signal.SIGSTOP)
     try:
         for _ in range(TOO_MANY):  # for the kernel to keep for it: it would read them when it wakes
@@ -65,11 +65,11 @@ def test_a_member_that_was_left_behind_tells_nothing_old(three: Sequence[Etcd], 
         behind.signal(signal.SIGCONT)
         assert old in on_disk(behind) and new not in on_disk(behind)
         with pytest.raises(StoreUnreachable):
-            alone.snapshot(budget=Seconds(2))
+            alone.snapshot(budget=Seconds(1))
     finally:
         for node in three:
             node.signal(signal.SIGCONT)
-    wait_for(behind.healthy, within=20, what="the members to agree")
+    wait_for(behind.healthy, what="the members to agree")
     assert alone.snapshot(budget=SOON).items["config"].value == new
 
 
@@ -85,14 +85,14 @@ def test_members_that_are_replaced_one_by_one_are_followed(
         time.sleep(0.3)
         assert store.snapshot(budget=SOON).items["leader"].mine
         services.leave(first, "n0")
-        wait_for(second.healthy, within=20, what="the second to go on alone")
+        wait_for(second.healthy, what="the second to go on alone")
         first.kill()
         assert isinstance(settled(lambda: store.renew(ttl=TTL, budget=SOON)), Applied)
         third = stack.enter_context(services.joined(second, tmp_path, "third"))
         time.sleep(0.3)
         assert store.snapshot(budget=SOON).items["leader"].mine
         services.leave(second, "second")
-        wait_for(third.healthy, within=20, what="the third to go on alone")
+        wait_for(third.healthy, what="the third to go on alone")
         second.kill()
         assert store.snapshot(budget=SOON).items["leader"].mine
         assert isinstance(settled(lambda: store.renew(ttl=TTL, budget=SOON)), Applied)
@@ -102,24 +102,24 @@ def test_a_watch_at_a_frozen_member_goes_on_at_another_one(
     three: Sequence[Etcd], opened: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its stream stays open and silent, and so is not read for long."""
-    monkeypatch.setattr(streams, "_LIFE", 3.0)
+    monkeypatch.setattr(streams, "_LIFE", 1.0)
     frozen, others = three[0], three[1:]
     store, writer = opened(three), opened(others)
     assert isinstance(settled(lambda: writer.put("config", "0", budget=SOON)), Applied)
     since = store.snapshot(budget=SOON).revision
     heard: list[frozenset[str]] = []
-    watching = threading.Thread(target=lambda: store.watch(since, heard.append, budget=Seconds(60)))
+    watching = threading.Thread(target=lambda: store.watch(since, heard.append, budget=Seconds(3600)), daemon=True)
     watching.start()
     assert isinstance(writer.put("config", "1", budget=SOON), Applied)
-    wait_for(lambda: bool(heard), within=5, what="the stream")
+    wait_for(lambda: bool(heard), what="the stream")
     frozen.signal(signal.SIGSTOP)
     try:
         heard.clear()
         assert isinstance(settled(lambda: writer.put("config", "2", budget=SOON)), Applied)
-        wait_for(lambda: frozenset({"config"}) in heard, within=15, what="what was missed")
+        wait_for(lambda: frozenset({"config"}) in heard, what="what was missed")
         heard.clear()
         assert isinstance(settled(lambda: writer.put("status", "3", budget=SOON)), Applied)
-        wait_for(lambda: frozenset({"status"}) in heard, within=1, what="the next change")
+        wait_for(lambda: frozenset({"status"}) in heard, what="the next change")
     finally:
         frozen.signal(signal.SIGCONT)
         store.close()

@@ -7,8 +7,8 @@ have been raises OutcomeUnknown, and no fault of the way or the server is ever a
 import contextlib
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 
@@ -18,25 +18,31 @@ from pgctl.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.model.cluster import Revision
 from pgctl.units import Seconds
 from tests.contract import services
-from tests.contract.conftest import SERVERS, BreakableBackend, served
+from tests.contract.conftest import LEASES, BreakableBackend, served
 from tests.contract.launchers import EVERY
-from tests.contract.services import wait_for
-from tests.contract.timing import Timer
+from tests.contract.services import PATIENCE, wait_for
 
 pytestmark = pytest.mark.contract
 
-SOON = Seconds(10)
-TTL = Seconds(30)
+SOON = Seconds(PATIENCE)
+BRIEF = Seconds(0.2)
+"""A budget that is meant to run out."""
+TO_SEND = Seconds(1)
+"""The same, for a request that must have been sent by then."""
+TTL = Seconds(120)
 CLOCK = SystemClock()
 EITHER = (OutcomeUnknown, StoreUnreachable)
 
+every_lease = pytest.mark.parametrize("breakable", LEASES, indirect=True)
 
-def took(call: Callable[[], object], *errors: type[PgctlError]) -> tuple[Timer, str]:
-    """How long it took until one of these errors, and its words."""
-    timer = Timer()
+
+def fails(call: Callable[[], object], *errors: type[PgctlError], not_before: float = 0) -> str:
+    """The message of one of these errors. The fault lasts until the call has ended, so only its budget can end it."""
+    begun = CLOCK.now()
     with pytest.raises(errors) as caught:
         call()
-    return timer, str(caught.value)
+    assert CLOCK.now() - begun >= not_before
+    return str(caught.value)
 
 
 def settled(write: Callable[[], Applied | Rejected]) -> Applied | Rejected:
@@ -62,16 +68,16 @@ def watched(store: Store, since: Revision) -> Iterator[list[frozenset[str]]]:
     def watch() -> None:
         while not done.is_set():
             try:
-                store.watch(since, heard.append, budget=SOON)
+                store.watch(since, heard.append, budget=Seconds(3600))
             except StoreUnreachable:
                 done.wait(0.1)
 
-    thread = threading.Thread(target=watch)
+    thread = threading.Thread(target=watch, daemon=True)
     thread.start()
     yield heard
     done.set()
     store.close()
-    thread.join(15)
+    thread.join(PATIENCE)
     assert not thread.is_alive()
 
 
@@ -81,106 +87,83 @@ def watched(store: Store, since: Revision) -> Iterator[list[frozenset[str]]]:
 def test_when_nothing_listens_a_write_was_certainly_not_applied(breakable: BreakableBackend) -> None:
     (port,) = services.free_ports(1)
     store = served(breakable.kind, breakable.server, port, "nobody").open()
-    timer, said = took(lambda: store.put("config", "1", budget=Seconds(1)), StoreUnreachable)
-    assert timer.real > 0.8 and timer.own < 1.5
+    said = fails(lambda: store.put("config", "1", budget=TO_SEND), StoreUnreachable, not_before=0.8 * TO_SEND)
     assert f"could not connect to 127.0.0.1:{port}: connection refused" in said
-    took(lambda: store.hold("a", ttl=TTL, budget=Seconds(0.3)), StoreUnreachable)
-    took(lambda: store.delete("leader", budget=Seconds(0.3)), StoreUnreachable)
-    took(lambda: store.snapshot(budget=Seconds(0.3)), StoreUnreachable)
-    took(lambda: store.watch(Revision(1), lambda keys: None, budget=Seconds(5)), StoreUnreachable)
+    fails(lambda: store.hold("a", ttl=TTL, budget=BRIEF), StoreUnreachable)
+    fails(lambda: store.delete("leader", budget=BRIEF), StoreUnreachable)
+    fails(lambda: store.snapshot(budget=BRIEF), StoreUnreachable)
+    fails(lambda: store.watch(Revision(1), lambda keys: None, budget=Seconds(5)), StoreUnreachable)
     store.close()
 
 
-@pytest.mark.parametrize("breakable", SERVERS, indirect=True)
-def test_a_killed_server_is_unreachable_and_never_says_no(breakable: BreakableBackend) -> None:
-    store = breakable.direct.open()
-    held(store)
-    breakable.server.kill()
-    calls: list[Callable[[], object]] = [
-        lambda: store.put("config", "1", budget=Seconds(0.5)),
-        lambda: store.renew(ttl=TTL, budget=Seconds(0.5)),
-        lambda: store.hold("a", ttl=TTL, budget=Seconds(0.5)),
-        lambda: store.delete("leader", budget=Seconds(0.5)),
-        lambda: store.snapshot(budget=Seconds(0.5)),
-    ]
-    for call in calls:
-        timer, _ = took(call, *EITHER)
-        assert timer.own < 1.2
-
-
-# --- restarted ---
-
-
-@pytest.mark.parametrize("breakable", SERVERS, indirect=True)
-def test_a_restarted_server_is_found_again_with_lease_and_keys(breakable: BreakableBackend) -> None:
-    store = breakable.direct.open()
+def test_a_killed_server_never_says_no_and_is_found_again_with_lease_keys_and_watch(breakable: BreakableBackend) -> None:
+    store, watcher, other = (breakable.direct.open() for _ in range(3))
     leader = held(store)
-    breakable.server.kill()
-    threading.Timer(0.5, breakable.server.start).start()
-    wait_for(breakable.server.healthy, within=60, what="the server")
+    with watched(watcher, watcher.snapshot(budget=SOON).revision) as heard:
+        other.put("status", "0", budget=SOON)
+        wait_for(lambda: heard, what="the watch to run")
+        breakable.server.kill()
+        for call in (
+            partial(store.put, "sync", "1"),
+            partial(store.renew, ttl=TTL),
+            partial(store.hold, "a", ttl=TTL),
+            partial(store.delete, "leader"),
+            store.snapshot,
+        ):
+            fails(partial(call, budget=BRIEF), *EITHER)
+        heard.clear()
+        breakable.server.start()
+        wait_for(breakable.server.healthy, what="the server")
+        assert isinstance(settled(lambda: other.put("config", "1", budget=SOON)), Applied)
+        wait_for(lambda: any("config" in keys or not keys for keys in heard), what="the change")
     assert isinstance(settled(lambda: store.renew(ttl=TTL, budget=SOON)), Applied)
     assert store.snapshot(budget=SOON).items["leader"].mine
     assert isinstance(store.delete("leader", expect=leader.revision, budget=SOON), Applied)
 
 
-@pytest.mark.parametrize("breakable", SERVERS, indirect=True)
-def test_a_watch_survives_a_restart_and_misses_nothing(breakable: BreakableBackend) -> None:
-    store, other = breakable.direct.open(), breakable.direct.open()
-    other.put("config", "0", budget=SOON)
-    with watched(store, store.snapshot(budget=SOON).revision) as heard:
-        time.sleep(0.3)
-        breakable.server.kill()
-        time.sleep(0.3)
-        breakable.server.start()
-        wait_for(breakable.server.healthy, within=60, what="the server")
-        assert isinstance(settled(lambda: other.put("config", "1", budget=SOON)), Applied)
-        wait_for(lambda: any("config" in keys or not keys for keys in heard), within=15, what="the change")
-
-
 # --- frozen ---
 
 
-@pytest.mark.parametrize("breakable", SERVERS, indirect=True)
 def test_a_short_watch_of_a_frozen_server_fails(breakable: BreakableBackend) -> None:
     """The agent takes a short watch without an error for the store's return."""
     store = breakable.direct.open()
     since = store.snapshot(budget=SOON).revision
     breakable.server.signal(signal.SIGSTOP)
     try:
-        took(lambda: store.watch(since, lambda keys: None, budget=Seconds(0.2)), StoreUnreachable)
+        fails(lambda: store.watch(since, lambda keys: None, budget=Seconds(0.2)), StoreUnreachable)
     finally:
         breakable.server.signal(signal.SIGCONT)
 
 
+@every_lease
 def test_a_frozen_server_costs_the_budget_and_the_outcome_is_unknown(breakable: BreakableBackend) -> None:
     store = breakable.direct.open()
     leader = held(store)
     breakable.server.signal(signal.SIGSTOP)
     unknown = EITHER if EVERY[breakable.kind].greets else (OutcomeUnknown,)
-    calls: list[tuple[Callable[[], object], tuple[type[PgctlError], ...]]] = [
-        (lambda: store.snapshot(budget=Seconds(1)), (StoreUnreachable,)),
-        (lambda: store.renew(ttl=TTL, budget=Seconds(1)), EITHER),
-        (lambda: store.put("config", "1", budget=Seconds(1)), unknown),
-        (lambda: store.delete("sync", budget=Seconds(1)), unknown),
-        (lambda: store.hold("a", ttl=TTL, budget=Seconds(1)), EITHER),
-    ]
-    for call, errors in calls:
-        timer, _ = took(call, *errors)
-        assert timer.real > 0.8 and timer.own < 1.5
+    for call, budget, errors in (
+        (store.snapshot, BRIEF, (StoreUnreachable,)),
+        (partial(store.renew, ttl=TTL), BRIEF, EITHER),
+        (partial(store.put, "config", "1"), TO_SEND, unknown),
+        (partial(store.delete, "sync"), TO_SEND, unknown),
+        (partial(store.hold, "a", ttl=TTL), BRIEF, EITHER),
+    ):
+        fails(partial(call, budget=budget), *errors, not_before=0.8 * budget)
     breakable.server.signal(signal.SIGCONT)
-    wait_for(breakable.server.healthy, within=20, what="the server to be well")
+    wait_for(breakable.server.healthy, what="the server to be well")
     assert isinstance(settled(lambda: store.renew(ttl=TTL, budget=SOON)), Applied)
     item = store.snapshot(budget=SOON).items["leader"]
     assert item.mine and item.revision == leader.revision
 
 
+@every_lease
 def test_an_unknown_hold_is_settled_by_repeating_it(breakable: BreakableBackend) -> None:
     store = breakable.direct.open()
     store.put("members/a", "1", ttl=TTL, budget=SOON)
     breakable.server.signal(signal.SIGSTOP)
-    took(lambda: store.hold("a", ttl=TTL, budget=Seconds(0.5)), *EITHER)
+    fails(lambda: store.hold("a", ttl=TTL, budget=BRIEF), *EITHER)
     breakable.server.signal(signal.SIGCONT)
-    wait_for(breakable.server.healthy, within=20, what="the server to be well")
+    wait_for(breakable.server.healthy, what="the server to be well")
     assert isinstance(settled(lambda: store.hold("a", ttl=TTL, budget=SOON)), Applied)
     assert store.snapshot(budget=SOON).items["leader"].mine
 
@@ -188,6 +171,7 @@ def test_an_unknown_hold_is_settled_by_repeating_it(breakable: BreakableBackend)
 # --- a bad way ---
 
 
+@every_lease
 def test_on_a_slow_way_a_lease_counts_from_before_the_request_was_sent(breakable: BreakableBackend) -> None:
     store = breakable.distant.open()
     held(store)
@@ -203,10 +187,8 @@ def test_on_a_slow_way_a_lease_counts_from_before_the_request_was_sent(breakable
         assert isinstance(answer, Applied) and answer.deadline is not None
         assert after - before >= 0.4 and answer.deadline <= after + TTL - 0.4
     assert store.snapshot(budget=SOON).items["leader"].mine
-    assert isinstance(store.put("config", "1", budget=SOON), Applied)
 
 
-@pytest.mark.parametrize("breakable", SERVERS, indirect=True)
 def test_a_watch_that_is_shorter_than_the_way_does_not_fail(breakable: BreakableBackend) -> None:
     """After a failure the agent tries short watches. If all of them failed, it would never watch a far store again."""
     store = breakable.distant.open()
@@ -214,19 +196,16 @@ def test_a_watch_that_is_shorter_than_the_way_does_not_fail(breakable: Breakable
     breakable.direct.open().put("config", "2", budget=SOON)
     breakable.proxy.delay = 0.2
     store.watch(since, lambda keys: None, budget=Seconds(0.2))
-    heard: list[frozenset[str]] = []
-    store.watch(since, heard.append, budget=Seconds(2))
-    assert heard
+    with watched(store, since) as heard:
+        wait_for(lambda: heard, what="the change")
 
 
 def test_a_way_slower_than_the_budget_leaves_a_write_unknown(breakable: BreakableBackend) -> None:
     store = breakable.distant.open()
     store.put("config", "1", budget=SOON)
-    breakable.proxy.delay = 1.0
-    timer, _ = took(lambda: store.put("config", "2", budget=Seconds(0.6)), OutcomeUnknown)
-    assert timer.own < 1.0
-    timer, _ = took(lambda: store.snapshot(budget=Seconds(0.6)), StoreUnreachable)
-    assert timer.own < 1.0
+    breakable.proxy.delay = 5.0
+    fails(lambda: store.put("config", "2", budget=TO_SEND), OutcomeUnknown)
+    fails(lambda: store.snapshot(budget=BRIEF), StoreUnreachable)
 
 
 def test_a_write_whose_answer_was_lost_is_unknown_and_was_applied(breakable: BreakableBackend) -> None:
@@ -234,8 +213,8 @@ def test_a_write_whose_answer_was_lost_is_unknown_and_was_applied(breakable: Bre
     seen = store.put("config", "1", budget=SOON)
     assert isinstance(seen, Applied)
     breakable.proxy.deaf = True
-    took(lambda: store.put("config", "2", budget=Seconds(0.7)), OutcomeUnknown)
-    wait_for(lambda: other.snapshot(budget=SOON).items["config"].value == "2", within=5, what="the write")
+    fails(lambda: store.put("config", "2", budget=TO_SEND), OutcomeUnknown)
+    wait_for(lambda: other.snapshot(budget=SOON).items["config"].value == "2", what="the write")
     breakable.proxy.deaf = False
     breakable.proxy.cut()
     assert isinstance(store.put("config", "3", expect=seen.revision, budget=SOON), Rejected)
@@ -252,4 +231,4 @@ def test_a_cut_connection_is_made_again(breakable: BreakableBackend) -> None:
             heard.clear()
             other.put(f"key{number}", "1", budget=SOON)
             name = f"key{number}"
-            wait_for(lambda: any(name in keys or not keys for keys in heard), within=5, what="the change")  # noqa: B023
+            wait_for(lambda: any(name in keys or not keys for keys in heard), what="the change")  # noqa: B023

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.contract, pytest.mark.store("etcd3")]
 @pytest.mark.parametrize("program", [services.etcd_program, services.newer_etcd_program], ids=["in PATH", "3.5"])
 def test_a_replaced_leader_lends_nothing(program: Callable[[], str], tmp_path: Path) -> None:
     """Its client knows no other member, as behind a proxy. The key is free at some time, and nobody believes to have it."""
-    with services.etcd(tmp_path, 3, program=program()) as nodes:
+    with services.etcd(tmp_path, 3, program=program(), fsync=True) as nodes:
         (hanging,) = [node for node in nodes if node.leads()]
         others = [node for node in nodes if node is not hanging]
         with closing(opened([hanging])) as ours, closing(opened(others)) as theirs:
@@ -32,14 +32,14 @@ def test_a_replaced_leader_lends_nothing(program: Callable[[], str], tmp_path: P
             holder.start()
             try:
                 with hanging_disk(hanging.pid):
-                    wait_for(lambda: written(theirs, "new"), within=30, what="another leader of etcd")
-                    wait_for(lambda: read(theirs, "leader") is None, within=30, what="the key to be free")
+                    wait_for(lambda: written(theirs, "new"), what="another leader of etcd")
+                    wait_for(lambda: read(theirs, "leader") is None, what="the key to be free")
                     free = CLOCK.now()
                     taken = theirs.hold("b", ttl=Seconds(60), budget=Seconds(10))
                     assert isinstance(taken, Applied) and not holder.lost
                     CLOCK.sleep(Seconds(1))
                     assert holder.believed <= free
-                wait_for(lambda: bool(holder.lost), within=30, what="the old holder to be told no")
+                wait_for(lambda: bool(holder.lost), what="the old holder to be told no")
             finally:
                 holder.stop()
 

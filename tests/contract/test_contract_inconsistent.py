@@ -36,7 +36,7 @@ def test_a_copy_that_lacks_its_first_wal_names_it(tmp_path: Path, pg_bindir: Pat
             with pytest.raises(ServerError, match="did not accept connections"):
                 beta.server.start(conf, deadline=soon(2))
             assert beta.look().phase is Phase.STARTING
-            until, found = soon(30), ""
+            until, found = soon(), ""
             while not found and CLOCK.now() < until:
                 found = beta.server.missing_wal(alpha.upstream(), Lsn(0), Seconds(5.0))
                 CLOCK.sleep(Seconds(0.1))

@@ -110,7 +110,7 @@ def has(lab: Lab, member: str, *rows: int) -> None:
     assert lab.until(lambda: lab.rows(member) >= {*rows})
 
 
-def stays(lab: Lab, commit: Commit, fate: Fate, seconds: float = 1.0) -> None:
+def stays(lab: Lab, commit: Commit, fate: Fate, seconds: float = 0.5) -> None:
     assert not lab.until(lambda: commit.fate is not fate, seconds)
 
 
@@ -292,7 +292,7 @@ def test_who_went_another_way_does_not_stream_until_it_is_rewound(lab: Lab) -> N
     won = written(lab, "b")
     follows(lab, "a", "b")
     assert not lab.until(lambda: won in lab.rows("a"), 2.0)
-    assert lab.until(lambda: lab.look("a").replication_state != "streaming", 6.0)  # it says so for a moment at each try
+    assert lab.until(lambda: lab.look("a").replication_state != "streaming")  # it says so for a moment at each try
     assert lab.look("a").timeline == 1
     has(lab, "a", common, lost)
     conf = lab.conf("a", follows="b")
@@ -536,7 +536,7 @@ def test_a_stop_waits_for_a_silent_standby_and_is_clean_when_that_takes_too_long
     lab.hang("b")
     last = written(lab, "a")
     lab.begin("a", Stop(checkpoint=True, timeout=3))
-    assert not lab.until(lambda: lab.look("a").phase is Phase.DOWN, 2.0)
+    assert not lab.until(lambda: lab.look("a").phase is Phase.DOWN, 1.0)
     assert lab.until(lambda: lab.look("a").phase is Phase.DOWN)
     comes_to_its_end(lab, "a")
     assert control(lab, "a") == "shut down"

@@ -25,7 +25,7 @@ from tests.contract.services import free_ports
 pytestmark = pytest.mark.contract
 
 SOON, BRIEF = Seconds(10), Seconds(1)
-TTL = Seconds(30)
+TTL = Seconds(120)
 CLOCK = SystemClock()
 
 Options = Mapping[str, object]

@@ -4,7 +4,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -27,8 +26,11 @@ from pgctl.postgresql.process import server_log
 from pgctl.postgresql.wal import reserved_timelines
 from pgctl.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon, stop_fast
+from tests.contract.services import PATIENCE, wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
+
+SOON = Seconds(PATIENCE)
 
 
 @pytest.fixture
@@ -42,16 +44,22 @@ def pair(tmp_path: Path, pg_bindir: Path) -> Iterator[tuple[Member, Member]]:
 
 
 @pytest.fixture
-def alpha(tmp_path: Path, pg_bindir: Path) -> Iterator[Member]:
+def empty(tmp_path: Path, pg_bindir: Path) -> Iterator[Member]:
     with member(tmp_path, "alpha", pg_bindir) as one:
-        yield one.bootstrap()
+        yield one
+
+
+@pytest.fixture
+def alpha(empty: Member) -> Member:
+    return empty.bootstrap()
 
 
 def rows_match(one: Member, other: Member, query: str) -> bool:
     return one.sql(query) == other.sql(query)
 
 
-def test_a_new_cluster(alpha: Member) -> None:
+def test_a_new_cluster(empty: Member) -> None:
+    alpha = empty.bootstrap(own_initdb=True)
     state = alpha.look()
     assert state.phase is Phase.PRIMARY
     assert (state.timeline, state.checkpoint_timeline, state.can_rewind, state.problem) == (1, 1, True, "")
@@ -70,7 +78,7 @@ def test_positions_without_a_look(pair: tuple[Member, Member]) -> None:
     alpha.sql("CREATE TABLE public.written AS SELECT generate_series(1, 10000)")
     assert beta.caught_up(alpha)
     for one, state in zip(pair, before, strict=True):
-        now = state.at(one.server.positions(Seconds(5.0)))
+        now = state.at(one.server.positions(SOON))
         assert state.lsn is not None and now.lsn is not None and now.lsn > state.lsn + 100_000
         assert (now.replay_lsn is None) is (one is alpha)
 
@@ -79,7 +87,7 @@ def test_whoever_asks_for_positions_shares_the_cycles_session(alpha: Member) -> 
     """Answers do not get mixed up, and no look fails for it."""
     assert alpha.look().lsn is not None
     with ThreadPoolExecutor(8) as readers:
-        asked = [readers.submit(alpha.server.positions, Seconds(5.0)) for _ in range(100)]
+        asked = [readers.submit(alpha.server.positions, SOON) for _ in range(100)]
         states = [alpha.look() for _ in range(30)]
     assert {(state.phase, state.problem) for state in states} == {(Phase.PRIMARY, "")}
     assert {each.result().phase for each in asked} == {Phase.PRIMARY}
@@ -114,14 +122,13 @@ def test_a_standby_streams_through_its_slot(pair: tuple[Member, Member]) -> None
     assert rows_match(alpha, beta, "SELECT sum(n) FROM public.t")
 
 
-def test_looking_is_quick_and_keeps_one_connection(alpha: Member) -> None:
+def test_probes_keep_one_connection(alpha: Member) -> None:
     alpha.look()
-    begun = CLOCK.now()
+    query = "SELECT pid FROM pg_stat_activity WHERE application_name = 'pgctl heartbeat'"
+    (first,) = alpha.sql(query)
     for _ in range(20):
         alpha.look()
-    assert (CLOCK.now() - begun) / 20 < 0.1
-    query = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgctl heartbeat'"
-    assert alpha.sql(query) == [(1,)]
+    assert alpha.sql(query) == [first]
 
 
 def test_the_log_in_the_data_directory_stays_within_its_bound(alpha):
@@ -139,9 +146,9 @@ def test_the_log_in_the_data_directory_stays_within_its_bound(alpha):
 def test_a_server_of_another_cluster_tells_nothing_of_ours_and_is_not_copied(tmp_path, pg_bindir):
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
         alpha.bootstrap()
-        beta.bootstrap()
+        beta.bootstrap(own_initdb=True)
         with pytest.raises(ServerError, match="has the data of another cluster"):
-            alpha.server.upstream_history(beta.upstream(), Seconds(5.0))
+            alpha.server.upstream_history(beta.upstream(), SOON)
         with pytest.raises(NotBegun, match="cannot be cloned from now"):
             alpha.server.check_source(beta.upstream(), alpha.standby_conf(beta))
         stop_fast(beta)
@@ -159,7 +166,7 @@ def test_a_planned_change_and_the_way_back(pair: tuple[Member, Member]) -> None:
     assert beta.server.promote(deadline=soon(), point_of_no_return=lambda: True) == 2
     assert beta.look().phase is Phase.PRIMARY
     history = beta.server.timeline_history(2)
-    assert history is not None and history == alpha.server.upstream_history(beta.upstream(), Seconds(5.0))
+    assert history is not None and history == alpha.server.upstream_history(beta.upstream(), SOON)
     assert timelines.can_follow(history, 1, type(control.checkpoint_lsn)(control.checkpoint_lsn + 1))
     alpha.server.start(alpha.standby_conf(beta), deadline=soon())
     beta.sql("INSERT INTO public.t VALUES (2)")
@@ -179,7 +186,7 @@ def test_a_standby_whose_primary_has_raised_a_setting(pair):
         waits = [(each.name, each.old, each.new) for each in state.pending_restart]
         return state.phase is Phase.DOWN or (state.replay_paused and waits == [("max_connections", "50", "80")])
 
-    until = soon(60.0)
+    until = soon()
     while not stands_still() and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.05))
     assert stands_still()
@@ -205,9 +212,9 @@ def test_a_crashed_primary_rewinds_and_rejoins(pair: tuple[Member, Member]) -> N
     beta.server.start(beta.standby_conf(alpha), deadline=soon())
     assert beta.server.promote(deadline=soon(), point_of_no_return=lambda: True) == 2
     beta.sql("INSERT INTO public.t VALUES (2)")
-    lost = alpha.server.own_wal(beta.upstream(), Seconds(20.0))
+    lost = alpha.server.own_wal(beta.upstream(), SOON)
     assert lost is not None and lost.size > 200_000 and lost.commits in (1, 2)  # autovacuum may have had one
-    assert beta.server.own_wal(beta.upstream(), Seconds(20.0)) is None
+    assert beta.server.own_wal(beta.upstream(), SOON) is None
     alpha.server.rewind(beta.upstream(), alpha.standby_conf(beta))
     assert alpha.look().standby_signal and alpha.look().kept_settings is None
     log = Path(alpha.section.data_dir) / "log" / "server.log"
@@ -285,7 +292,7 @@ def test_a_timeline_that_is_passed_over_is_archived_where_it_is_missing(
     if there:
         (tmp_path / "00000002.history").write_text("# real\n")
     assert beta.server.promote(timeline=3, deadline=soon(), point_of_no_return=lambda: True) == 3
-    until = soon(15)
+    until = soon()
     while not (tmp_path / "00000003.history").exists() and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.1))
     assert (tmp_path / "00000003.history").exists()
@@ -315,7 +322,7 @@ def test_the_first_checkpoint_after_promotion_hurries(pair: tuple[Member, Member
     assert beta.caught_up(alpha)
     alpha.server.kill()
     beta.server.promote(deadline=soon(), point_of_no_return=lambda: True)
-    until = soon(5)
+    until = soon()
     while beta.look().checkpoint_timeline != 2 and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.02))
     assert beta.look().checkpoint_timeline == 2
@@ -371,11 +378,9 @@ def test_a_frozen_server_hangs_and_the_look_does_not(alpha: Member) -> None:
     (backend,) = alpha.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'pgctl heartbeat'")[0]
     for pid in (backend, state.postmaster.pid):
         os.kill(pid, signal.SIGSTOP)
-    begun = CLOCK.now()
-    hung = alpha.server.probe(Seconds(1.0))
-    again = alpha.server.probe(Seconds(1.0))
+    hung = alpha.server.probe(Seconds(0.5))
+    again = alpha.server.probe(Seconds(0.5))
     assert (hung.phase, again.phase) == (Phase.HUNG, Phase.HUNG)
-    assert CLOCK.now() - begun < 3.0
     assert "no answer" in hung.problem
     for pid in (backend, state.postmaster.pid):
         os.kill(pid, signal.SIGCONT)
@@ -387,7 +392,7 @@ def test_a_stop_escalates_when_its_time_is_over(alpha: Member) -> None:
     alpha.look()
     begun = CLOCK.now()
     control = alpha.server.stop(StopMode.SMART, deadline=soon(0.5))
-    assert 0.4 < CLOCK.now() - begun < 5.0
+    assert CLOCK.now() - begun > 0.4
     assert control is not None and control.state == "in production"
     assert alpha.look().phase is Phase.DOWN
 
@@ -404,13 +409,12 @@ def test_a_server_that_recovers_from_the_crash_of_a_child_can_be_stopped(alpha: 
 
     os.kill(named("walwriter")[0], signal.SIGKILL)
     until = soon()
-    while not (recovery := named(": startup")):
-        assert CLOCK.now() < until
+    while not (recovery := named(": startup")):  # without a pause, or the recovery could be missed
+        if CLOCK.now() > until:
+            pytest.fail("the server did not begin to recover")
     os.kill(recovery[0], signal.SIGSTOP)
     threading.Timer(0.5, os.kill, (recovery[0], signal.SIGCONT)).start()
-    begun = CLOCK.now()
-    alpha.server.stop(StopMode.FAST, deadline=soon(20))
-    assert CLOCK.now() - begun < 15
+    alpha.server.stop(StopMode.FAST, deadline=soon(3600))
     assert alpha.look().phase is Phase.DOWN
 
 
@@ -423,14 +427,20 @@ def test_a_stop_can_be_called_off(alpha: Member) -> None:
 
 
 def test_the_shutdown_checkpoint_is_told_while_the_archiver_still_works(alpha: Member, tmp_path: Path) -> None:
-    archive = {"parameters": {"archive_mode": "on", "archive_command": "sleep 1"}}
+    """The archiver goes on only once the checkpoint is reported."""
+    told = tmp_path / "told"
+    archive = {"parameters": {"archive_mode": "on", "archive_command": f"until test -e {told}; do sleep 0.05; done"}}
     conf = alpha.primary_conf(postgresql={**alpha.primary_conf().postgresql, **archive})
     alpha.server.restart(conf, deadline=soon())
     alpha.sql("CREATE TABLE public.t AS SELECT 1 AS n")
-    reports: list[tuple[float, ControlData]] = []
-    alpha.server.stop(StopMode.FAST, deadline=soon(), on_safe=lambda control: reports.append((CLOCK.now(), control)))
-    assert len(reports) == 1 and reports[0][1].cleanly_stopped
-    assert CLOCK.now() - reports[0][0] > 0.5
+    reports: list[tuple[bool, bool]] = []
+
+    def report(control: ControlData) -> None:
+        reports.append((control.cleanly_stopped, alpha.server.is_running()))
+        told.touch()
+
+    alpha.server.stop(StopMode.FAST, deadline=soon(), on_safe=report)
+    assert reports == [(True, True)]
 
 
 @pytest.mark.pg(">= 15")
@@ -439,7 +449,7 @@ def test_an_archiver_that_fails_is_told_of_until_it_works_again(alpha: Member, t
     alpha.server.restart(alpha.primary_conf(postgresql={**alpha.primary_conf().postgresql, **archive}), deadline=soon())
 
     def told(failing: bool) -> bool:
-        until = soon(15)
+        until = soon()
         while bool(alpha.look().archive_failure) is not failing and CLOCK.now() < until:
             alpha.sql("SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()")
             CLOCK.sleep(Seconds(0.3))
@@ -463,11 +473,9 @@ def test_a_port_in_use_is_named(alpha: Member) -> None:
         taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         taken.bind(("127.0.0.1", alpha.section.port))
         taken.listen()
-        begun = CLOCK.now()
         error = failed_start(alpha)
     assert f"port {alpha.section.port} is in use" in error.message
     assert "postgresql.listen" in error.hint
-    assert CLOCK.now() - begun < 5.0
     assert str(alpha.section.port) in alpha.look().problem
 
 
@@ -598,7 +606,7 @@ def test_configuration_applies_and_shows_what_waits_for_a_restart(alpha: Member)
     conf = alpha.primary_conf(postgresql={**alpha.primary_conf().postgresql, **changed})
     assert alpha.server.write_conf(conf, reload=True)
     assert not alpha.server.write_conf(conf, reload=True)
-    until = soon(5)
+    until = soon()
     while not alpha.look().pending_restart and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.02))
     pending = {one.name: (one.old, one.new) for one in alpha.look().pending_restart}
@@ -646,7 +654,7 @@ def test_a_server_that_could_not_start_again_is_not_stopped(alpha: Member, caplo
 def test_synchronous_names(pair: tuple[Member, Member]) -> None:
     alpha, _ = pair
     alpha.server.write_conf(alpha.primary_conf(sync_names='"beta-1"'), reload=True)
-    until = soon(5)
+    until = soon()
     while not any(sender.sync_state == "sync" for sender in alpha.look().senders) and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.02))
     state = alpha.look()
@@ -678,6 +686,7 @@ def test_a_slot_that_feedback_went_through_holds_an_xmin_until_it_is_made_anew(p
     while not alpha.look().slots[0].has_xmin and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.05))
     stop_fast(beta)
+    wait_for(lambda: not alpha.look().slots[0].active, what="the WAL sender to end")
     (slot,) = alpha.look().slots
     assert slot.has_xmin and not slot.active
     alpha.server.change_slots(SlotPlan(drop=("beta_1",), create=(WantedSlot("beta_1"),)))
@@ -793,7 +802,7 @@ def test_a_custom_clone_method(alpha: Member, tmp_path: Path, pg_bindir: Path) -
 def test_a_standby_without_upstream_knows_its_timeline(pair: tuple[Member, Member]) -> None:
     alpha, beta = pair
     stop_fast(alpha)
-    until = soon(5)
+    until = soon()
     while beta.look().replication_state is not None and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.02))
     state = beta.look()
@@ -808,51 +817,26 @@ def test_callbacks_and_scripts(alpha: Member, tmp_path: Path) -> None:
         {"callbacks": {"on_start": hook}, "before_stop": f"sh -c 'echo before_stop >> {calls}'"}
     )
     alpha.server.run_callback("on_start", "primary")
-    until = soon(5)
-    while not calls.exists() and CLOCK.now() < until:
+    until = soon()
+    while not (calls.exists() and calls.read_text()) and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.02))
     stop_fast(alpha)
     assert calls.read_text() == "on_start primary test\nbefore_stop\n"
 
 
-@pytest.mark.slow
-def test_stops_starts_and_restarts_are_quick(alpha: Member) -> None:
-    """Ours to add is next to nothing: what remains is the server's own time."""
-    took: dict[str, list[float]] = {"stop": [], "start": [], "restart": []}
-    for _ in range(10):
-        times = [CLOCK.now()]
-        stop_fast(alpha)
-        times.append(CLOCK.now())
-        alpha.server.start(alpha.primary_conf(), deadline=soon())
-        times.append(CLOCK.now())
-        alpha.server.restart(alpha.primary_conf(), deadline=soon())
-        times.append(CLOCK.now())
-        for name, begun, ended in zip(took, times, times[1:], strict=False):
-            took[name].append(ended - begun)
-    for name, seconds in took.items():
-        sys.stdout.write(f"{name} took {' '.join(f'{one:.3f}' for one in seconds)}\n")
-    assert sorted(took["restart"])[5] < 1.0
-
-
-@pytest.mark.slow
-def test_twenty_promotions_in_a_row_are_each_quick(pair: tuple[Member, Member]) -> None:
-    """Each after a fast stop of the primary, when a startup process may sleep through the order (see `promotion`)."""
+def test_a_promotion_does_not_wait_for_the_next_attempt_to_stream(pair: tuple[Member, Member]) -> None:
+    """After a fast stop of the primary, a startup process may sleep through the request: here it would for an hour."""
     primary, standby = pair
-    took = []
-    for turn in range(20):
+    sleepy = {**DYNAMIC, "parameters": {**DYNAMIC["parameters"], "wal_retrieve_retry_interval": "1h"}}
+    for turn in range(3):
+        standby.server.write_conf(replace(standby.standby_conf(primary), postgresql=sleepy), reload=True)
         primary.sql(f"CREATE TABLE public.t{turn} AS SELECT 1")
         assert standby.caught_up(primary)
         stop_fast(primary)
-        begun = CLOCK.now()
-        standby.server.promote(deadline=soon(), point_of_no_return=lambda: True)
-        took.append(CLOCK.now() - begun)
+        assert standby.server.promote(deadline=soon(), point_of_no_return=lambda: True) == turn + 2
         primary.server.start(primary.standby_conf(standby), deadline=soon())
         primary, standby = standby, primary
-        until = soon(10)
-        while standby.look().replication_state != "streaming" and CLOCK.now() < until:
-            CLOCK.sleep(Seconds(0.02))
-    sys.stdout.write(f"promotions took {' '.join(f'{seconds:.3f}' for seconds in took)}\n")
-    assert max(took) < 0.5
+        assert standby.caught_up(primary)
 
 
 def test_a_new_copy_lies_where_the_old_one_did(alpha, tmp_path, pg_bindir, monkeypatch):

@@ -12,6 +12,7 @@ from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, S
 from pgctl.units import Instant
 from tests.contract.certificates import Authority
 from tests.contract.pg_fixtures import CLOCK, PASSWORDS, Member, member, soon
+from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -76,7 +77,8 @@ def test_an_error_leaves_the_session_as_it_is_and_an_ended_one_is_closed(connect
             session.rows("SELECT * FROM absent", None, soon())
         assert raised.value.sqlstate == "42P01"
         (pid,) = session.row("SELECT pg_backend_pid()", None, soon())
-        other.rows("SELECT pg_terminate_backend(%s), pg_sleep(0.3)", [pid], soon())
+        other.rows("SELECT pg_terminate_backend(%s)", [pid], soon())
+        wait_for(lambda: not other.rows("SELECT 1 FROM pg_stat_activity WHERE pid = %s", [pid], soon()), what="its end")
         with pytest.raises(ServerError, match="terminating connection|server closed the connection"):
             session.rows("SELECT 1", None, soon())
         assert session.closed
@@ -105,6 +107,14 @@ def test_a_refusal_says_why(connect: Connect) -> None:
         assert (raised.value.sqlstate, raised.value.detail) == (sqlstate, why)
 
 
+def reload(alpha: Member) -> None:
+    """Returns when new sessions have the new configuration."""
+    loaded = "SELECT pg_conf_load_time()"
+    before = alpha.sql(loaded)
+    alpha.sql("SELECT pg_reload_conf()")
+    wait_for(lambda: alpha.sql(loaded) != before, what="the reload")
+
+
 @pytest.mark.parametrize("algorithm", ["scram-sha-256", "md5"])
 def test_the_server_takes_a_verifier_for_the_password(connect: Connect, alpha: Member, algorithm: str) -> None:
     with connect() as session:
@@ -116,11 +126,12 @@ def test_the_server_takes_a_verifier_for_the_password(connect: Connect, alpha: M
     lines = hba.read_text()
     try:
         hba.write_text(f"host all joe all {algorithm}\n{lines}")
-        alpha.sql("SELECT pg_reload_conf(), pg_sleep(0.2)")
+        reload(alpha)
         with closing(connect(user="joe", password="new one")) as session:
             assert session.row("SELECT current_user", None, soon()) == ("joe",)
     finally:
         hba.write_text(lines)
+        reload(alpha)
 
 
 def test_a_server_with_tls_is_spoken_to_over_it(alpha: Member, tmp_path: Path) -> None:
@@ -132,8 +143,8 @@ def test_a_server_with_tls_is_spoken_to_over_it(alpha: Member, tmp_path: Path) -
         copy.chmod(0o600)
     alpha.sql("ALTER SYSTEM SET ssl = on")
     try:
-        alpha.sql("SELECT pg_reload_conf(), pg_sleep(0.2)")
+        reload(alpha)
         assert alpha.sql(encrypted) == [(True,)]
     finally:
         alpha.sql("ALTER SYSTEM RESET ssl")
-        alpha.sql("SELECT pg_reload_conf(), pg_sleep(0.2)")
+        reload(alpha)

@@ -15,8 +15,6 @@ from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File
 from tests.contract import services
-from tests.contract.timing import Timer
-from tests.unit.agent.fakes import eventually
 from tests.unit.setup.test_setup_plan import MEMBER
 
 ADDRESSES = {"db1": "127.0.77.1", "db2": "127.0.77.2"}
@@ -98,7 +96,7 @@ def test_the_host_that_is_left_goes_on_alone(two):
     for file in (once, after):
         second.stop()
         second.worker.run([file, second.start])
-        assert eventually(lambda: votes() == ["db2"], within=30.0)
+        services.wait_for(lambda: votes() == ["db2"], what="etcd with one member")
     left.close()
 
 
@@ -110,16 +108,15 @@ def test_a_host_that_joins_gets_a_vote_and_a_later_run_finds_it(two):
     second.start = Command(("true",))
     assert {member.id for member in second.join()} == {member.id for member in joined}
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
-    timer = Timer()
-    members.remove(next(member for member in joined if member.name == "db2"), within=20.0)
-    assert [member.name for member in members.list()] == ["db1"] and timer.own < 20
+    members.remove(next(member for member in joined if member.name == "db2"), within=services.PATIENCE)
+    assert [member.name for member in members.list()] == ["db1"]
 
 
 def test_a_host_whose_vote_was_taken_gets_another_one_over_its_old_data(two):
     first, second = two
     mine = next(member for member in join_both(first, second) if member.name == "db2")
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
-    members.remove(mine, within=20.0)
+    members.remove(mine, within=services.PATIENCE)
     joined = second.join()
     assert etcd_members.votes(joined) == "2 votes, none may fail" and mine.id not in {member.id for member in joined}
     members.close()

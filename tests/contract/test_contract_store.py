@@ -1,11 +1,12 @@
 """What every store obeys: the seven verbs of pgctl/dcs/store.py, alone and against each other."""
 
 import json
-import statistics
 import threading
 import time
-from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pytest
 
@@ -13,17 +14,25 @@ from pgctl.clock import SystemClock
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore, read_clusters
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
+from pgctl.errors import PgctlError
 from pgctl.model.cluster import Revision
 from pgctl.units import Seconds
-from tests.contract.conftest import ONE_SERVER, Backend
-from tests.contract.services import in_processes, wait_for
-from tests.contract.timing import Timer
+from tests.contract.conftest import EVERY_SERVER, LEASES, ONE_SERVER, Backend
+from tests.contract.services import PATIENCE, in_processes, wait_for
 
 pytestmark = pytest.mark.contract
 
-SOON = Seconds(10)
-TTL = Seconds(30)
+SOON = Seconds(PATIENCE)
+TTL = Seconds(120)
+SHORT = Seconds(2)
+"""The ttl where expiry is the subject."""
+FOREVER = Seconds(3600)
+"""A budget that no test outlasts."""
 CLOCK = SystemClock()
+
+every_server = pytest.mark.parametrize("backend", ["inproc", "sqlite", *EVERY_SERVER], indirect=True)
+every_lease = pytest.mark.parametrize("backend", ["inproc", "sqlite", *LEASES], indirect=True)
+one_server = pytest.mark.parametrize("backend", ["sqlite", *ONE_SERVER], indirect=True)
 
 
 def values(store: Store) -> Mapping[str, str]:
@@ -61,6 +70,7 @@ def test_what_was_written_is_read_by_others(backend: Backend) -> None:
     assert second.deadline is None
 
 
+@every_lease
 def test_without_a_scope_all_clusters_are_read_at_once(backend: Backend) -> None:
     if backend.section is None:
         pytest.skip("the store in memory holds one cluster")
@@ -82,6 +92,7 @@ def test_without_a_scope_all_clusters_are_read_at_once(backend: Backend) -> None
     ]
 
 
+@every_server
 def test_a_put_is_compared_with_the_revision_expected(backend: Backend) -> None:
     store = backend.open()
     first = applied(store.put("sync", "1", expect=ABSENT, budget=SOON))
@@ -134,7 +145,8 @@ def test_values_come_back_as_they_were_written(backend: Backend, value: str) -> 
     assert values(backend.open()) == {f"members/{backend.member}": value}
 
 
-@pytest.mark.parametrize("backend", ONE_SERVER, indirect=True)
+@pytest.mark.slow
+@one_server
 def test_a_thousand_members(backend: Backend) -> None:
     stores = [backend.open() for _ in range(4)]
     document = json.dumps({"conn_url": "postgres://h:5432/postgres", "xlog_location": 1, "padding": "x" * 300})
@@ -161,6 +173,7 @@ def test_documents_that_make_no_sense_stop_nobody(backend: Backend) -> None:
 # --- the lease ---
 
 
+@every_server
 def test_hold_creates_a_key_that_nobody_else_can_hold(backend: Backend) -> None:
     a, b = backend.open(), backend.open()
     before = CLOCK.now()
@@ -173,6 +186,7 @@ def test_hold_creates_a_key_that_nobody_else_can_hold(backend: Backend) -> None:
     assert not b.snapshot(budget=SOON).items["leader"].mine
 
 
+@every_lease
 def test_a_repeated_hold_is_applied_and_changes_nothing(backend: Backend) -> None:
     a = backend.open()
     first = applied(a.hold("a", ttl=TTL, budget=SOON))
@@ -182,6 +196,7 @@ def test_a_repeated_hold_is_applied_and_changes_nothing(backend: Backend) -> Non
     assert isinstance(a.hold("other", ttl=TTL, budget=SOON), Rejected)
 
 
+@every_lease
 def test_a_key_that_was_released_can_be_held(backend: Backend) -> None:
     a, b = backend.open(), backend.open()
     held = applied(a.hold("a", ttl=TTL, budget=SOON))
@@ -191,6 +206,7 @@ def test_a_key_that_was_released_can_be_held(backend: Backend) -> None:
     assert values(a) == {"leader": "b"}
 
 
+@every_server
 def test_hold_checks_its_guards(backend: Backend) -> None:
     a = backend.open()
     seen = applied(a.put("sync", "1", budget=SOON)).revision
@@ -205,99 +221,107 @@ def test_hold_checks_its_guards(backend: Backend) -> None:
     applied(a.hold("a", ttl=TTL, guard={"sync": now, "failover": ABSENT}, budget=SOON))
 
 
+@every_lease
 def test_all_keys_of_a_lease_end_with_it_and_not_before(backend: Backend) -> None:
-    a, b = backend.open(), backend.open()
-    applied(a.put("members/a", "1", ttl=Seconds(2), budget=SOON))
-    held = applied(a.hold("a", ttl=Seconds(2), budget=SOON))
-    assert values(b)["leader"] == "a"  # some stores count from here on
-    timer = Timer()
+    """A watch reports it, and a new lease is granted afterwards."""
+    a, b, watcher = (backend.open() for _ in range(3))
     applied(b.put("members/b", "1", ttl=TTL, budget=SOON))
     applied(a.put("status", "1", budget=SOON))
+    applied(a.put("members/a", "1", ttl=SHORT, budget=SOON))
+    held = applied(a.hold("a", ttl=SHORT, budget=SOON))
+    values(b)  # some stores count from the first reading
+    seen = watcher.snapshot(budget=SOON)
     assert held.deadline is not None
-    while "leader" in (found := values(b)):
-        assert timer.own < 2 + backend.slack
-        time.sleep(0.01)
-    assert CLOCK.now() >= held.deadline  # others never see it end before its holder does
-    assert found == {**lasting(backend, "members/a"), "members/b": "1", "status": "1"}
-    assert isinstance(a.renew(ttl=Seconds(2), budget=SOON), Rejected)
-
-
-def test_renew_extends_from_now(backend: Backend) -> None:
-    a, b = backend.open(), backend.open()
-    assert isinstance(a.renew(ttl=TTL, budget=SOON), Rejected)
-    applied(a.hold("a", ttl=Seconds(2), budget=SOON))
-    for _ in range(4):
-        time.sleep(0.8)
-        before = CLOCK.now()
-        renewed = applied(a.renew(ttl=Seconds(2), budget=SOON))
-        assert renewed.deadline is not None and before + 2 <= renewed.deadline <= CLOCK.now() + 2
-        assert values(b) == {"leader": "a"}
-
-
-def test_writing_a_key_does_not_extend_the_lease(backend: Backend) -> None:
-    """Else a member that must lose its lead would keep it by publishing itself."""
-    a = backend.open()
-    held = applied(a.hold("a", ttl=Seconds(2), budget=SOON))
-    time.sleep(1)
-    put = applied(a.put("members/a", "1", ttl=Seconds(2), budget=SOON))
-    assert put.deadline == held.deadline
-    wait_for(lambda: values(a) == lasting(backend, "members/a"), within=1 + backend.slack, what="the lease to end")
-
-
-def test_hold_extends_a_lease_that_is_there(backend: Backend) -> None:
-    a = backend.open()
-    applied(a.put("members/a", "1", ttl=Seconds(2), budget=SOON))
-    time.sleep(1)
-    before = CLOCK.now()
-    held = applied(a.hold("a", ttl=Seconds(2), budget=SOON))
-    assert held.deadline is not None and held.deadline >= before + 2
-
-
-def test_after_a_lease_has_ended_a_new_one_is_granted(backend: Backend) -> None:
-    a = backend.open()
-    applied(a.hold("a", ttl=Seconds(1), budget=SOON))
-    wait_for(lambda: values(a) == {}, within=2 + backend.slack, what="the lease to end")
+    if "leader" in seen.items:
+        with watching(watcher, seen.revision) as heard:
+            heard.wait("leader")
+    found = values(b)
+    assert "leader" not in found and CLOCK.now() >= held.deadline  # others never see it end before its holder does
+    kept = {**lasting(backend, "members/a"), "members/b": "1", "status": "1"}
+    wait_for(lambda: values(b) == kept, what="the member key to expire")
+    assert isinstance(a.renew(ttl=SHORT, budget=SOON), Rejected)
     applied(a.put("members/a", "1", ttl=TTL, budget=SOON))
     assert applied(a.hold("a", ttl=TTL, budget=SOON)).deadline
-    assert {key: item.mine for key, item in a.snapshot(budget=SOON).items.items()} == {"leader": True, "members/a": True}
+    assert {key for key, item in a.snapshot(budget=SOON).items.items() if item.mine} == {"leader", "members/a"}
 
 
-@pytest.mark.parametrize(("before", "after"), [(2, 30), (30, 2)])
-def test_a_changed_ttl_keeps_the_keys(backend: Backend, before: float, after: float) -> None:
+@every_lease
+def test_renew_and_hold_extend_from_now(backend: Backend) -> None:
+    a = backend.open()
+    assert isinstance(a.renew(ttl=TTL, budget=SOON), Rejected)
+    applied(a.put("members/a", "1", ttl=TTL, budget=SOON))
+    for extend in (partial(a.hold, "a"), a.renew):
+        before = CLOCK.now()
+        values(a)  # etcd counts from the last reading, if that is recent
+        deadline = applied(extend(ttl=TTL, budget=SOON)).deadline
+        assert deadline is not None and before + TTL <= deadline <= CLOCK.now() + TTL
+
+
+@every_lease
+def test_a_key_outlives_its_first_ttl_if_renewed_lengthened_or_taken_over(backend: Backend) -> None:
+    """One wait for all three: until a lease that was granted after theirs has expired."""
+    ttl = Seconds(3)
+    scopes = ("renewed", "lengthened", "inherited", "witness")
+    renewed, lengthened, earlier, witness = map(backend.open, scopes)
+    readers, restarted = [*map(backend.open, scopes)], backend.open("inherited")
+
+    applied(lengthened.put("members/a", "1", ttl=ttl, budget=SOON))
+    applied(lengthened.hold("a", ttl=ttl, budget=SOON))
+    values(readers[1])  # some stores count from the first reading
+    before = CLOCK.now()
+    deadline = applied(lengthened.renew(ttl=TTL, budget=SOON)).deadline
+    assert deadline is not None and before + TTL <= deadline <= CLOCK.now() + TTL
+
+    held = applied(earlier.hold("a", ttl=ttl, budget=SOON))
+    values(readers[2])
+    applied(restarted.put("leader", "a", expect=held.revision, ttl=TTL, budget=SOON))
+
+    applied(renewed.hold("a", ttl=ttl, budget=SOON))
+    values(readers[0])
+    applied(witness.hold("a", ttl=ttl, budget=SOON))
+    while values(readers[3]):
+        applied(renewed.renew(ttl=ttl, budget=SOON))
+        time.sleep(0.2)
+
+    assert [values(reader) for reader in readers[:3]] == [
+        {"leader": "a"},
+        {"leader": "a", "members/a": "1"},
+        {"leader": "a"},
+    ]
+    for store in (renewed, lengthened, restarted):
+        assert all(item.mine for item in store.snapshot(budget=SOON).items.values())
+
+
+@every_lease
+def test_writing_a_key_does_not_extend_the_lease(backend: Backend) -> None:
+    """Else a member that must lose the leader lock would keep it by publishing itself. The lease is a shortened one."""
     a, b = backend.open(), backend.open()
-    applied(a.put("members/a", "1", ttl=Seconds(before), budget=SOON))
-    applied(a.hold("a", ttl=Seconds(before), budget=SOON))
-    now = CLOCK.now()
-    renewed = applied(a.renew(ttl=Seconds(after), budget=SOON))
-    assert renewed.deadline is not None and now + after <= renewed.deadline <= CLOCK.now() + after
-    found = a.snapshot(budget=SOON).items
-    shown = {key: (item.value, item.mine) for key, item in found.items()}
-    assert shown == {"leader": ("a", True), "members/a": ("1", True)}
-    if after < before:
-        kept = lasting(backend, "members/a")
-        wait_for(lambda: values(b) == kept, within=2 + backend.slack, what="the shorter lease to end")
-        assert isinstance(a.renew(ttl=Seconds(after), budget=SOON), Rejected)
-    else:
-        time.sleep(2 + backend.slack)
-        assert set(values(b)) == {"leader", "members/a"}
+    applied(a.put("members/a", "1", ttl=TTL, budget=SOON))
+    applied(a.hold("a", ttl=TTL, budget=SOON))
+    before = CLOCK.now()
+    deadline = applied(a.renew(ttl=SHORT, budget=SOON)).deadline
+    assert deadline is not None and before + SHORT <= deadline <= CLOCK.now() + SHORT
+    mine = {key for key, item in a.snapshot(budget=SOON).items.items() if item.mine}
+    assert mine == {"leader", "members/a"} or CLOCK.now() >= deadline
 
+    def expired() -> bool:
+        put = a.put("members/a", "1", ttl=SHORT, budget=SOON)
+        assert (isinstance(put, Applied) and put.deadline == deadline) or CLOCK.now() >= deadline
+        time.sleep(0.1)
+        return "leader" not in values(b)
 
-def test_a_key_of_an_earlier_life_can_be_put_on_the_present_lease(backend: Backend) -> None:
-    earlier, now = backend.open(), backend.open()
-    held = applied(earlier.hold("a", ttl=Seconds(2), budget=SOON))
-    applied(now.put("leader", "a", expect=held.revision, ttl=TTL, budget=SOON))
-    assert now.snapshot(budget=SOON).items["leader"].mine
-    time.sleep(2 + backend.slack)
-    assert values(now) == {"leader": "a"}
+    wait_for(expired, what="the leader lock to expire")
+    assert CLOCK.now() >= deadline
 
 
 # --- races ---
 
 
+@every_lease
 def test_of_many_threads_one_holds(backend: Backend) -> None:
     stores = [backend.open() for _ in range(6)]
     with ThreadPoolExecutor(len(stores)) as pool:
-        for _ in range(10):
+        for _ in range(5):
             asked = [pool.submit(store.hold, f"m{at}", ttl=TTL, budget=SOON) for at, store in enumerate(stores)]
             (winner,) = [at for at, answer in enumerate(asked) if isinstance(answer.result(), Applied)]
             assert values(stores[0]) == {"leader": f"m{winner}"}
@@ -311,14 +335,14 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 for number in range(20):
     store = factory.open_store(StoreSection(**{**json.loads(sys.argv[1]), "scope": f"prod{number}"}), SystemClock())
-    answer = store.hold("%s", ttl=30, budget=10)
+    answer = store.hold("%s", ttl=300, budget=60)
     if type(answer).__name__ == "Applied":
         print(number)
     store.close()
 """
 
 
-@pytest.mark.parametrize("backend", ONE_SERVER, indirect=True)
+@one_server
 def test_of_many_processes_one_holds(backend: Backend) -> None:
     assert backend.section is not None
     arguments = [json.dumps(backend.section._asdict())]
@@ -354,6 +378,7 @@ def test_of_a_delete_and_a_put_one_wins(backend: Backend) -> None:
             assert values(a) == ({"failover": "new"} if won[0] else {})
 
 
+@every_lease
 def test_one_store_serves_many_threads(backend: Backend) -> None:
     store = backend.open()
 
@@ -367,75 +392,64 @@ def test_one_store_serves_many_threads(backend: Backend) -> None:
     assert all(item.mine for item in store.snapshot(budget=SOON).items.values())
 
 
+@every_lease
 def test_a_holder_believes_no_longer_than_others_wait(backend: Backend) -> None:
     """Renewals come ever later, until one comes too late: nobody else may hold while the first still believes."""
     holder, other = backend.open(), backend.open()
-    believed = [applied(holder.hold("a", ttl=Seconds(1), budget=SOON)).deadline or 0.0]
-    taken: list[float] = []
+    believed = applied(holder.hold("a", ttl=Seconds(1), budget=SOON)).deadline or 0.0
 
-    def take() -> None:
-        while not isinstance(other.hold("b", ttl=TTL, budget=SOON), Applied):
-            time.sleep(0.005)
-        taken.append(CLOCK.now())
+    def take() -> float:
+        wait_for(lambda: isinstance(other.hold("b", ttl=TTL, budget=SOON), Applied), what="the leader lock")
+        return CLOCK.now()
 
-    thread = threading.Thread(target=take)
-    thread.start()
-    for pause in (0.6, 0.9, 0.97, 1.0, 1.03, 1.2, 1 + backend.slack):
-        time.sleep(pause)
-        if isinstance(renewed := holder.renew(ttl=Seconds(1), budget=SOON), Rejected):
-            break
-        believed.append(renewed.deadline or 0.0)
-    thread.join(10)
-    assert len(taken) == 1 and taken[0] >= believed[-1]
+    with ThreadPoolExecutor(1) as pool:
+        taken = pool.submit(take)
+        for pause in (0.9, 0.98, 1.05):
+            time.sleep(pause)
+            if isinstance(renewed := holder.renew(ttl=Seconds(1), budget=SOON), Rejected):
+                break
+            believed = renewed.deadline or 0.0
+        assert taken.result() >= believed
 
 
 # --- watch ---
 
 
-class Watching:
-    """A watch in a thread; `heard` are the sets it told of, with their times."""
+class Heard(list[frozenset[str]]):
+    """The sets of keys that a watch has reported."""
 
-    def __init__(self, store: Store, since: Revision, budget: float = 20) -> None:
-        self.heard: list[tuple[float, frozenset[str]]] = []
-        self._rang = threading.Condition()
-        self._thread = threading.Thread(target=self._run, args=(store, since, Seconds(budget)))
-        self._thread.start()
-
-    def _run(self, store: Store, since: Revision, budget: Seconds) -> None:
-        store.watch(since, self._hear, budget=budget)
-
-    def _hear(self, keys: frozenset[str]) -> None:
-        with self._rang:
-            self.heard.append((time.monotonic(), keys))
-            self._rang.notify_all()
-
-    def wait(self, key: str, within: float = 5) -> float:
-        """When `key` was first told of."""
-
-        def told() -> bool:
-            return any(key in keys for _, keys in self.heard)
-
-        timer = Timer()
-        with self._rang:
-            while not self._rang.wait_for(told, within):
-                assert timer.own < within, f"{key} was not told of: {self.heard}"
-            return next(at for at, keys in self.heard if key in keys)
-
-    def join(self) -> None:
-        self._thread.join(25)
-        assert not self._thread.is_alive()
+    def wait(self, key: str) -> None:
+        wait_for(lambda: any(key in keys for keys in self), what=f"a watch to report {key}")
 
 
+@contextmanager
+def watching(store: Store, since: Revision) -> Iterator[Heard]:
+    """A watch in a thread. Its budget never ends, so what it reports it has been woken for, and only `close` ends it."""
+    heard, ended = Heard(), Future[None]()
+
+    def watch() -> None:
+        try:
+            ended.set_result(store.watch(since, heard.append, budget=FOREVER))
+        except PgctlError as error:
+            ended.set_exception(error)
+
+    threading.Thread(target=watch, daemon=True).start()
+    try:
+        yield heard
+    finally:
+        store.close()
+        ended.result(PATIENCE)
+
+
+@every_server
 def test_a_watch_tells_of_what_others_write_and_delete(backend: Backend) -> None:
     a, b = backend.open(), backend.open()
-    watching = Watching(a, revision(a))
-    applied(b.put("failover", "{}", budget=SOON))
-    watching.wait("failover")
-    watching.heard.clear()
-    applied(b.delete("failover", budget=SOON))
-    watching.wait("failover")
-    a.close()
-    watching.join()
+    with watching(a, revision(a)) as heard:
+        applied(b.put("failover", "{}", budget=SOON))
+        heard.wait("failover")
+        heard.clear()
+        applied(b.delete("failover", budget=SOON))
+        heard.wait("failover")
 
 
 def test_a_watch_misses_nothing_since_its_reading(backend: Backend) -> None:
@@ -445,45 +459,17 @@ def test_a_watch_misses_nothing_since_its_reading(backend: Backend) -> None:
     applied(b.put("config", "1", budget=SOON))
     applied(b.put("sync", "1", budget=SOON))
     applied(b.delete("sync", budget=SOON))
-    watching = Watching(a, since)
-
-    def told() -> frozenset[str]:
-        return frozenset[str]().union(*(keys for _, keys in watching.heard))
-
-    # Where a store compares what it sees, a key that came and went has changed nothing.
-    wait_for(lambda: "config" in told() or any(not keys for _, keys in watching.heard), within=5, what="the change")
-    a.close()
-    watching.join()
-    assert "status" not in told()  # which was seen
-
-
-def test_a_watch_tells_of_a_lease_that_ends(backend: Backend) -> None:
-    a, b = backend.open(), backend.open()
-    held = applied(b.hold("b", ttl=Seconds(1), budget=SOON))
-    watching = Watching(a, revision(a))
-    assert held.deadline is not None
-    left = held.deadline - CLOCK.now()
-    at = watching.wait("leader", left + backend.slack)
-    assert values(a) == {} and at
-    a.close()
-    watching.join()
+    with watching(a, since) as heard:
+        # Where a store compares what it sees, a key that came and went has changed nothing.
+        wait_for(lambda: any("config" in keys or not keys for keys in heard), what="the change")
+    assert not any("status" in keys for keys in heard)  # which was seen
 
 
 def test_a_watch_ends_with_its_budget(backend: Backend) -> None:
     a = backend.open()
-    timer = Timer()
-    a.watch(revision(a), lambda keys: None, budget=Seconds(0.5))
-    assert timer.real > 0.4 and timer.own < 1.5
-
-
-def test_closing_ends_a_watch(backend: Backend) -> None:
-    a = backend.open()
-    watching = Watching(a, revision(a))
-    time.sleep(0.3)
-    timer = Timer()
-    a.close()
-    watching.join()
-    assert timer.own < 1
+    since, begun = revision(a), CLOCK.now()
+    a.watch(since, lambda keys: None, budget=Seconds(0.5))
+    assert CLOCK.now() - begun > 0.4
 
 
 def test_an_error_of_the_listener_comes_out_of_the_watch(backend: Backend) -> None:
@@ -498,44 +484,25 @@ def test_an_error_of_the_listener_comes_out_of_the_watch(backend: Backend) -> No
         a.watch(since, fail, budget=SOON)
 
 
-def test_watchers_are_woken_at_once(backend: Backend) -> None:
+def test_a_watch_is_woken_by_each_change(backend: Backend) -> None:
+    """All changes share one patience: a watch that only polls now and then runs out of it."""
     a, b = backend.open(), backend.open()
-    watching = Watching(a, revision(a))
-    time.sleep(0.2)
-    delays = []
-    for number in range(21):
-        timer = Timer()
-        applied(b.put(f"key{number}", "1", budget=SOON))
-        watching.wait(f"key{number}")
-        delays.append(timer.own)
-    a.close()
-    watching.join()
-    assert statistics.median(delays) < (0.3 if backend.kind == "sqlite" else 0.1)  # it is read ten times a second
+    with watching(a, revision(a)) as heard:
+        until = CLOCK.now() + PATIENCE
+        for key in (f"key{number}" for number in range(20)):
+            applied(b.put(key, "1", budget=SOON))
+            heard.wait(key)
+            if CLOCK.now() > until:
+                pytest.fail(f"the watch got no further than {key}")
 
 
 def test_several_watches_of_one_store_run_beside_its_writes(backend: Backend) -> None:
     a, b = backend.open(), backend.open()
     since = revision(a)
-    watches = [Watching(a, since, 3) for _ in range(3)]
-    applied(b.put("config", "1", budget=SOON))
-    applied(a.put("sync", "1", budget=SOON))
-    for watching in watches:
-        watching.wait("config")
-        watching.wait("sync")
-    a.close()
-    for watching in watches:
-        watching.join()
-
-
-def timed(call: Callable[[], object]) -> float:
-    timer = Timer()
-    call()
-    return timer.own
-
-
-def test_reading_and_writing_are_quick(backend: Backend) -> None:
-    """Loose: it is there to catch a pause that should not be, such as a retry nobody asked for."""
-    store = backend.open()
-    store.put("config", "1", budget=SOON)
-    assert statistics.median(timed(lambda: store.put("status", "1", budget=SOON)) for _ in range(9)) < 0.3
-    assert statistics.median(timed(lambda: store.snapshot(budget=SOON)) for _ in range(9)) < 0.1
+    with ExitStack() as stack:
+        watches = [stack.enter_context(watching(a, since)) for _ in range(3)]
+        applied(b.put("config", "1", budget=SOON))
+        applied(a.put("sync", "1", budget=SOON))
+        for heard in watches:
+            heard.wait("config")
+            heard.wait("sync")

@@ -59,7 +59,7 @@ def test_a_timeline_that_only_the_archive_has_is_neither_followed_nor_opened_aga
     alpha.server.stop(StopMode.FAST, deadline=soon())
     assert promoted(beta, timeline=2) == 3
     assert beta.sql("SELECT count(*) FROM public.t") == [(1001,)]
-    until = soon(15)
+    until = soon()
     while not (archive / "00000003.history").exists() and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.1))
     assert (archive / "00000003.history").exists()
@@ -110,7 +110,7 @@ def test_a_standby_that_follows_by_the_archive_alone_gets_the_clusters_timelines
     alpha.sql("SELECT pg_switch_wal()")
     line = alpha.server.timeline_history(2)
     beta.server.write_conf(replace(alone, timelines=KnownTimelines(line, 2), archive_line=2), reload=True)
-    until = soon(20)
+    until = soon()
     while beta.look().timeline != 2 and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.1))
     assert beta.look().timeline == 2

@@ -245,7 +245,7 @@ def test_a_full_disk_leaves_the_old_version_whole(bin_dir: Path, to: int, monkey
     try:
         with member(disk, "alpha", bin_dir) as one:
             small = BOOTSTRAP._replace(initdb=(*BOOTSTRAP.initdb, {"wal-segsize": "1"}))
-            one.server.bootstrap(small, one.primary_conf())
+            one.bootstrap(small)
             one.sql("CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
             one.server.data_upgrade.prepare(to, soon(120))
             stop_fast(one)

@@ -127,4 +127,4 @@ def test_renewed_certificates_are_used_by_the_next_connection(secured: Secured, 
         except StoreUnreachable:
             return False
 
-    wait_for(works, within=10, what="a connection with the new files")
+    wait_for(works, what="a connection with the new files")

@@ -40,7 +40,7 @@ def three(running: Sequence[Zookeeper]) -> Iterator[Sequence[Zookeeper]]:
             server.kill()
             server.start()
     for server in running:
-        wait_for(server.healthy, within=60, what=f"ZooKeeper at port {server.port}")
+        wait_for(server.healthy, what=f"ZooKeeper at port {server.port}")
 
 
 def leading(servers: Sequence[Zookeeper]) -> Zookeeper:
@@ -49,7 +49,7 @@ def leading(servers: Sequence[Zookeeper]) -> Zookeeper:
     def found() -> list[Zookeeper]:
         return [server for server in servers if "Mode: leader" in server.says("srvr")]
 
-    wait_for(lambda: len(found()) == 1, within=60, what="the servers to agree on a leader")
+    wait_for(lambda: len(found()) == 1, what="the servers to agree on a leader")
     return found()[0]
 
 
@@ -72,10 +72,10 @@ def test_a_lease_outlives_any_one_server(three: Sequence[Zookeeper], opened: Ope
     held = applied(store.hold("a", ttl=TTL, budget=SOON))
     for server in three:
         server.kill()
-        wait_for(lambda: renewed(store), within=20, what="a renewal by way of the others")
+        wait_for(lambda: renewed(store), what="a renewal by way of the others")
         assert store.snapshot(budget=SOON).items["leader"].revision == held.revision
         server.start()
-        wait_for(server.healthy, within=30, what="the server")
+        wait_for(server.healthy, what="the server")
     assert store.snapshot(budget=SOON).items["leader"].mine
 
 
@@ -87,7 +87,7 @@ def test_a_lease_outlives_a_server_that_falls_silent(three: Sequence[Zookeeper],
     (owner,) = store._lease.owners()  # type: ignore[attr-defined]
     (server,) = [server for server in three if f"sid=0x{owner:x}," in server.says("cons")]
     server.signal(signal.SIGSTOP)
-    wait_for(lambda: renewed(store, ttl), within=12, what="a renewal by way of the others")
+    wait_for(lambda: renewed(store, ttl), what="a renewal by way of the others")
     assert store.snapshot(budget=SOON).items["leader"].revision == held.revision
 
 
@@ -96,12 +96,12 @@ def test_without_a_majority_nothing_is_known(three: Sequence[Zookeeper], opened:
     applied(store.hold("a", ttl=TTL, budget=SOON))
     for server in three[:2]:
         server.kill()
-    wait_for(lambda: not renewed(store), within=20, what="renewals to fail")
+    wait_for(lambda: not renewed(store), what="renewals to fail")
     with pytest.raises(StoreUnreachable):
         store.snapshot(budget=Seconds(1))
     for server in three[:2]:
         server.start()
-    wait_for(lambda: renewed(store), within=30, what="renewals")
+    wait_for(lambda: renewed(store), what="renewals")
     assert store.snapshot(budget=SOON).items["leader"].mine
 
 
@@ -116,7 +116,7 @@ def test_a_leader_that_was_frozen_and_deposed_confirms_nothing_and_tells_nothing
     applied(theirs.put("config", "old", budget=SOON))
     assert ours.snapshot(budget=SOON).items["config"].value == "old"
     first.signal(signal.SIGSTOP)
-    wait_for(lambda: written(theirs, "new"), within=30, what="another leader")
+    wait_for(lambda: written(theirs, "new"), what="another leader")
     for server in others:
         server.signal(signal.SIGSTOP)
     believed: list[object] = []
