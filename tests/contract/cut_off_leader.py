@@ -125,6 +125,7 @@ def zookeeper(directory: Path, number: int) -> list[str]:
         "clientPort=2181",
         f"clientPortAddress={client(number)}",
         "tickTime=500",
+        "forceSync=no",
         "initLimit=20",
         "syncLimit=4",
         "minSessionTimeout=500",

@@ -119,11 +119,11 @@ class Member:
     def standby_conf(self, of: "Member", *, slot: bool = True) -> ServerConfig:
         return ServerConfig(standby=True, upstream=of.upstream(self if slot else None), postgresql=DYNAMIC)
 
-    def bootstrap(self, section: BootstrapSection = BOOTSTRAP, *, own_initdb: bool = False) -> "Member":
+    def bootstrap(self, section: BootstrapSection = BOOTSTRAP, *, own_initdb: bool = False, **changes: object) -> "Member":
         """A new cluster. All have the same system identifier, except those with their `own_initdb`."""
         if not own_initdb and self.look().phase is Phase.EMPTY:
             self.server.copy_initdb(section)
-        self.server.bootstrap(section, self.primary_conf())
+        self.server.bootstrap(section, self.primary_conf(**changes))
         return self
 
     def clone_of(self, source: "Member") -> "Member":

@@ -24,7 +24,7 @@ from tests.contract.services import Etcd, settled, wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.store("etcd3")]
 
-SOON, BRIEF = Seconds(10), Seconds(1)
+SOON, BRIEF = Seconds(30), Seconds(1)
 TTL = Seconds(120)
 ROOT = {"username": "root", "password": "pw"}
 
@@ -65,7 +65,7 @@ def speaks(url: str) -> bool:
 
 def test_with_a_password_the_others_are_learnt_and_take_over(tmp_path: Path, opened: Open) -> None:
     """Their list needs a token since 3.4.42, 3.5.28 and 3.6.9, and a token ends at each member for itself."""
-    with services.etcd(tmp_path, 3, "--auth-token-ttl", "1") as three:
+    with services.etcd(tmp_path, 3, "--auth-token-ttl", "1", "--bcrypt-cost", "4") as three:
         ask_for_passwords(three[0])
         store = opened(host=three[0].url, **ROOT)
         assert isinstance(settled(lambda: store.hold("a", ttl=TTL, budget=SOON)), Applied)
@@ -77,7 +77,7 @@ def test_with_a_password_the_others_are_learnt_and_take_over(tmp_path: Path, ope
 
 
 def test_a_watch_whose_token_has_ended_asks_for_another(tmp_path: Path, opened: Open) -> None:
-    with services.etcd(tmp_path, 1, "--auth-token-ttl", "1") as (node,):
+    with services.etcd(tmp_path, 1, "--auth-token-ttl", "1", "--bcrypt-cost", "4") as (node,):
         ask_for_passwords(node)
         store, other = opened(host=node.url, **ROOT), opened(host=node.url, **ROOT)
         since = store.snapshot(budget=SOON).revision

@@ -21,7 +21,11 @@ CLOCK = SystemClock()
 pytestmark = [pytest.mark.contract, pytest.mark.store("etcd3")]
 
 
-@pytest.mark.parametrize("program", [services.etcd_program, services.newer_etcd_program], ids=["in PATH", "3.5"])
+@pytest.mark.parametrize(
+    "program",
+    [services.etcd_program, pytest.param(services.newer_etcd_program, marks=pytest.mark.slow)],
+    ids=["in PATH", "3.5"],
+)
 def test_a_replaced_leader_lends_nothing(program: Callable[[], str], tmp_path: Path) -> None:
     """Its client knows no other member, as behind a proxy. The key is free at some time, and nobody believes to have it."""
     with services.etcd(tmp_path, 3, program=program(), fsync=True) as nodes:

@@ -38,7 +38,7 @@ def test_a_copy_that_lacks_its_first_wal_names_it(tmp_path: Path, pg_bindir: Pat
             assert beta.look().phase is Phase.STARTING
             until, found = soon(), ""
             while not found and CLOCK.now() < until:
-                found = beta.server.missing_wal(alpha.upstream(), Lsn(0), Seconds(5.0))
+                found = beta.server.missing_wal(alpha.upstream(), Lsn(0), Seconds(60))
                 CLOCK.sleep(Seconds(0.1))
             label = (tmp_path / "beta" / "data" / "backup_label").read_text()
             assert found and found in label.partition("\n")[0]

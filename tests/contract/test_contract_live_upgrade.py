@@ -23,6 +23,7 @@ from pgctl.postgresql.upgrade.handover import Handover
 from pgctl.postgresql.upgrade.sessions import Open
 from pgctl.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon
+from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -113,7 +114,8 @@ def confirmed(of: Open) -> None:
     with of("") as conn:
         goal = lsns.parse(conn.row("SELECT pg_current_wal_flush_lsn()", None, until)[0])
         while (publisher.confirmed(conn, until) or 0) < goal:
-            assert CLOCK.now() < until
+            if CLOCK.now() > until:
+                pytest.fail("the subscriber has not caught up")
             CLOCK.sleep(Seconds(0.002))
 
 
@@ -127,8 +129,7 @@ def move_sequences(one: Open, other: Open) -> None:
 def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_path: Path, bin_dir: Path, to: int) -> None:
     """Clients write all the time, in two databases, and two large transactions are open at the wrong moments."""
     with member(tmp_path, "old", bin_dir) as old, member(tmp_path, "first", bin_dir) as first:
-        old.bootstrap()
-        old.server.restart(old.primary_conf(postgresql=LOGICAL), deadline=soon())
+        old.bootstrap(postgresql=LOGICAL)
         for name in DATABASES:
             old.sql(f"CREATE DATABASE {sql_names.quoted(name)}")
             with closing(psycopg2.connect(dsn(old, name))) as session, session, session.cursor() as cursor:
@@ -160,11 +161,12 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
             there = {name: stack.enter_context(following(name)) for name in DATABASES}
             handover = Handover(CLOCK, here, there)
             handover.compare(soon())
+            wait_for(lambda: clients.number > 100, what="the clients to write")
             number = clients.end()
             old.server.reload()
             handover.complete(soon())
             handover.release(soon())
-        assert same(serving, following) == [] and number > 100
+        assert same(serving, following) == []
 
         old.sql("CREATE ROLE somebody")
         with serving("") as one, following("shop") as other, pytest.raises(ServerError, match="role somebody"):
@@ -174,8 +176,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
         back = publisher.beginning(following, soon())
         clients = Clients(first, number)
         subscriber.subscribe(serving, partial(dsn, first), back, soon())
-        while clients.number < number + 50:
-            CLOCK.sleep(Seconds(0.05))
+        wait_for(lambda: clients.number >= number + 50, what="the clients to write")
         clients.end()
         confirmed(following)
         move_sequences(following, serving)
@@ -185,8 +186,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
 @pytest.fixture
 def alone(tmp_path: Path, pg_bindir: Path) -> Iterator[Member]:
     with member(tmp_path, "alpha", pg_bindir) as alpha:
-        alpha.bootstrap()
-        alpha.server.restart(alpha.primary_conf(postgresql=LOGICAL), deadline=soon())
+        alpha.bootstrap(postgresql=LOGICAL)
         with closing(psycopg2.connect(dsn(alpha, "postgres"))) as session, session, session.cursor() as cursor:
             cursor.execute(TABLES)
         yield alpha

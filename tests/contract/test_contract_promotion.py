@@ -6,19 +6,23 @@ import pytest
 
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers.job_kinds.steps import Steps
-from pgctl.agent.workers.jobs import PROMOTED_WITHIN, Jobs
+from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.ha.types.jobs import Promote
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig
 from pgctl.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon
+from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
 
-def test_a_promotion_that_hangs_ends_with_its_server(tmp_path: Path, pg_bindir: Path) -> None:
+def test_a_promotion_that_hangs_ends_with_its_server(
+    tmp_path: Path, pg_bindir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Before it takes a write: the order stands as long as the server lives."""
+    monkeypatch.setattr("pgctl.agent.workers.jobs.PROMOTED_WITHIN", 0.5)
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
         alpha.bootstrap()
         stall = f"case %f in *.history) ;; *) while test -e {tmp_path}/stalled; do sleep 0.1; done;; esac; false"
@@ -28,7 +32,8 @@ def test_a_promotion_that_hangs_ends_with_its_server(tmp_path: Path, pg_bindir: 
         (tmp_path / "stalled").touch()
         jobs = Jobs(Steps(beta.server, PoolerWorker(beta.server), None, CLOCK, lambda: True, Wakeup().set))
         assert jobs.start(Promote()) == ""
-        assert not jobs.wait(Seconds(PROMOTED_WITHIN + 0.5))
+        wait_for(Path(beta.section.data_dir, "promote").exists, what="the request to promote")
+        assert not jobs.wait(Seconds(1))
         assert beta.look().phase is Phase.STANDBY
         jobs.cancel("somebody else can lead")
         assert jobs.wait(Seconds(60))

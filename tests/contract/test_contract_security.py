@@ -4,8 +4,9 @@ Whatever is wrong with them, the store cannot be used: nobody is told that a lea
 said, with what to do, and no secret is shown.
 """
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,7 +25,7 @@ from tests.contract.services import free_ports
 
 pytestmark = pytest.mark.contract
 
-SOON, BRIEF = Seconds(10), Seconds(1)
+SOON = Seconds(30)
 TTL = Seconds(120)
 CLOCK = SystemClock()
 
@@ -94,19 +95,20 @@ def secured(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         yield Secured(request.param, options, authority)
 
 
-def refused(store: Store) -> str:
+def refused(store: Store, reason: str = "") -> str:
     """What a store says that lets us do nothing: to a reading, a taking of the lead and a renewal alike."""
-    said = []
-    for call in (
-        lambda: store.snapshot(budget=BRIEF),
-        lambda: store.hold("b", ttl=TTL, budget=BRIEF),
-        lambda: store.put("config", "1", budget=BRIEF),
-    ):
-        with pytest.raises((StoreUnreachable, OutcomeUnknown)) as caught:
-            call()
-        said.append(f"{caught.value} {caught.value.hint}")
-    store.close()
-    return "\n".join(said)
+
+    def said(call: Callable[..., object]) -> str:
+        """The budget grows until it is enough for the server to refuse."""
+        for budget in (0.3, 1, 3, 10, 30):
+            with pytest.raises((StoreUnreachable, OutcomeUnknown)) as caught:
+                call(budget=Seconds(budget))
+            if reason in (message := f"{caught.value} {caught.value.hint}"):
+                return message
+        pytest.fail(f'"{reason}" is not in: {message}')
+
+    with closing(store):
+        return "\n".join(map(said, (store.snapshot, partial(store.hold, "b", ttl=TTL), partial(store.put, "config", "1"))))
 
 
 def works(store: Store) -> bool:
@@ -130,8 +132,7 @@ def test_without_a_certificate_nobody_gets_in(secured: Secured) -> None:
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_a_server_of_an_unknown_authority_is_not_talked_to(secured: Secured, tmp_path: Path) -> None:
     stranger = Authority(tmp_path / "other")
-    said = refused(secured.open(**{**secured.authority.client(), "cacert": stranger.cacert}))
-    assert "certificate" in said
+    refused(secured.open(**{**secured.authority.client(), "cacert": stranger.cacert}), "certificate")
 
 
 # --- passwords ---
@@ -186,6 +187,5 @@ def test_a_password_lets_in_and_a_wrong_or_missing_one_does_not(kind: str, tmp_p
             return factory.open_store(StoreSection(kind, {**options, **more}, "lab", "prod", "a"), CLOCK)
 
         assert works(open_with(login("root", "right")))
-        said = refused(open_with(login("root", "wrong-one")))
-        assert "wrong-one" not in said and all(f"{kind}." in each for each in said.splitlines()), said
-        assert f"{kind}." in refused(open_with({}))
+        assert "wrong-one" not in refused(open_with(login("root", "wrong-one")), f"{kind}.")
+        refused(open_with({}), f"{kind}.")

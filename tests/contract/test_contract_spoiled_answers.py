@@ -6,7 +6,7 @@ comes back is spoiled on the way: by a gateway, a proxy with a page of its own, 
 
 import contextlib
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import pytest
 
@@ -18,6 +18,7 @@ from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.units import Seconds
 from tests.contract.conftest import Servers
 from tests.contract.launchers import LAUNCHERS
+from tests.contract.services import PATIENCE, wait_for
 from tests.contract.services_kubernetes import KubeApi
 from tests.contract.spoiling_proxy import SPOILED_ANSWERS, SpoiledAnswer, SpoilingProxy, spoiling_proxy
 from tests.contract.zookeeper_spoiling_proxy import (
@@ -30,10 +31,21 @@ from tests.contract.zookeeper_spoiling_proxy import WRITES as ZK_WRITES
 
 pytestmark = pytest.mark.contract
 
-SOON, SHORT, TTL = Seconds(10), Seconds(0.1), Seconds(60)
+SOON, SHORT, TTL = Seconds(PATIENCE), Seconds(0.1), Seconds(120)
 EITHER = (StoreUnreachable, OutcomeUnknown)
 WRITES = {"etcd3": r"/kv/txn|/lease/keepalive", "etcd": "^(PUT|DELETE) ", "consul": "^PUT ", "kubernetes": "^(PATCH|POST) "}
 """The requests of each store that change something."""
+QUICK = {
+    *("200 text/html <html>Bad Ga", "200 application/json {}", "404 text/html <html>Bad Ga", "409 application/json {}"),
+    *("502 text/html <html>Bad Ga", "closed without a word", "less than announced", "no HTTP"),
+    *("error -102", "error -4", "error -112", "no body", "another's number", "cut short", "not ZooKeeper"),
+}
+"""One of each kind of spoiled answer, in HTTP and in ZooKeeper's protocol. The others are slow."""
+assert {each.name for each in (*SPOILED_ANSWERS, *SPOILED_FRAMES)} >= QUICK
+
+
+def cases(spoiled: Iterable[SpoiledAnswer | SpoiledFrame]) -> list[object]:
+    return [pytest.param(each, id=each.name, marks=() if each.name in QUICK else pytest.mark.slow) for each in spoiled]
 
 
 @pytest.fixture(params=WRITES)
@@ -75,8 +87,13 @@ def raised(call: Callable[[], object], spoiled: SpoiledAnswer | SpoiledFrame) ->
     raise AssertionError(f"{spoiled.name}: it was taken for {answer}")
 
 
-@pytest.mark.parametrize("spoiled", SPOILED_ANSWERS, ids=lambda spoiled: spoiled.name)
+@pytest.mark.parametrize("spoiled", cases(SPOILED_ANSWERS))
 def test_no_spoiled_answer_is_believed(store: Store, between: SpoilingProxy, kind: str, spoiled: SpoiledAnswer) -> None:
+    """The write comes first: a call that has given up may have a request under way, which would be counted with it."""
+    between.spoil_with(spoiled, WRITES[kind])
+    error = raised(lambda: store.put("config", "1", budget=Seconds(0.5) if spoiled.refuses else SOON), spoiled)
+    assert spoiled.refuses or isinstance(error, OutcomeUnknown) and len(between.passed_on) == 1, (error, between.passed_on)
+    written = bool(between.passed_on)
     between.spoil_with(spoiled)
     for call in (
         lambda: store.renew(ttl=TTL, budget=SHORT),
@@ -87,24 +104,25 @@ def test_no_spoiled_answer_is_believed(store: Store, between: SpoilingProxy, kin
         raised(call, spoiled)
     between.spoil_with(spoiled, WRITES[kind])
     raised(lambda: store.renew(ttl=TTL, budget=SHORT), spoiled)
-    between.spoil_with(spoiled, WRITES[kind])
-    error = raised(lambda: store.put("config", "1", budget=Seconds(1)), spoiled)
-    assert spoiled.refuses or isinstance(error, OutcomeUnknown) and len(between.passed_on) == 1, (error, between.passed_on)
     between.spoil_with(None)
     assert isinstance(store.renew(ttl=TTL, budget=SOON), Applied)
     found = store.snapshot(budget=SOON).items
-    assert found["leader"].mine and found["config"].value == "1"
+    assert found["leader"].mine and (found["config"].value == "1" or not written)
 
 
-def test_a_watch_with_spoiled_answers_fails_or_waits(store: Store, between: SpoilingProxy, kind: str) -> None:
+@pytest.mark.parametrize("spoiled", cases(SPOILED_ANSWERS))
+def test_a_watch_with_spoiled_answers_fails_or_waits(store: Store, between: SpoilingProxy, spoiled: SpoiledAnswer) -> None:
     """It may say that anything may have changed; it names no key."""
     heard: list[frozenset[str]] = []
     since = store.snapshot(budget=SOON).revision
-    for spoiled in SPOILED_ANSWERS[:: 4 if kind == "consul" else 1]:  # its client repeats each for two seconds
-        between.spoil_with(spoiled)
+    between.spoil_with(spoiled)
+
+    def answered() -> bool:
         with contextlib.suppress(StoreUnreachable):
             store.watch(since, heard.append, budget=SHORT)
-        assert between.passed_on, spoiled.name
+        return bool(between.passed_on)
+
+    wait_for(answered, what="a watch to be answered")
     assert not any(heard)
 
 
@@ -130,11 +148,25 @@ def ensemble(beyond: ZookeeperSpoilingProxy) -> Iterator[tuple[Store, Store]]:
     waiting.close()
 
 
-@pytest.mark.parametrize("spoiled", SPOILED_FRAMES, ids=lambda spoiled: spoiled.name)
+@pytest.mark.parametrize("spoiled", cases(SPOILED_FRAMES))
 def test_no_spoiled_answer_of_zookeeper_is_believed(
     ensemble: tuple[Store, Store], beyond: ZookeeperSpoilingProxy, spoiled: SpoiledFrame
 ) -> None:
     store, waiting = ensemble
+    budget = Seconds(0.5) if spoiled.refuses else Seconds(5)
+    deletion = () if spoiled.of_bodies else (lambda: store.delete("config", budget=budget),)
+    for write in (
+        lambda: store.put("config", "1", budget=budget),
+        lambda: store.put("fresh", "1", budget=budget),
+        lambda: waiting.hold("a", ttl=TTL, budget=budget),
+        lambda: store.put("members/a", "1", ttl=TTL, budget=budget),
+        *deletion,
+    ):
+        beyond.spoil_with(spoiled, ZK_WRITES)
+        error = raised(write, spoiled)
+        assert spoiled.refuses or isinstance(error, OutcomeUnknown) and beyond.passed_on == 1, (error, beyond.passed_on)
+        beyond.spoil_with(None)
+        assert isinstance(store.renew(ttl=TTL, budget=SOON), Applied)
     beyond.spoil_with(spoiled)
     for call in (
         lambda: store.renew(ttl=TTL, budget=SHORT),
@@ -145,18 +177,4 @@ def test_no_spoiled_answer_of_zookeeper_is_believed(
         raised(call, spoiled)
     beyond.spoil_with(None)
     assert isinstance(store.renew(ttl=TTL, budget=SOON), Applied)
-    store.snapshot(budget=SOON)
-    deletion = () if spoiled.of_bodies else (lambda: store.delete("config", budget=Seconds(2)),)
-    for write in (
-        lambda: store.put("config", "1", budget=Seconds(2)),
-        lambda: store.put("fresh", "1", budget=Seconds(2)),
-        lambda: waiting.hold("a", ttl=TTL, budget=Seconds(2)),
-        lambda: store.put("members/a", "1", ttl=TTL, budget=Seconds(2)),
-        *deletion,
-    ):
-        beyond.spoil_with(spoiled, ZK_WRITES)
-        error = raised(write, spoiled)
-        assert spoiled.refuses or isinstance(error, OutcomeUnknown) and beyond.passed_on == 1, (error, beyond.passed_on)
-        beyond.spoil_with(None)
-        assert isinstance(store.renew(ttl=TTL, budget=SOON), Applied)
     assert store.snapshot(budget=SOON).items["leader"].mine

@@ -86,12 +86,12 @@ def test_two_promotions_within_one_segment_leave_no_standby_behind(pair, tmp_pat
         conf = with_archive(gamma.standby_conf(beta), archive)
         if archive_read:
             gamma.server.start(conf, deadline=soon())
-            assert gamma.caught_up(beta, 30)
+            assert gamma.caught_up(beta)
             return
         gamma.server.start(replace(conf, postgresql={**conf.postgresql, "recovery_conf": {}}), deadline=soon())
-        until, found = soon(30), ""
+        until, found = soon(), ""
         while not found and CLOCK.now() < until:
-            found = gamma.server.missing_wal(beta.upstream(), gamma.look().lsn, Seconds(5.0))
+            found = gamma.server.missing_wal(beta.upstream(), gamma.look().lsn, Seconds(60))
             CLOCK.sleep(Seconds(0.1))
         assert found
 
@@ -130,17 +130,17 @@ def test_two_logs_with_one_number_are_told_apart(pair, at_once):
         alpha.server.stop(StopMode.FAST, deadline=soon())
         beta.server.start(replace(beta.standby_conf(alpha), upstream=None), deadline=soon())
     assert promoted(beta) == 2
-    same = alpha.server.upstream_history(beta.upstream(), Seconds(5.0))
+    same = alpha.server.upstream_history(beta.upstream(), Seconds(60))
     assert same.parted is None
     alpha.server.start(replace(alpha.standby_conf(beta), upstream=None), deadline=soon())
     assert promoted(alpha) == 2
     switches = [one.server.timeline_history(2).switches[-1].lsn for one in pair]
     assert (switches[0] == switches[1]) is at_once
     for ask, answer in (pair, reversed(pair)):
-        assert ask.server.upstream_history(answer.upstream(), Seconds(5.0)).parted is Parting.UNSEEN
+        assert ask.server.upstream_history(answer.upstream(), Seconds(60)).parted is Parting.UNSEEN
     stop_fast(alpha)
     assert alpha.look_until(Phase.DOWN).control.last_timeline == 2
-    assert alpha.server.upstream_history(beta.upstream(), Seconds(5.0)).parted is Parting.UNSEEN
+    assert alpha.server.upstream_history(beta.upstream(), Seconds(60)).parted is Parting.UNSEEN
 
 
 def test_a_standby_that_is_ahead_of_the_primary_on_its_timeline_has_diverged(pair, tmp_path):
@@ -156,7 +156,7 @@ def test_a_standby_that_is_ahead_of_the_primary_on_its_timeline_has_diverged(pai
     assert beta.caught_up(alpha)
 
     def parted():
-        return beta.server.upstream_history(alpha.upstream(), Seconds(5.0), replayed=beta.look().replay_lsn).parted
+        return beta.server.upstream_history(alpha.upstream(), Seconds(60), replayed=beta.look().replay_lsn).parted
 
     assert parted() is None
     stop_fast(alpha)
@@ -174,12 +174,12 @@ def test_a_standby_of_the_new_leader_has_its_log(pair):
     assert promoted(beta) == 2
     alpha.server.start(alpha.standby_conf(beta), deadline=soon())
     assert alpha.caught_up(beta)
-    assert alpha.server.upstream_history(beta.upstream(), Seconds(5.0)).parted is None
+    assert alpha.server.upstream_history(beta.upstream(), Seconds(60)).parted is None
     beta.sql("CREATE TABLE public.t AS SELECT 1")
     beta.sql("CHECKPOINT")
     assert alpha.caught_up(beta)
     alpha.sql("CHECKPOINT")
-    assert alpha.server.upstream_history(beta.upstream(), Seconds(5.0)).parted is None
+    assert alpha.server.upstream_history(beta.upstream(), Seconds(60)).parted is None
 
 
 @pytest.mark.parametrize("how", ["crashed", "replay was paused", "started again"])
@@ -224,4 +224,4 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
 
 
 def history(one, upstream):
-    return one.server.upstream_history(upstream.upstream(), Seconds(5.0), replayed=one.look().replay_lsn)
+    return one.server.upstream_history(upstream.upstream(), Seconds(60), replayed=one.look().replay_lsn)

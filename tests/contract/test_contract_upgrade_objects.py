@@ -19,6 +19,7 @@ from pgctl.postgresql.upgrade import build, definitions, publisher, sessions, su
 from pgctl.postgresql.upgrade.handover import Handover
 from pgctl.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, Member, member, soon, stop_fast
+from tests.contract.services import PATIENCE, wait_for
 from tests.contract.test_contract_live_upgrade import LOGICAL, dsn, instance_of, open_on
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
@@ -89,8 +90,7 @@ def mends(one: Member, to: int) -> list[str]:
 def pair(tmp_path: Path, bin_dir: Path, to: int) -> Iterator[tuple[Member, Member]]:
     """A server, and one of a later version that follows it. A transaction was prepared when the copy was made."""
     with member(tmp_path, "old", bin_dir) as old, member(tmp_path, "first", bin_dir) as first:
-        old.bootstrap()
-        old.server.restart(old.primary_conf(postgresql=CONF), deadline=soon())
+        old.bootstrap(postgresql=CONF)
         run(old, *OBJECTS.strip().split("\n"), *KEYLESS.strip().split("\n"))
         run(old, *mends(old, to))
         assert mends(old, to) == []
@@ -162,16 +162,20 @@ def test_a_subscription_goes_on_with_the_new_password_of_its_role(pair: tuple[Me
             CLOCK.sleep(Seconds(0.05))
         return there == wanted
 
-    assert arrives(1, 30)
+    first.sql("ALTER SYSTEM SET wal_retrieve_retry_interval = 200")
+    first.server.reload()
+    assert arrives(1, PATIENCE)
     run(serving, "CREATE ROLE follower LOGIN REPLICATION PASSWORD 'former'")
     follow_with("former")
     run(serving, "INSERT INTO public.item VALUES (1)")
-    assert arrives(2, 30)
+    assert arrives(2, PATIENCE)
     ended = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_replication WHERE usename = 'follower'"
     run(serving, "ALTER ROLE follower PASSWORD 'new'", ended, "INSERT INTO public.item VALUES (2)")
-    assert not arrives(3, 7), "it tries again after five seconds, and is refused"
+    log = instance_of(serving).start_log
+    wait_for(lambda: 'authentication failed for user "follower"' in log.read_text("utf-8"), what="it to be refused")
+    assert not arrives(3, 0)
     follow_with("new")
-    assert arrives(3, 30) and first.sql("SELECT sum(id) FROM public.item") == [(1003,)]
+    assert arrives(3, PATIENCE) and first.sql("SELECT sum(id) FROM public.item") == [(1003,)]
 
 
 def test_changes_of_tables_without_a_usable_key_arrive_once_they_are_mended(pair: tuple[Member, Member]) -> None:

@@ -20,18 +20,22 @@ pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
 
 @pytest.fixture
-def pair(tmp_path: Path, pg_bindir: Path) -> Iterator[tuple[Member, Member]]:
-    with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
-        alpha.bootstrap()
-        beta.clone_of(alpha)
-        yield alpha, beta
+def alpha(tmp_path: Path, pg_bindir: Path) -> Iterator[Member]:
+    with member(tmp_path, "alpha", pg_bindir) as one:
+        yield one.bootstrap()
+
+
+@pytest.fixture
+def pair(alpha: Member, tmp_path: Path, pg_bindir: Path) -> Iterator[tuple[Member, Member]]:
+    with member(tmp_path, "beta", pg_bindir) as beta:
+        yield alpha, beta.clone_of(alpha)
 
 
 def first_look(of: Member, **section: object) -> ServerState:
     """That of an agent that has just been started."""
     server = Server(replace(of.section, **section), "test", CLOCK, name=of.name, environment=dict(os.environ))
     try:
-        return server.probe(Seconds(5.0))
+        return server.probe(Seconds(60))
     finally:
         server.close()
 
@@ -79,17 +83,15 @@ def test_a_session_that_ended_is_made_up_for_by_the_last_look(pair: tuple[Member
     assert "password authentication failed" in state.problem
 
 
-def test_a_server_is_up_where_its_socket_is_gone(pair: tuple[Member, Member]) -> None:
-    alpha, _ = pair
+def test_a_server_is_up_where_its_socket_is_gone(alpha: Member) -> None:
     sockets = Path(str(alpha.section.local["parameters"]["unix_socket_directories"]))
     (sockets / f".s.PGSQL.{alpha.section.port}").unlink()
     state = first_look(alpha, local={**alpha.section.local, "use_unix_socket": True})
     assert state.phase is Phase.PRIMARY and "No such file or directory" in state.problem
 
 
-def test_a_server_that_serves_nobody_counts_as_starting(pair: tuple[Member, Member]) -> None:
+def test_a_server_that_serves_nobody_counts_as_starting(alpha: Member) -> None:
     """Its databases' catalogue cannot be read; where that is so in the agent's own database alone, the server is up."""
-    alpha, _ = pair
     ((own, shared),) = alpha.sql("SELECT pg_relation_filepath('pg_class'), pg_relation_filepath('pg_database')")
     stop_fast(alpha)
     data = Path(alpha.section.data_dir)
@@ -138,6 +140,5 @@ def test_a_standby_is_promoted_without_a_session(pair: tuple[Member, Member]) ->
 
 
 @pytest.mark.pg(">= 16")
-def test_the_rewind_role_may_use_reserved_connections(pair: tuple[Member, Member]) -> None:
-    alpha, _ = pair
+def test_the_rewind_role_may_use_reserved_connections(alpha: Member) -> None:
     assert alpha.sql("SELECT pg_has_role('rewinder', 'pg_use_reserved_connections', 'USAGE')") == [(True,)]

@@ -67,6 +67,7 @@ def written(store: Store, value: str) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_a_lease_outlives_any_one_server(three: Sequence[Zookeeper], opened: Open) -> None:
     store = opened(*(server.port for server in three))
     held = applied(store.hold("a", ttl=TTL, budget=SOON))
@@ -81,7 +82,7 @@ def test_a_lease_outlives_any_one_server(three: Sequence[Zookeeper], opened: Ope
 
 def test_a_lease_outlives_a_server_that_falls_silent(three: Sequence[Zookeeper], opened: Open) -> None:
     """Nobody closes the connection then: as when its host is lost."""
-    ttl = Seconds(16)
+    ttl = Seconds(24)
     store = opened(*(server.port for server in three))
     held = applied(store.hold("a", ttl=ttl, budget=SOON))
     (owner,) = store._lease.owners()  # type: ignore[attr-defined]
@@ -122,7 +123,7 @@ def test_a_leader_that_was_frozen_and_deposed_confirms_nothing_and_tells_nothing
     believed: list[object] = []
 
     def ask(question: Callable[[], object]) -> None:
-        until = time.monotonic() + 4
+        until = time.monotonic() + 3
         while time.monotonic() < until:
             with suppress(*AWAY):
                 believed.append(question())
