@@ -23,7 +23,7 @@ def hidden_import(file, exempt=tables.HIDDEN_IMPORTS):
     """No import gets round the layers inside a function or behind a type-checking guard."""
     if file.path in exempt:
         return
-    for function in ast.walk(file.tree):
+    for function in source.statements(file.tree):
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             for statement, _, name in source.imports(function):
                 yield Violation(file.path, name, statement.lineno, f"{name} is imported inside {function.name}")
@@ -57,7 +57,7 @@ def pure(file, table=tables.PURE):
             # `from pgctl.model import lsn` is the module pgctl.model.lsn; either way the prefix decides.
             if not _below(name, each.own) and not _below(name, each.standard):
                 yield Violation(file.path, name, statement.lineno, f"{name} is not for a file without side effects")
-        for node in ast.walk(file.tree):
+        for node in source.statements(file.tree):
             if isinstance(node, ast.Global):
                 yield Violation(file.path, "global", node.lineno, "a file without side effects keeps nothing between calls")
 

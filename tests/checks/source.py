@@ -51,9 +51,17 @@ def module(path):
     return ".".join((PACKAGE, *Path(path).with_suffix("").parts)).removesuffix(".__init__")
 
 
+def statements(tree):
+    """As `ast.walk`, without the expressions, which are most of the nodes."""
+    yield tree
+    for block in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for node in getattr(tree, block, ()):
+            yield from statements(node)
+
+
 def imports(tree):
     """(statement, name it binds, dotted name of what that is) for each name that any import below `tree` brings."""
-    for node in ast.walk(tree):
+    for node in statements(tree):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 bound = alias.asname or alias.name.partition(".")[0]

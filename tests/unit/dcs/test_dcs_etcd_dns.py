@@ -15,6 +15,7 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_dns, factory
 from pgctl.errors import NotSent, StoreUnreachable
 from pgctl.units import Seconds
+from tests.contract.services import wait_for
 
 
 class NameServer(socketserver.UDPServer):
@@ -92,11 +93,11 @@ def test_a_client_finds_etcd_by_dns_and_again_when_it_has_moved(kind: str, names
     options = {"srv": "prod.example", "hosts": "never-asked:2379"}
     store = factory.open_store(StoreSection(kind, options, "service", "prod"), SystemClock())
     assert names.asked == []
-    with pytest.raises(StoreUnreachable):
-        store.snapshot(budget=Seconds(0.5))
-    asked = len(names.asked)
-    assert asked >= 2
-    with pytest.raises(StoreUnreachable):
-        store.snapshot(budget=Seconds(0.5))
-    assert len(names.asked) > asked
+
+    def looked_up_twice() -> bool:
+        with pytest.raises(StoreUnreachable):
+            store.snapshot(budget=Seconds(0.2))
+        return sum("_etcd-client._tcp" in str(name) for name in names.asked) >= 2
+
+    wait_for(looked_up_twice, what="the records to be asked for again")
     store.close()

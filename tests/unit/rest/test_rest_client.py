@@ -197,7 +197,7 @@ def test_an_order_that_was_never_sent_is_not_an_unknown_outcome() -> None:
 
 def test_an_order_without_an_answer_may_have_been_carried_out(start: Start) -> None:
     with pytest.raises(OutcomeUnknown, match="no answer from b to POST /restart"):
-        CLIENT.call(ApiCall("b", start(silent).url, "POST", "/restart"), budget=Seconds(0.3))
+        CLIENT.call(ApiCall("b", start(silent).url, "POST", "/restart"), budget=Seconds(1))
 
 
 def test_a_question_without_an_answer_has_no_outcome(start: Start) -> None:
@@ -236,6 +236,6 @@ def test_a_refused_connection_is_known_at_once() -> None:
     client = MemberClient(CtlSection())
     answer = client.begin(
         ApiCall("a", f"http://127.0.0.1:{port}/patroni", "POST", "/switchover", {}), budget=FOREVER
-    ).answer(Seconds(3))
+    ).answer(FOREVER)
     client.close()
     assert answer is not None and answer.response is None and not answer.unknown

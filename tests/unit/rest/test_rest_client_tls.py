@@ -47,7 +47,7 @@ class Listener(http.server.ThreadingHTTPServer):
         context.load_cert_chain(*authority.issue("server", "/CN=server"))
         context.verify_mode = ssl.CERT_REQUIRED if asks else ssl.CERT_NONE
         self.socket = context.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
 
     def handle_error(self, *arguments: object) -> None:
         pass
