@@ -24,7 +24,7 @@ from tests.contract.services import wait_for
 pytestmark = [pytest.mark.contract, pytest.mark.store("zookeeper")]
 
 SOON = Seconds(30)
-TTL = Seconds(120)
+TTL = Seconds(30)
 CLOCK = SystemClock()
 
 Open = Callable[..., Store]
