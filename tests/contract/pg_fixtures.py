@@ -34,6 +34,7 @@ PASSWORDS = {"postgres": "s3cret: it's\\", "replicator": "tell 'nobody", "rewind
 BOOTSTRAP = BootstrapSection(initdb=("data-checksums", {"encoding": "UTF8"}, {"locale": "C"}, {"auth": "scram-sha-256"}))
 DYNAMIC: dict[str, object] = {
     "use_pg_rewind": True,
+    "basebackup": ["no-sync"],
     "parameters": {"max_connections": 50, "shared_buffers": "16MB", "log_line_prefix": "%m [%p] "},
     "pg_hba": [
         "local all all trust",
@@ -158,7 +159,7 @@ def member(tmp: Path, name: str, bin_dir: Path, **section: object) -> Iterator[M
         superuser=Credentials("postgres", PASSWORDS["postgres"]),
         replication=Credentials("replicator", PASSWORDS["replicator"]),
         rewind=Credentials("rewinder", PASSWORDS["rewinder"]),
-        local={"parameters": {"unix_socket_directories": str(sockets), "fsync": "off"}, "basebackup": ["no-sync"]},
+        local={"parameters": {"unix_socket_directories": str(sockets), "fsync": "off"}},
     )
     written = replace(written, **section)
     environment = {"PATH": os.environ.get("PATH", "/usr/bin:/bin"), "PATRONI_SECRET": "x"}
