@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from tests.contract.timing import Timer
+from tests.chaos.timing import Timer
 from tests.e2e.witness import Span, Witness, overlaps
 from tests.e2e.writer import Acknowledged
 

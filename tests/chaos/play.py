@@ -19,9 +19,9 @@ from tests.chaos.hosts import STORE, lay_cables
 from tests.chaos.laws import Taken, Verdict, Watch
 from tests.chaos.script import Event, round_of
 from tests.chaos.stalls import Stalls
+from tests.chaos.timing import Timer
 from tests.contract.launchers import LAUNCHERS
 from tests.contract.proxy import Proxy
-from tests.contract.timing import Timer
 from tests.e2e.served import Outside
 from tests.e2e.writer import Writer
 
