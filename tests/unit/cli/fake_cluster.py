@@ -5,6 +5,7 @@ import os
 import pty
 import select
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -56,7 +57,7 @@ class FakeAgent:
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
         self._server.daemon_threads = True
         self.url = f"http://127.0.0.1:{self._server.server_address[1]}/patroni"
-        threading.Thread(target=self._server.serve_forever, args=(0.02,), daemon=True).start()
+        threading.Thread(target=self._server.serve_forever, daemon=True).start()
 
     def _handler(self) -> type[BaseHTTPRequestHandler]:
         agent = self
@@ -86,6 +87,8 @@ class FakeAgent:
         return [request for request in self.asked if request[0] != "GET"]
 
     def close(self) -> None:
+        with suppress(OSError):  # a test may have closed it already
+            self._server.socket.shutdown(socket.SHUT_RDWR)  # wakes its thread
         self._server.shutdown()
         self._server.server_close()
 

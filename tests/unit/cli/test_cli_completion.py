@@ -5,7 +5,6 @@ import re
 import shlex
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -100,10 +99,9 @@ def test_clusters_and_members(prod: FakeCluster) -> None:
     assert offered(prod, "restart", "prod", "b") == {"b"}
 
 
-def test_nothing_and_soon_without_a_store(cluster: FakeCluster) -> None:
+def test_nothing_and_soon_without_a_store(cluster: FakeCluster, budgets) -> None:
     cluster.config.write_text("scope: prod\netcd3:\n  host: 127.0.0.1:9\n", encoding="utf-8")
-    begun = time.monotonic()
     assert offered(cluster, "restart", "") == set()
-    assert time.monotonic() - begun < 3
+    assert max(budgets) <= 0.5
     cluster.config.write_text("{", encoding="utf-8")
     assert offered(cluster, "restart", "") == set()

@@ -259,7 +259,7 @@ def test_without_the_store_the_members_are_asked(prod: FakeCluster) -> None:
     late = prod.agent("c").answers["GET", "/patroni"]
     prod.agent("c").answers["GET", "/patroni"] = lambda _: time.sleep(0.3) or late  # --timeout has run out by then
     prod.use_agent_configuration("a")
-    result = prod.run("--timeout", "1", "doctor", "-f", "json")
+    result = prod.run("--timeout", "0.1", "doctor", "-f", "json")
     assert result.exit_code == 4 and "what only the store tells was not checked" in result.stderr
     assert [row["check"] for row in json.loads(result.stdout)] == ["store", "server-version"]
 
@@ -301,7 +301,7 @@ def test_certificates_that_end(days: int, severity: str | None) -> None:
 
 def test_certificates_of_the_api_and_of_the_store_are_looked_at(prod: FakeCluster, tmp_path: Path) -> None:
     path = tmp_path / "a.pem"
-    words = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=a", "-days", "10"]
+    words = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=a", "-days", "10"]
     subprocess.run([*words, "-keyout", str(tmp_path / "key"), "-out", str(path)], check=True, capture_output=True)
     for section in (f"restapi: {{cafile: {path}}}", f"etcd3: {{host: '127.0.0.1:9', cert: {path}}}"):
         prod.configure(f"name: a\n{section}\npostgresql: {{data_dir: /nowhere/data}}\n")
@@ -314,7 +314,7 @@ def test_certificates_of_the_api_and_of_the_store_are_looked_at(prod: FakeCluste
 
 def test_the_end_of_a_certificate_is_read(tmp_path: Path) -> None:
     """By UTCTime, and by GeneralizedTime from 2050 on."""
-    words = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=a", "-keyout", str(tmp_path / "key")]
+    words = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=a", "-keyout", str(tmp_path / "key")]
     text = ""
     for days in ("10", "20000"):
         subprocess.run([*words, "-days", days, "-out", str(tmp_path / "a.pem")], check=True, capture_output=True)

@@ -1,7 +1,6 @@
 """list and topology: what stands in the store, for eyes and for programs; and how they end."""
 
 import json
-import threading
 import time
 
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, interrupt
@@ -162,13 +161,12 @@ def test_topology_without_a_leader(prod: FakeCluster) -> None:
     assert lines == [" + a", " + b", " + c"]
 
 
-def test_store_away_ends_with_4_and_soon(cluster: FakeCluster) -> None:
+def test_store_away_ends_with_4_and_soon(cluster: FakeCluster, budgets) -> None:
     cluster.config.write_text("scope: prod\netcd3:\n  host: 127.0.0.1:9\n", encoding="utf-8")
-    begun = time.monotonic()
-    result = cluster.run("--timeout", "2", "list")
+    result = cluster.run("--timeout", "0.1", "list")
     assert result.exit_code == 4
     assert result.stderr.startswith("error: ")
-    assert time.monotonic() - begun < 6
+    assert max(budgets) <= 0.1
 
 
 def test_store_away_asks_each_member_that_the_agent_of_this_host_remembers(prod: FakeCluster) -> None:
@@ -216,7 +214,7 @@ def test_store_away_asks_each_member_that_the_agent_of_this_host_remembers(prod:
         },
     )
     prod.use_agent_configuration("a")
-    result = prod.run("--timeout", "2", "list", "-f", "json")
+    result = prod.run("--timeout", "0.1", "list", "-f", "json")
     assert result.exit_code == 4
     rows = {row["Member"]: row for row in json.loads(result.stdout)}
     assert {name: (row["Role"], row["State"], row["TL"]) for name, row in rows.items()} == {
@@ -226,9 +224,9 @@ def test_store_away_asks_each_member_that_the_agent_of_this_host_remembers(prod:
     }
     assert rows["a"]["receive_lag_bytes"] == 0x1000 and rows["a"]["source"] == agent.url
     assert "members asked directly: a, b" in result.stderr and "c does not answer (" in result.stderr
-    shown = prod.run("--timeout", "2", "topology")
+    shown = prod.run("--timeout", "0.1", "topology")
     assert shown.exit_code == 4 and "Sync Standby" in shown.stdout and "h2" in shown.stdout
-    other = prod.run("--timeout", "2", "list", "other")
+    other = prod.run("--timeout", "0.1", "list", "other")
     assert other.exit_code == 4 and other.stdout == ""
 
 
@@ -237,31 +235,24 @@ def test_store_away_history_and_settings_are_those_that_the_agent_read_last(prod
     agent.answers["GET", "/history"] = (503, [[1, 0x3000000, "no reason", "2030-01-01T00:00:00+00:00", "b"]])
     agent.answers["GET", "/config"] = (503, {"ttl": 33, "loop_wait": 10})
     prod.use_agent_configuration("a")
-    told = prod.run("--timeout", "2", "history", "-f", "json")
+    told = prod.run("--timeout", "0.1", "history", "-f", "json")
     assert told.exit_code == 4 and json.loads(told.stdout)[0]["New Leader"] == "b"
-    stored = prod.run("--timeout", "2", "show-config")
+    stored = prod.run("--timeout", "0.1", "show-config")
     assert stored.exit_code == 4 and stored.stdout == "loop_wait: 10\nttl: 33\n"
     assert agent.url in stored.stderr and "error: " in stored.stderr
-    effective = prod.run("--timeout", "2", "show-config", "--effective")
+    effective = prod.run("--timeout", "0.1", "show-config", "--effective")
     assert effective.exit_code == 4 and "retry_timeout: 10" in effective.stdout and "ttl: 33" in effective.stdout
     for command in ("history", "show-config"):
-        assert (found := prod.run("--timeout", "2", command, "other")).exit_code == 4 and found.stdout == ""
-    assert (events := prod.run("--timeout", "2", "history", "--events")).exit_code == 4 and events.stdout == ""
+        assert (found := prod.run("--timeout", "0.1", command, "other")).exit_code == 4 and found.stdout == ""
+    assert (events := prod.run("--timeout", "0.1", "history", "--events")).exit_code == 4 and events.stdout == ""
     agent.answers["GET", "/config"] = (503, "not yet read")
-    assert (unread := prod.run("--timeout", "2", "show-config")).exit_code == 4 and unread.stdout == ""
+    assert (unread := prod.run("--timeout", "0.1", "show-config")).exit_code == 4 and unread.stdout == ""
 
 
-def test_watch_shows_a_change_at_once_and_ends_well(prod: FakeCluster) -> None:
-    """The interval is long: only the change can have brought the second table in this time."""
-
-    def change() -> None:
-        time.sleep(0.5)
-        prod.member("b", state="stopped", replication_state=None)
-        time.sleep(0.7)
-        interrupt()
-
-    threading.Thread(target=change, daemon=True).start()
-    result = prod.run("list", "-f", "tsv", "-w", "60")
+def test_watch_shows_a_change_at_once_and_ends_well(prod: FakeCluster, while_waiting) -> None:
+    """The interval is a day: only the change can bring the second table."""
+    while_waiting(lambda: prod.member("b", state="stopped", replication_state=None), interrupt)
+    result = prod.run("list", "-f", "tsv", "-w", "86400")
     assert result.exit_code == 0, result.stderr
     assert "\tReplica\tstopped\t" in result.stdout
     assert "\tReplica\tstreaming\t" in result.stdout

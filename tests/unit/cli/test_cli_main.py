@@ -4,7 +4,6 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import click
@@ -119,13 +118,12 @@ def test_output_without_room_is_one_clear_error(prod: FakeCluster) -> None:
     assert found.stderr.startswith("error: the output could not be written: ") and "Exception" not in found.stderr
 
 
-def test_a_frozen_store_does_not_hold_us(cluster: FakeCluster) -> None:
+def test_a_frozen_store_does_not_hold_us(budgets) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = f"127.0.0.1:{server.getsockname()[1]}"
-        begun = time.monotonic()
-        result = CliRunner().invoke(cli, ["-d", f"etcd3://{address}", "--timeout", "1", "list", "prod"])
+        result = CliRunner().invoke(cli, ["-d", f"etcd3://{address}", "--timeout", "0.2", "list", "prod"])
         assert result.exit_code == 4, result.stderr
-        assert time.monotonic() - begun < 4
+        assert max(budgets) <= 0.2
 
 
 def test_no_traceback_and_no_output_for_a_malformed_store(cluster: FakeCluster) -> None:

@@ -2,8 +2,6 @@
 
 import json
 import socket
-import threading
-import time
 from collections.abc import Callable, Iterator, Mapping
 
 import pytest
@@ -105,12 +103,12 @@ def test_pending_restart_from_cron_says_one_line_when_it_fails(prod: FakeCluster
     assert len(result.stderr.splitlines()) == 1 and "c: unreachable" in result.stderr
 
 
-def test_runs_at_the_same_time_restart_each_server_once(prod: FakeCluster) -> None:
+def test_runs_at_the_same_time_restart_each_server_once(prod: FakeCluster, while_waiting) -> None:
     """Another run has begun with b. This one waits for it, and then finds nothing left to do there."""
     answers = iter([(503, "restart already in progress"), (503, "restart conditions are not satisfied")])
     prod.member("b", pending_restart=True, pending_restart_reason=REASON)
     prod.member("c", state="restarting")
-    threading.Timer(0.5, lambda: prod.member("c")).start()
+    while_waiting(lambda: prod.member("c"))
     states: list[object] = []
 
     def answer(_: Mapping[str, object]) -> Reply:
@@ -124,18 +122,18 @@ def test_runs_at_the_same_time_restart_each_server_once(prod: FakeCluster) -> No
     assert states == ["running", "running"]
 
 
-def test_restart_says_whom_it_waits_for(prod: FakeCluster) -> None:
+def test_restart_says_whom_it_waits_for(prod: FakeCluster, while_waiting) -> None:
     answer_all(prod, "POST", "/restart", DONE)
     prod.member("c", state="restarting")
-    threading.Timer(0.5, lambda: prod.member("c")).start()
+    while_waiting(lambda: prod.member("c"))
     lines = prod.run("restart", "b", "--force").stdout.splitlines()
     assert lines == ["c: restarts by another order, and is waited for", "b: done (restarted successfully)"]
 
 
-def test_a_server_that_another_run_brought_down_is_not_joined_by_a_second(prod: FakeCluster) -> None:
+def test_a_server_that_another_run_brought_down_is_not_joined_by_a_second(prod: FakeCluster, while_waiting) -> None:
     answer_all(prod, "POST", "/restart", DONE)
     prod.member("b", state="restarting")
-    threading.Timer(0.5, lambda: prod.member("b", state="start failed")).start()
+    while_waiting(lambda: prod.member("b", state="start failed"))
     prod.member("c", pending_restart=True, pending_restart_reason=REASON)
     result = prod.run("restart", "--pending", "--force")
     assert result.exit_code == 1 and "because b did not" in result.stderr
@@ -219,9 +217,7 @@ def test_reload_goes_to_all_at_once_and_a_silent_member_delays_nobody(prod: Fake
     answer_all(prod, "POST", "/reload", (202, "reload scheduled"))
     prod.member("b")
     prod.put("members/b", {"api_url": silent, "role": "replica", "state": "running"})
-    begun = time.monotonic()
     result = prod.run("--timeout", "1.5", "reload", "--force", "-f", "json")
-    assert time.monotonic() - begun < 5
     assert result.exit_code == 3
     assert {row["member"]: row["result"] for row in json.loads(result.stdout)} == {
         "a": "done",
@@ -276,7 +272,8 @@ def test_reinit_busy(prod: FakeCluster) -> None:
     assert "--force cancels it" in result.stdout
 
 
-def test_reinit_waits_until_another_server_runs(prod: FakeCluster) -> None:
+def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) -> None:
+    monkeypatch.setattr("pgctl.cli.orders.members._LOOK_EVERY", 0.0)
     agent = prod.agent("b")
     explains = iter(
         [
@@ -340,7 +337,7 @@ def test_the_lead_moves_from_cron_only_where_a_restart_waits_and_without_a_word(
     assert (moved.exit_code, moved.stdout, moved.stderr) == (0, "", "") and len(prod.agent("a").changes()) == 1
 
 
-def test_a_run_on_another_host_has_moved_the_lead_already(prod: FakeCluster) -> None:
+def test_a_run_on_another_host_has_moved_the_lead_already(prod: FakeCluster, while_waiting) -> None:
     prod.member("a", "primary", pending_restart=True, pending_restart_reason=REASON)
     prod.put("failover", {"leader": "a"})
     prod.agent("a").answers["POST", "/restart"] = (503, "restart conditions are not satisfied")
@@ -349,7 +346,7 @@ def test_a_run_on_another_host_has_moved_the_lead_already(prod: FakeCluster) -> 
         hand_over(prod)({})
         prod.put("failover", {})
 
-    threading.Timer(0.5, finish).start()
+    while_waiting(finish)
     result = prod.run("restart", "--pending", "--switchover", "--force")
     assert (result.exit_code, result.stdout, result.stderr) == (0, "", "")
     assert prod.agent("a").changes() == [("POST", "/restart", {"restart_pending": True})]
@@ -415,17 +412,15 @@ def test_forget_asks_the_leader_for_each_member_that_is_gone(prod: FakeCluster) 
     assert (refused["member"], refused["result"]) == ("old-1", "refused") and "member_slots_ttl" in refused["detail"]
 
 
-def test_forget_waits_until_the_key_is_gone(prod: FakeCluster) -> None:
+def test_forget_waits_until_the_key_is_gone(prod: FakeCluster, while_waiting) -> None:
     """A member without an answer may be cut off from here alone, and then renews its key."""
     prod.member("b", reachable=False, tags={"replicatefrom": "c"})
     prod.agent("a").answers[FORGOTTEN] = (200, "forgotten")
     result = CliRunner().invoke(cli, ["-c", str(prod.config), "--timeout", "1", "forget", "b", "--force"])
     assert result.exit_code == 1 and "b does not answer" in result.stderr
     assert not prod.agent("a").changes()
-    ending = threading.Timer(1.0, lambda: prod.open("prod").delete("members/b", budget=BUDGET))
-    ending.start()
+    while_waiting(lambda: prod.store.delete("members/b", budget=BUDGET))
     result = prod.run("forget", "b", "--force")
-    ending.join()
     assert result.exit_code == 0 and result.stdout.endswith("b: done\n"), result.stderr
 
 

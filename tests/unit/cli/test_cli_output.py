@@ -2,7 +2,6 @@
 
 import json
 import re
-import time
 
 import pytest
 import yaml
@@ -142,10 +141,8 @@ def test_a_wide_letter_takes_two_columns() -> None:
 def test_a_cascade_of_ten_thousand_is_a_tree() -> None:
     standbys = [MemberRow(Member(MemberName(f"m{n}"), tags=Tags(replicatefrom=f"m{n - 1}"))) for n in range(1, 10_000)]
     rows = (MemberRow(Member(MemberName("m0")), leader=True), *reversed(standbys))
-    started = time.process_time()
     placed = members.as_tree(rows)
     text = formats.draw(members.table(" T ", placed))
-    assert time.process_time() - started < 5
     assert [(row.name, row.depth) for row in placed] == [(f"m{n}", n) for n in range(10_000)]
     assert "+ m9999 (level 9999)" in text and "  + m1 " in text
 

@@ -196,14 +196,14 @@ def test_explain_without_the_store(prod: FakeCluster) -> None:
     prod.config.write_text(
         f"scope: prod\netcd3:\n  host: 127.0.0.1:9\nrestapi:\n  listen: {agent.url.split('/')[2]}\n", encoding="utf-8"
     )
-    result = prod.run("--timeout", "1", "explain")
+    result = prod.run("--timeout", "0.1", "explain")
     assert result.exit_code == 4
     assert "all is well" in result.stdout
-    other = prod.run("--timeout", "1", "explain", "test")
+    other = prod.run("--timeout", "0.1", "explain", "test")
     assert (other.exit_code, other.stdout) == (4, ""), "this host's agent does not speak for another cluster"
 
 
 def test_explain_names_the_store_that_is_away_also_without_a_configured_cluster(prod: FakeCluster) -> None:
     prod.config.write_text("etcd3:\n  host: 127.0.0.1:9\n", encoding="utf-8")
-    result = prod.run("--timeout", "1", "explain", "prod")
+    result = prod.run("--timeout", "0.1", "explain", "prod")
     assert result.exit_code == 4, result.stderr

@@ -152,11 +152,12 @@ def test_an_agent_that_waits_no_longer_has_not_given_the_request_up(prod: FakeCl
 
 
 def test_no_end_in_sight_is_unknown(prod: FakeCluster) -> None:
-    prod.agent("a").answers["POST", "/switchover"] = delayed(4, (200, ""))
-    begun = time.monotonic()
+    """The agent answers only after the command has ended."""
+    ended = threading.Event()
+    prod.agent("a").answers["POST", "/switchover"] = lambda _: ended.wait() and (200, "")
     result = prod.run("--timeout", "2", "switchover", "--force")
+    ended.set()
     assert result.exit_code == 3
-    assert time.monotonic() - begun < 4
     assert "waited in vain for another leader" in result.stderr
 
 
@@ -195,13 +196,11 @@ def test_nothing_is_written_past_agents_that_refuse_us(prod: FakeCluster, answer
     assert not prod.get("failover")
 
 
-def test_a_written_intent_is_followed_too(prod: FakeCluster) -> None:
+def test_a_written_intent_is_followed_too(prod: FakeCluster, while_waiting) -> None:
     for name, role in (("a", "primary"), ("b", "replica"), ("c", "replica")):
         prod.member(name, role, reachable=False)
-    acting = threading.Timer(0.6, promote, (prod, "b"))
-    acting.start()
+    while_waiting(lambda: promote(prod, "b"))
     result = prod.run("switchover", "--candidate", "b", "--force")
-    acting.join()
     assert result.exit_code == 0, result.stderr
     assert result.stdout.endswith("done, b leads\n")
 

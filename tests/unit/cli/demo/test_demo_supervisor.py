@@ -19,9 +19,10 @@ PASSWORDS = {"superuser": "s", "replication": "r", "rewind": "w", "restapi": "a"
 CLOCK = SystemClock()
 
 
-def _program(mark: Path, *, end: str = "signal.pause()") -> list[str]:
-    """Adds its process to a file."""
-    return [sys.executable, "-c", f"import os, signal, time\nprint(os.getpid(), file=open({str(mark)!r}, 'a'))\n{end}"]
+def _program(mark: Path, *, first: str = "") -> list[str]:
+    """Adds its process to a file, and waits for a signal."""
+    code = f"import os, signal, time\n{first}\nprint(os.getpid(), file=open({str(mark)!r}, 'a'))\ntime.sleep(600)"
+    return [sys.executable, "-S", "-c", code]
 
 
 def _started(mark: Path) -> list[int]:
@@ -29,9 +30,7 @@ def _started(mark: Path) -> list[int]:
 
 
 def _until(reached: Callable[[], object]) -> None:
-    begun = CLOCK.now()
     while not reached():
-        assert CLOCK.now() - begun < 20, "this takes too long"
         CLOCK.sleep(Seconds(0.01))
 
 
@@ -46,8 +45,8 @@ def test_what_ends_is_started_again_and_the_leader_is_ended_last(plan: Plan, tmp
     Path(plan.path("pg2", "data")).mkdir()
     Path(plan.path("pg2", "data", "standby.signal")).touch()
     marks, ends = [tmp_path / name for name in ("pg1", "pg2")], tmp_path / "ends"
-    tell = f"signal.signal(15, lambda *_: (open({str(ends)!r}, 'a').write(NAME), os._exit(0)))\nsignal.pause()"
-    commands = {mark.name: _program(mark, end=tell.replace("NAME", f"{mark.name!r}")) for mark in marks}
+    tell = f"signal.signal(15, lambda *_: (open({str(ends)!r}, 'a').write(NAME), os._exit(0)))"
+    commands = {mark.name: _program(mark, first=tell.replace("NAME", f"{mark.name!r}")) for mark in marks}
     ended = threading.Event()
     running = threading.Thread(target=supervisor.run, args=(plan, commands, ended))
     running.start()
@@ -55,7 +54,6 @@ def test_what_ends_is_started_again_and_the_leader_is_ended_last(plan: Plan, tmp
         _until(lambda: all(map(_started, marks)))
         os.kill(_started(marks[0])[0], signal.SIGKILL)
         _until(lambda: len(_started(marks[0])) == 2)
-        CLOCK.sleep(Seconds(0.2))  # for its handler
         os.kill(_started(marks[1])[0], signal.SIGSTOP)
     finally:
         ended.set()
