@@ -356,7 +356,7 @@ def believed_and_taken(holder: Store, other: Store, ttl: Seconds, lose: Callable
     return renewed.deadline, taken
 
 
-@pytest.mark.parametrize("checks", [(), ("serfHealth",)], ids=["", "with checks"])
+@pytest.mark.parametrize("checks", [(), pytest.param(("serfHealth",), marks=pytest.mark.slow)], ids=["", "with checks"])
 @pytest.mark.parametrize(("lose", "ttl"), [(ended_in_order, 5), pytest.param(killed, 30, marks=pytest.mark.slow)])
 def test_nobody_else_leads_before_a_holder_without_its_agent_has_given_up(
     three: Sequence[Consul], opened: Open, tmp_path: Path, lose: Lose, ttl: float, checks: Sequence[str]
