@@ -24,6 +24,7 @@ from pgctl.ha.types.view import Decision, Host, Lease, Order, View
 from pgctl.model import settings
 from pgctl.units import Instant
 from tests.sim.driver_model import DriverModel
+from tests.sim.failsafe_model import NONE_MADE
 from tests.sim.heartbeat_model import HeartbeatModel
 from tests.sim.jobs_model import JobsModel
 from tests.sim.logical_model import KeeperModel
@@ -152,6 +153,10 @@ class Agent:
         lease = self.cell.read()
         if self.node.mutation.reclaims_at_once:
             lease = replace(lease, session=None)
+        promise = self.promise.read()
+        if self.node.mutation.silence_ends_promises and promise and promise.ping and self.node.silent(promise.ping.name):
+            self.node.disk.save(NONE_MADE)
+            self.promise.load(Instant(self.now))
         start = View(Instant(self.now), self.node.clock.wall(), host, memory=self.memory, lease=lease, order=self.order,
                      job=self.jobs.look(), promise=self.promise.read(), logical=self.logical_slots.found())  # fmt: skip
         self._step(start, cycle(start), None)

@@ -73,6 +73,8 @@ def _judge(law: Law, record: Record) -> Finding:
         return Finding(law.name, Verdict.UNKNOWN, ("the history has no end",))
     if not record.acknowledged:
         return Finding(law.name, Verdict.UNKNOWN, ("nothing was ever written",))
+    if law.end and record.end is not None and record.end.stranded and not law.stranded:
+        return Finding(law.name, Verdict.UNTRIED)
     seen = tuple(dict.fromkeys(law.seen(record)))
     wrong = tuple(each for each in seen if each)[:5]
     return Finding(law.name, Verdict.NO if wrong else Verdict.YES if seen else Verdict.UNTRIED, wrong)

@@ -164,7 +164,7 @@ class DriverModel:
         if bound:
             reply(effects.Answer(effects.EffectOutcome.REJECTED, bound))
             return
-        self._world.note(KeyRequested(self._world.now, name))
+        self._world.note(KeyRequested(self._world.now, name, self._node.others_leading()))
         armed = agent.fence.armed or not (request.arm and request.writable)
         if not armed:
             agent.fence.arm(agent.now + ttl, agent.settings.margin)

@@ -18,24 +18,25 @@ from tests.sim.record import FailsafeExtended, Promised
 
 Reply = Callable[[effects.FailsafeAnswers], None]
 SILENCE = "no answer"
+NONE_MADE = Promise(Instant(0), Ping("", "", ""))
 
 
 class Disk:
     """What the file in the run directory keeps, for as long as the machine is up."""
 
-    def __init__(self, *, forgets_promises: bool = False) -> None:
-        self._forgetful = forgets_promises
+    def __init__(self, *, forgets_promises: bool = False, boot_ends_promises: bool = False) -> None:
+        self._forgetful, self._after_boot = forgets_promises, NONE_MADE if boot_ends_promises else None
         self._kept: Promise | None = None
 
     def load(self) -> Promise | None:
         return self._kept
 
     def save(self, promise: Promise) -> None:
-        self._kept = Promise(Instant(0), Ping("", "", "")) if self._forgetful else promise
+        self._kept = NONE_MADE if self._forgetful else promise
 
     def lose(self) -> None:
         """Another boot: the record counts for nothing."""
-        self._kept = None
+        self._kept = self._after_boot
 
 
 def ask(agent: Any, request: effects.AskMembers, budget: float, reply: Reply) -> None:
@@ -100,7 +101,7 @@ def _accept(agent: Any, ping: Ping) -> str:
     until = Instant(agent.now + max(view.settings.ttl, ping.ttl))
     refusal: str = agent.promise.accept(ping, until, lambda: Instant(agent.now))
     if not refusal:
-        agent.node.world.note(Promised(agent.node.world.now, agent.node.name, agent.node.clock.true(until)))
+        agent.node.world.note(Promised(agent.node.world.now, agent.node.name, agent.node.clock.true(until), ping.name))
     return refusal
 
 

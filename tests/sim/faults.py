@@ -251,12 +251,11 @@ class Injector:
         """Somebody restores a backup elsewhere and promotes it; it archives where this cluster does. By settings that were
         made by hand, a standby may follow it.
         """
-        if follower is not None and not self._others_may_lead(follower):
-            follower = None  # the cluster would have no data left to go on with
+        follower = follower if follower is not None and follower.server.standby else None
         taken = 1 + max(*self._world.foreign_timelines, *(node.server.timeline for node in self._nodes.values()), 0)
         self._world.foreign_timelines.add(taken)
         self._world.note(TimelineTaken(self._world.now, taken, follower.name if follower else ""))
-        if follower is not None and follower.server.standby:
+        if follower is not None:
             follower.server.restore(taken, self._world.replication.of_another_cluster())
 
     def _replace_data(self, node: Node, lasts: float) -> bool:

@@ -1,6 +1,6 @@
 """One seed → one history: a cluster is made, suffers, heals; the checkers say what they think of it."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from pgctl.agent.workers.store_watcher import matters
 from pgctl.dcs.cluster_store import ClusterStore
@@ -9,7 +9,7 @@ from pgctl.model.cluster import Revision
 from pgctl.model.member import Tags
 from pgctl.units import Seconds
 from tests.inproc import InprocStore
-from tests.sim import checkers, generators, spread, stored
+from tests.sim import checkers, generators, shortcuts, spread, stored
 from tests.sim.checkers import Finding
 from tests.sim.checks import liveness
 from tests.sim.faults import Injector
@@ -46,6 +46,7 @@ class Outcome:
         return len({event.member for event in self.record.events if isinstance(event, WritesBegan)})
 
 
+@shortcuts.taken()
 def run(seed: int, plan: Plan | None = None, mutation: Mutation = SOUND, mode: Mode = Mode.ASYNCHRONOUS) -> Outcome:
     """Plays the history of `seed` in a mode; with a plan given, that one instead of the drawn one (for shrinking)."""
     world, drawn = World(seed), plan or generators.draw(seed, mode)
@@ -63,7 +64,7 @@ def run(seed: int, plan: Plan | None = None, mutation: Mutation = SOUND, mode: M
     injector.heal()
     ttl = admin.read(budget=Seconds(1)).settings.ttl
     settled = _settle(world, admin, 2 * ttl + 45, steady=ttl + 15)
-    world.record.end = _end(world, admin, settled)
+    world.record.end = _with_stranded(world, nodes, _end(world, admin, settled))
     findings = checkers.check(world.record)
     found = [finding for finding in findings if not finding.verdict.passes]
     for finding in found:
@@ -172,6 +173,17 @@ class Watchers:
         shared_store = self._world.shared_store
         revision = stored.revision(shared_store, "failover") if stored.failover_request(shared_store) is not None else 0
         self._world.note(RequestSet(self._world.now, revision))
+
+
+def _with_stranded(world: World, nodes: dict[str, Node], end: End) -> End:
+    """The end of a history without a leader, with what tells whether only an operator can end that."""
+    if end.holder is not None:
+        return end
+    shown = {name: node.agent.shown for name, node in nodes.items() if node.agent is not None}
+    asking = {name for name, view in shown.items() if view is not None and view.memory.needs_operator}
+    servers = tuple(replace(server, needs_operator=server.member in asking) for server in end.servers)
+    stranded = spread.stranded(world, end.identifier, stored.latest_timeline(world.shared_store))
+    return replace(end, servers=servers, stranded=stranded)
 
 
 def _end(world: World, admin: ClusterStore, settled: float = 0.0) -> End:

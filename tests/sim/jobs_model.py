@@ -237,6 +237,8 @@ class JobsModel:
             self._world.note(
                 Rewound(self._world.now, node.name, origin.name, not server.running, origin.writable, origin.checkpointed)
             )
+            if node.mutation.rewinds_nothing:
+                return
         if server.phase is (Phase.DOWN if rewind else Phase.EMPTY) and not self._cancelled:
             server.copy_from(origin)
             server.incomplete = node.copies_incomplete

@@ -22,7 +22,7 @@ from tests.sim.fence_model import FenceModel
 from tests.sim.host_clock import TOLERATED, HostClock
 from tests.sim.postgres_model import Server
 from tests.sim.record import GuardsReleased, HeldTwice, LeaseEndedEarly, LeaseOverrun, NamesSet, WritesBegan, WritesEnded
-from tests.sim.record_agents import AgentBegan
+from tests.sim.record_agents import AgentBegan, HostLost, ShutdownEnded
 from tests.sim.watchdog_model import DeviceModel, MarkModel
 from tests.sim.world import World
 
@@ -41,6 +41,12 @@ class Mutation:
     """Seconds that the heartbeat adds to each renewal."""
     forgets_promises: bool = False
     """What an agent promised a leader without the store is not known to its next life."""
+    boot_ends_promises: bool = False
+    """An agent whose host has just booted does not wait for what it may have promised before."""
+    silence_ends_promises: bool = False
+    """A promise is dropped when its leader's host is unreachable."""
+    rewinds_nothing: bool = False
+    """pg_rewind reports success, and leaves the data as it is."""
     silence_agrees: bool = False
     """A leader without the store takes silence for consent."""
     ignores_watchdog: bool = False
@@ -71,7 +77,7 @@ class Node:
         self.server = world.servers.setdefault(name, Server(name, self._opened, self._closed, self._renamed))
         self.fence = FenceModel(self, broken=mutation.no_fence)
         self.device, self.mark, self.watchdog_mode = DeviceModel(self), MarkModel(), "off"
-        self.disk = Disk(forgets_promises=mutation.forgets_promises)
+        self.disk = Disk(forgets_promises=mutation.forgets_promises, boot_ends_promises=mutation.boot_ends_promises)
         self.agent: Agent | None = None
         self.peers: dict[str, Node] = {}
         self.host_up = True
@@ -120,19 +126,22 @@ class Node:
         """A fast stop: it takes a moment, and is clean unless somebody loses patience. A server that hangs hears of it
         when it goes on.
         """
-        server, number = self.server, self.server.starts
+        server, number, began = self.server, self.server.starts, 0.0
 
         def begin() -> None:
+            nonlocal began
             if server.starts != number or not server.running:
                 return
             if server.hung:
                 self.world.at(0.5, begin)
                 return
+            began = self.world.now
             server.begin_stop(how)
             self.world.at(self.world.random.uniform(0.02, 0.3) + self.slow_stop, end)
 
         def end() -> None:
             if server.starts != number or server.phase is not Phase.STOPPING:
+                self.world.note(ShutdownEnded(self.world.now, self.name, began))
                 return
             if not server.hung:
                 self.world.replication.drain(server)
@@ -141,6 +150,7 @@ class Node:
                 self.world.at(0.5, end)
                 return
             server.end_stop()
+            self.world.note(ShutdownEnded(self.world.now, self.name, began))
             self.ring()
 
         begin()
@@ -165,6 +175,7 @@ class Node:
         return True
 
     def lose_host(self) -> None:
+        self.world.note(HostLost(self.world.now, self.name))
         self.kill_agent()
         self.server.lose_tail()
         self.server.vanish()
@@ -244,6 +255,9 @@ class Node:
         """The lead that my agent believes in, if it does."""
         lease = self.agent.cell.read() if self.agent is not None and self.alive else Lease()
         return lease if lease.left(Instant(self.clock.now())) > TOLERATED else Lease()
+
+    def others_leading(self) -> frozenset[str]:
+        return frozenset(name for name, other in self.peers.items() if other.server.writable or other._believed().failsafe)
 
     def key_gone(self, revision: Revision) -> None:
         """The store let my leader key go: by then I must not have believed in it, unless I gave it up or was promised it."""

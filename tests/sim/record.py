@@ -228,6 +228,8 @@ class FinalServer:
     waiting: int = 0
     """Commits that wait for their standbys."""
     upstream: str | None = None
+    needs_operator: bool = False
+    """Its agent reports that a person has to act."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,6 +252,8 @@ class End:
     """Whom a standby cluster's leader is to stream from; None when it is none, or none any more."""
     upgrade: str = ""
     """How far an upgrade is that is under way."""
+    stranded: frozenset[str] = frozenset()
+    """If there is no leader, and every eligible member with current data follows a foreign timeline: those members."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,14 +263,19 @@ class Promised:
     at: float
     member: str
     until: float
+    to: str
 
 
 @dataclass(frozen=True, slots=True)
 class KeyRequested:
-    """A member asked for the leader key, or for its transfer to its present lease."""
+    """A member asked for the leader key, or for its transfer to its present lease.
+
+    `leading` are the others that accept writes, or believe that promises let them lead.
+    """
 
     at: float
     member: str
+    leading: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

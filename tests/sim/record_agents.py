@@ -12,6 +12,23 @@ class AgentBegan:
 
 
 @dataclass(frozen=True, slots=True)
+class HostLost:
+    """A member's host lost its power."""
+
+    at: float
+    member: str
+
+
+@dataclass(frozen=True, slots=True)
+class ShutdownEnded:
+    """The shutdown that began at `began` is over."""
+
+    at: float
+    member: str
+    began: float
+
+
+@dataclass(frozen=True, slots=True)
 class JobEnded:
     """A long job came to its end while its agent lived."""
 
@@ -187,6 +204,8 @@ class ActWithoutEffect:
 
 AgentEvent = (
     AgentBegan
+    | HostLost
+    | ShutdownEnded
     | JobEnded
     | WritesWithoutKey
     | DecidedAgain

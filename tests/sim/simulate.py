@@ -4,21 +4,13 @@ live, in turn.
 """
 
 import argparse
-import copy
-import gc
-import inspect
-import json
 import logging
 import multiprocessing
 import sys
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from itertools import product
 
 from pgctl.clock import SystemClock
-from pgctl.dcs import keys
-from pgctl.model import events, settings
-from pgctl.model.documents import cluster as cluster_documents
 from tests.sim import generators
 from tests.sim.history import run
 from tests.sim.modes import LIVE, Mode
@@ -42,25 +34,9 @@ def play(task: Task) -> Played:
 
 
 def played(tasks: Iterable[Task], jobs: int) -> Iterator[Played]:
-    """As `play`, in order, on so many processors.
-
-    Nobody looks for garbage: a history leaves 5 MB, looking for it takes a quarter of the time, and each process ends after
-    so many histories.
-    """
-    with multiprocessing.get_context("fork").Pool(jobs, _prepare, maxtasksperchild=1) as pool:
+    """As `play`, in order, on so many processors."""
+    with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=1) as pool:
         yield from pool.imap(play, tasks, chunksize=_EACH)
-
-
-def _prepare() -> None:
-    """Reads each document in the store once: the same text always gives the same value. That saves a third of the time."""
-    gc.disable()
-    events.read = lru_cache(500)(events.read)
-    for name, reader in inspect.getmembers(cluster_documents, inspect.isfunction):
-        if name.startswith(("read_", "is_")) and name != "read_config":  # a dictionary, which may be changed
-            setattr(cluster_documents, name, lru_cache(2000)(reader))
-    keys.member_name = lru_cache(200)(keys.member_name)
-    take = lru_cache(2000)(lambda text, take=settings._take: take(json.loads(text)))
-    settings._take = lambda document: tuple(map(copy.copy, take(json.dumps(document, default=dict))))
 
 
 def main() -> int:

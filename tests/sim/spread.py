@@ -44,6 +44,17 @@ def fitter(world: Any, holder: str, latest: int, *, asked: bool = False) -> froz
     )  # fmt: skip
 
 
+def stranded(world: Any, identifier: str | None, latest: int) -> frozenset[str]:
+    """The members that could lead but for a foreign timeline, if no other has eligible data of the latest timeline."""
+    ours = {
+        name: server.timeline
+        for name, server in world.servers.items()
+        if name not in world.record.nofailover and server.phase is not Phase.EMPTY and server.identifier == identifier
+    }
+    astray = frozenset(name for name, timeline in ours.items() if timeline in world.foreign_timelines)
+    return frozenset() if any(ours[name] >= latest for name in ours.keys() - astray) else astray
+
+
 def _position(wal: list[int], number: int) -> int | None:
     """Records are numbered as they are written, so a later place never has an earlier number on one branch."""
     for place in range(len(wal) - 1, -1, -1):

@@ -36,11 +36,18 @@ from tests.sim.record import (
     WritesBegan,
     WritesEnded,
 )
+from tests.sim.record_agents import HostLost
 
 A_LEADS = (KeySet(0.5, "a", "primary"), WritesBegan(1, "a", "made", ()))
 A_ENDS = (WritesEnded(5, "a", "crashed"), KeySet(5.5, None))
 B_TAKES, B_OPENS = KeySet(5.6, "b", "standby"), WritesBegan(6, "b", "promoted", (1,), 2)
 FAILOVER = (*A_LEADS, *A_ENDS, B_TAKES, B_OPENS)
+POWER_CUT = (
+    ActBegan(4, "power cut", "b", 5),
+    HostLost(5, "a"),
+    WritesEnded(5, "a", "lost"),
+    WritesBegan(25, "a", "started", ()),
+)
 TOLD = Journal((journal.Event("t", "failover", "b", "a", "b", 2),), journal.Reported("b", 2), True)
 AB, BA = SyncState("a", ("b",), 0), SyncState("b", ("a",), 0)
 
@@ -92,9 +99,13 @@ def test_in_failsafe_mode_a_store_that_is_away_stops_a_leader_only_if_it_cannot_
 
 @pytest.mark.parametrize(("stopped", "allowed"), [(25.1, True), (26, False)])
 def test_after_a_power_cut_a_server_may_come_up_just_as_it_is_given_up(stopped, allowed):
-    cut = (ActBegan(4, "power cut", "b", 5), WritesEnded(5, "a", "lost"), WritesBegan(25, "a", "started", ()))
-    found = record(*A_LEADS, *cut, WritesEnded(stopped, "a", "stopped"))
+    found = record(*A_LEADS, *POWER_CUT, WritesEnded(stopped, "a", "stopped"))
     assert ("no healthy leader stopped" not in broken(found)) == allowed
+
+
+def test_a_power_cut_excuses_no_later_start():
+    again = (WritesEnded(70, "a", "crashed"), WritesBegan(75, "a", "started", ()), WritesEnded(75.1, "a", "stopped"))
+    assert "no healthy leader stopped" in broken(record(*A_LEADS, *POWER_CUT, *again))
 
 
 def test_an_order_may_wait_until_the_leader_can_carry_it_out():
@@ -124,78 +135,78 @@ def test_a_synchronous_failover_in_order_breaks_nothing(mode: Mode) -> None:
     assert broken(in_mode(mode, *FAILOVER, *before, *after)) == set()
 
 
-@pytest.mark.parametrize(
-    ("law", "event"),
-    [
-        ("only the key's holder is promoted", PointOfNoReturn(5.9, "b", 3.0, None)),
-        ("promoted only within the lease", PointOfNoReturn(5.9, "b", 0.0, "b")),
-        ("leader key never overwritten", KeySet(7, "a", "standby")),
-        ("lease never believed too long", LeaseOverrun(4, "a", 9)),
-        ("key never held beside a believer", HeldTwice(5.7, "b", "a", 9)),
-        ("nofailover standby never leads", KeySet(5.55, "c", "standby")),
-        ("key released only when not writable", KeyReleased(3, "a", "primary", paused=False)),
-        ("key released only after its callbacks know", KeyReleased(3, "a", "down", paused=False, told="primary")),
-        ("switchover leaves nothing behind", HandedOver(5.2, "a", 2, 2, (1, 1))),
-        ("final position can be reached", HandedOver(5.2, "a", 3, 2, (2, 1))),
-        ("data removed only by rule or order", DataRemoved(7, "a", "follow.90", leads=False)),
-        ("data removed only by rule or order", DataRemoved(7, "a", "follow.50", leads=True)),
-        ("no diverged timeline followed", DivergedFollowed(7, "a", "b")),
-        ("paused: only ordered jobs", JobStarted(7, "a", "StartStandby", "down.70", True)),
-    ],
-)
+BY_ONE_EVENT = [
+    ("only the key's holder is promoted", PointOfNoReturn(5.9, "b", 3.0, None)),
+    ("promoted only within the lease", PointOfNoReturn(5.9, "b", 0.0, "b")),
+    ("leader key never overwritten", KeySet(7, "a", "standby")),
+    ("lease never believed too long", LeaseOverrun(4, "a", 9)),
+    ("key never held beside a believer", HeldTwice(5.7, "b", "a", 9)),
+    ("nofailover standby never leads", KeySet(5.55, "c", "standby")),
+    ("key released only when not writable", KeyReleased(3, "a", "primary", paused=False)),
+    ("key released only after its callbacks know", KeyReleased(3, "a", "down", paused=False, told="primary")),
+    ("switchover leaves nothing behind", HandedOver(5.2, "a", 2, 2, (1, 1))),
+    ("final position can be reached", HandedOver(5.2, "a", 3, 2, (2, 1))),
+    ("data removed only by rule or order", DataRemoved(7, "a", "follow.90", leads=False)),
+    ("data removed only by rule or order", DataRemoved(7, "a", "follow.50", leads=True)),
+    ("no diverged timeline followed", DivergedFollowed(7, "a", "b")),
+    ("paused: only ordered jobs", JobStarted(7, "a", "StartStandby", "down.70", True)),
+]
+
+
+@pytest.mark.parametrize(("law", "event"), BY_ONE_EVENT)
 def test_one_event_breaks_one_law(law: str, event: Event) -> None:
     assert law in broken(record(*FAILOVER, event))
     assert broken(record(*FAILOVER, event)) - {law} <= {"leader key never overwritten"}
 
 
-@pytest.mark.parametrize(
-    ("law", "found"),
-    [
-        ("one system identifier", ended(identifier="7")),
-        ("requests come to an end", ended(request_open=True)),
-        ("one leader in the end", ended(holder="a")),
-        ("all standbys stream in the end", ended(phase="down")),
-        ("all standbys stream in the end", ended(streams=False)),
-        ("all standbys stream in the end", ended(timeline=0)),
-        ("healthy again in time", ended(settled=91)),
-    ],
-)
+AT_THE_END = [
+    ("one system identifier", ended(identifier="7")),
+    ("requests come to an end", ended(request_open=True)),
+    ("one leader in the end", ended(holder="a")),
+    ("all standbys stream in the end", ended(phase="down")),
+    ("all standbys stream in the end", ended(streams=False)),
+    ("all standbys stream in the end", ended(timeline=0)),
+    ("healthy again in time", ended(settled=91)),
+]
+
+
+@pytest.mark.parametrize(("law", "found"), AT_THE_END)
 def test_what_is_wrong_at_the_end_is_found(law: str, found: Record) -> None:
     assert broken(found) - {"journal tells each event once"} == {law}
 
 
-@pytest.mark.parametrize(
-    ("law", "mode", "events"),
-    [
-        (
-            "only a synchronous standby promoted",
-            Mode.SYNCHRONOUS,
-            [KeySet(5.6, "b", "standby", sync=SyncState("a", ("c",)))],
-        ),
-        ("standbys in /sync confirm commits", Mode.SYNCHRONOUS, [SyncSet(2, AB), SyncSet(5.8, BA)]),
-        ("/sync names the primary first", Mode.STRICT, [WritesBegan(6, "b", "promoted", (1,), 2, AB)]),
-        (
-            "voters and names overlap",
-            Mode.QUORUM,
-            [NamesSet(2, "a", "ANY 1 (b,c)"), SyncSet(3, SyncState("a", ("b", "c"), 0))],
-        ),
-        ("strict mode never confirms alone", Mode.STRICT, [NamesSet(2, "a", "")]),
-    ],
-)
+OF_SYNCHRONY = [
+    (
+        "only a synchronous standby promoted",
+        Mode.SYNCHRONOUS,
+        [KeySet(5.6, "b", "standby", sync=SyncState("a", ("c",)))],
+    ),
+    ("standbys in /sync confirm commits", Mode.SYNCHRONOUS, [SyncSet(2, AB), SyncSet(5.8, BA)]),
+    ("/sync names the primary first", Mode.STRICT, [WritesBegan(6, "b", "promoted", (1,), 2, AB)]),
+    (
+        "voters and names overlap",
+        Mode.QUORUM,
+        [NamesSet(2, "a", "ANY 1 (b,c)"), SyncSet(3, SyncState("a", ("b", "c"), 0))],
+    ),
+    ("strict mode never confirms alone", Mode.STRICT, [NamesSet(2, "a", "")]),
+]
+
+
+@pytest.mark.parametrize(("law", "mode", "events"), OF_SYNCHRONY)
 def test_synchrony(law: str, mode: Mode, events: list[Event]) -> None:
     assert law in broken(in_mode(mode, *FAILOVER, *events))
     named = KeySet(5.6, "b", "standby", sync=SyncState("a", ("c",)), named="b")
     assert "only a synchronous standby promoted" not in broken(in_mode(mode, *FAILOVER, named))
 
 
-@pytest.mark.parametrize(
-    ("law", "change"),
-    [
-        ("no commit waits in the end", {"waiting": 9}),
-        ("/sync is full in the end", {"sync": SyncState("b")}),
-        ("/sync is full in the end", {"sync": SyncState()}),
-    ],
-)
+OF_SYNCHRONY_AT_THE_END = [
+    ("no commit waits in the end", {"waiting": 9}),
+    ("/sync is full in the end", {"sync": SyncState("b")}),
+    ("/sync is full in the end", {"sync": SyncState()}),
+]
+
+
+@pytest.mark.parametrize(("law", "change"), OF_SYNCHRONY_AT_THE_END)
 def test_synchrony_at_the_end(law: str, change: dict[str, object]) -> None:
     assert law in broken(replace(ended(**change), mode=Mode.SYNCHRONOUS))
     assert law not in broken(replace(ended(), mode=Mode.SYNCHRONOUS))

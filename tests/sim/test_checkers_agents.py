@@ -7,22 +7,39 @@ import pytest
 from pgctl.model.sync import SyncState
 from tests.sim.checkers import Verdict
 from tests.sim.modes import GONE, KEPT, STRAY, Mode
-from tests.sim.record import ActBegan, DataRemoved, Event, JobStarted, KeySet, NamesSet, SyncSet, WritesBegan, WritesEnded
+from tests.sim.record import (
+    ActBegan,
+    DataRemoved,
+    Event,
+    FailsafeExtended,
+    JobStarted,
+    KeyRequested,
+    KeySet,
+    NamesSet,
+    Promised,
+    Record,
+    SyncSet,
+    WritesBegan,
+    WritesEnded,
+)
 from tests.sim.record_agents import (
     AgentBegan,
     ConfigSet,
     DecidedAgain,
     ForeignData,
+    HostLost,
     InitializeSet,
     JobEnded,
     PauseSeen,
     Rewound,
     RolePublished,
+    ShutdownEnded,
     SlotChanged,
     SlotMoved,
     StatusWritten,
     SyncWriteRefused,
     SyncWriteSent,
+    TimelineTaken,
     WatchdogChanged,
     WritesWithoutKey,
 )
@@ -36,11 +53,16 @@ WORKED, FAILED = (JobEnded(0.2, "a", "Bootstrap", ok) for ok in (True, False))
 ALL, ONLY_B = frozenset("abc"), frozenset("b")
 EMPTY_KEY = (*A_LEADS, WritesEnded(50, "a", "crashed"), KeySet(50.5, None))
 DOWN = (KeySet(0.5, "a", "primary"), WritesBegan(1, "a", "made", ()), WritesEnded(40, "a", "crashed"))
+PROMISE, REWOUND = Promised(15, "c", 30, "b"), JobEnded(51, "a", "Rewind", True)
 FREED, RETRIED = KeySet(48, None), JobStarted(41, "a", "StartPrimary", "lame.90", False)
 
 
 def sync(at: float, standbys: str, quorum: int = 0, have: frozenset[str] = ALL, hold: frozenset[str] = ALL) -> SyncSet:
     return SyncSet(at, SyncState("a", tuple(standbys), quorum), have, hold)
+
+
+def case(mode: Mode, *events: Event) -> Record:
+    return replace(record(*(A_LEADS if mode in (Mode.STRICT, Mode.QUORUM) else FAILOVER), *events), mode=mode)
 
 
 def rewound(at: float, **changes: bool) -> Rewound:
@@ -188,7 +210,48 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
         (JobEnded(7, "b", "CopyUpgrade", True), JobStarted(8, "b", "ChangeOver", "upgrade.65", False)),
         (JobEnded(9, "b", "CopyUpgrade", True), JobStarted(10, "b", "Rebuild", "upgrade.70", False)),
     ),
-    ("rewound once", ANY, (rewound(50),), (rewound(60),)),
+    ("rewound once", ANY, (rewound(50), REWOUND), (rewound(60),)),
+    ("rewound once", ANY, (ActBegan(30, "lose host", "a", 49), rewound(50), REWOUND), (rewound(52),)),
+    ("rewound once", ANY, (rewound(50), REWOUND, TimelineTaken(52, 9, "c")), (rewound(60),)),
+    ("rewound once", ANY, (rewound(50), REWOUND, WritesBegan(52, "b", "started", ())), (rewound(60),)),
+    ("rewound once", ANY, (rewound(40), replace(REWOUND, at=41, ok=False), rewound(50), REWOUND), (rewound(60),)),
+    ("failsafe promises kept", Mode.FAILSAFE, (PROMISE, KeyRequested(31, "c")), (KeyRequested(29, "c"),)),
+    (
+        "failsafe promises kept",
+        Mode.FAILSAFE,
+        (PROMISE, HostLost(20, "b"), WritesEnded(20, "b", "lost"), KeyRequested(31, "c")),
+        (KeyRequested(29, "c"),),
+    ),
+    (
+        "failsafe promises kept",
+        Mode.FAILSAFE,
+        (PROMISE, HostLost(20, "c"), KeyRequested(25, "c")),
+        (KeyRequested(24, "c", ONLY_B),),
+    ),
+    (
+        "failsafe by every member's promise",
+        Mode.FAILSAFE,
+        (PROMISE, FailsafeExtended(16, "b", 30, frozenset("bc"))),
+        (FailsafeExtended(17, "b", 30, ALL),),
+    ),
+    (
+        "foreign timeline never leads",
+        ANY,
+        (TimelineTaken(7, 9, "c"), KeyRequested(8, "c"), KeySet(8, "c", "standby", 9)),
+        (KeyRequested(20, "c"), KeySet(20, "c", "standby", 9)),
+    ),
+    (
+        "one version serves",
+        Mode.UPGRADE,
+        (WritesBegan(7, "b", "started", (), identifier="1"), WritesBegan(8, "b", "started", (), identifier="2")),
+        (WritesBegan(9, "a", "started", (), identifier="1"),),
+    ),
+    (
+        "free key is taken",
+        ANY,
+        (*BEGAN, KeySet(7, None), KeySet(9, "b", "standby"), TimelineTaken(19, 9, "a")),
+        (JobEnded(20, "a", "Rewind", True), KeySet(40, None), KeySet(70, "a", "standby")),
+    ),
     (
         "end of pause is noticed",
         ANY,
@@ -201,9 +264,8 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
 @pytest.mark.parametrize(("law", "mode", "tried", "breaking"), CASES)
 def test_a_law_holds_and_breaks(law: str, mode: Mode, tried: tuple[Event, ...], breaking: tuple[Event, ...]) -> None:
     """What puts it to the test and keeps it is a yes; with the event that breaks it besides, a no."""
-    led = A_LEADS if mode in (Mode.STRICT, Mode.QUORUM) else FAILOVER
-    assert verdicts(replace(record(*led, *tried), mode=mode))[law] is Verdict.YES
-    assert verdicts(replace(record(*led, *tried, *breaking), mode=mode))[law] is Verdict.NO
+    assert verdicts(case(mode, *tried))[law] is Verdict.YES
+    assert verdicts(case(mode, *tried, *breaking))[law] is Verdict.NO
 
 
 def test_whoever_does_not_hear_that_a_pause_is_over_needs_no_watchdog_yet() -> None:
@@ -260,6 +322,8 @@ def test_a_holder_that_stops_its_server_is_given_the_time_of_that_deed_and_no_mo
 
     assert verdict(stop, killed, start) is Verdict.YES
     assert verdict(stop, killed) is Verdict.NO
+    assert verdict(ShutdownEnded(38, "b", 10), start) is Verdict.YES  # by hand
+    assert verdict(ActBegan(9, "slow stop", "b", 60), ShutdownEnded(10.2, "b", 10), start) is Verdict.NO
     assert verdict(start) is Verdict.NO
     assert verdict(stop) is Verdict.NO
     assert verdict(stop, JobEnded(9.95, "b", "Stop", True), start) is Verdict.NO

@@ -8,6 +8,12 @@ from tests.sim.history import run
 from tests.sim.host_clock import DRIFT, HostClock
 from tests.sim.modes import FAULTS, ORDERS
 
+NUMBERED = {
+    "slow stop", "slow steps", "foreign timeline", "lose replies", "slow disk", "stale reads", "jump clock", "drift clock",
+    "scheduled switchover", "reinitialize", "ttl", "odd setting",
+}  # fmt: skip
+"""The acts whose number matters."""
+
 
 def story_of(*acts: Act, ttl: float = 5.0) -> list[str]:
     outcome = run(1, Plan(ttl, "", acts))
@@ -74,5 +80,5 @@ def test_a_switchover_moves_the_lead_whoever_is_struck(kind: str, member: str) -
 @pytest.mark.parametrize("kind", sorted({*FAULTS, *ORDERS} - {"cut short"}))
 def test_each_act_alone_heals(kind: str) -> None:
     """And each is a word that the injector knows."""
-    for number in (5.0, 30.0):
+    for number in (5.0, 30.0) if kind in NUMBERED else (5.0,):
         assert any(kind in line for line in story_of(Act(10.0, kind, LEADER, 8.0, "b", number)))

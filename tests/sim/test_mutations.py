@@ -1,4 +1,4 @@
-"""The checkers can fail: each guard broken on purpose breaks the law that it keeps, within few seeds.
+"""The checkers can fail: each guard broken on purpose violates the invariant that it keeps, at a fixed seed.
 
 The same histories with the guards whole break nothing; so it is the guard that is seen.
 """
@@ -7,11 +7,13 @@ from collections.abc import Callable
 
 import pytest
 
+from pgctl.ha.failover import foreign_timeline
 from tests.sim import generators
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation
+from tests.sim.test_simulator import RARE, STRANDED
 
 
 def frozen_agents(seed: int) -> Plan:
@@ -94,7 +96,34 @@ def lost_hosts(seed: int) -> Plan:
     return Plan(5.0, "", (Act(10.0 + seed, "lose host", LEADER, 25.0),), rewinds=False)
 
 
+def lost_after_promises(seed: int) -> Plan:
+    """A leader without the DCS loses its power while the members' promises stand."""
+    return RARE["failsafe promises kept"]
+
+
+def rebooted_after_promises(seed: int) -> Plan:
+    """With seed 1 b leads. Both others reboot while their promises stand, and cannot reach it afterwards."""
+    others = (act for name in "ac" for act in (Act(30.0, "lose host", name, 0.5), Act(30.0, "cut link", LEADER, 30.0, name)))
+    return Plan(15.0, "", (Act(10.0, "cut store", LEADER, 60.0), *others), Mode.FAILSAFE)
+
+
+def diverged_primary(seed: int) -> Plan:
+    """It writes without its standbys, loses its power, and comes back."""
+    links = (Act(10.0, "cut link", LEADER, 20.0, name) for name in generators.NAMES)
+    return Plan(5.0, "", (*links, Act(12.0, "lose host", LEADER, 20.0)))
+
+
 MUTATIONS = [
+    pytest.param(
+        Mutation(silence_ends_promises=True),
+        lost_after_promises,
+        "failsafe promises kept",
+        id="not waiting for a silent leader",
+    ),
+    pytest.param(
+        Mutation(boot_ends_promises=True), rebooted_after_promises, "failsafe promises kept", id="not waiting after a boot"
+    ),
+    pytest.param(Mutation(rewinds_nothing=True), diverged_primary, "rewound once", id="a rewind that changes nothing"),
     pytest.param(Mutation(rebuilds_on_failure=True), failing_starts, "no data removed in vain", id="rebuilding on a guess"),
     pytest.param(
         Mutation(sets_nothing_aside=True), lost_hosts, "what nobody else has is kept", id="removing what nobody else has"
@@ -132,38 +161,49 @@ MUTATIONS = [
         Mutation(closes_watchdog_first=True), planned, "watchdog closed only when safe", id="closing the watchdog first"
     ),
 ]
+PLANS = list(dict.fromkeys(each.values[1] for each in MUTATIONS))
 SEEDS = 12
+
+
+def seed_of(plan: Callable[[int], Plan]) -> int:
+    """The seed at which its mutants are caught."""
+    return 0 if plan is stuck_restart else 1
+
+
+def violated(plan: Callable[[int], Plan], seed: int, mutation: Mutation = SOUND) -> set[str]:
+    return {finding.law for finding in run(seed, plan(seed), mutation).violations}
 
 
 @pytest.mark.sim
 @pytest.mark.parametrize(("mutation", "plan", "law"), MUTATIONS)
 def test_a_broken_guard_is_found(mutation: Mutation, plan: Callable[[int], Plan], law: str) -> None:
-    assert any(finding.law == law for seed in range(SEEDS) for finding in run(seed, plan(seed), mutation).violations)
+    assert law in violated(plan, seed_of(plan), mutation)
+
+
+@pytest.mark.sim
+@pytest.mark.parametrize("plan", PLANS)
+def test_the_same_history_breaks_nothing_with_sound_guards(plan: Callable[[int], Plan]) -> None:
+    assert not violated(plan, seed_of(plan))
 
 
 @pytest.mark.sim
 @pytest.mark.slow
+@pytest.mark.parametrize("plan", PLANS)
+def test_nor_do_its_other_seeds(plan: Callable[[int], Plan]) -> None:
+    assert {seed: found for seed in range(SEEDS) if (found := violated(plan, seed))} == {}
+
+
+@pytest.mark.sim
 @pytest.mark.parametrize(
-    "plan",
+    ("name", "broken", "law"),
     [
-        frozen_agents,
-        stuck_restart,
-        cut_leaders,
-        leases_ended_early,
-        forgotten_promise,
-        silent_members,
-        silent_store,
-        frozen_machines,
-        broken_devices,
-        planned,
-        standbys_that_lag,
-        failing_starts,
-        lost_hosts,
+        ("why", lambda view: "", "foreign timeline never leads"),
+        ("keep_out", lambda view: view, "stranded cluster asks for help"),
     ],
 )
-def test_the_same_histories_break_nothing_with_sound_guards(plan: Callable[[int], Plan]) -> None:
-    for seed in range(SEEDS):
-        assert not run(seed, plan(seed), SOUND).violations
+def test_an_agent_that_mishandles_a_foreign_timeline_is_found(monkeypatch, name, broken, law) -> None:
+    monkeypatch.setattr(foreign_timeline, name, broken)
+    assert law in violated(lambda seed: STRANDED, 1)
 
 
 @pytest.mark.sim

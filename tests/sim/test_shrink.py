@@ -36,8 +36,9 @@ def parsed(text: str) -> Plan:
 
 @pytest.mark.sim
 def test_only_the_acts_are_left_that_break_the_law() -> None:
-    assert [act.kind for act in shrunk(broken()).plan.acts] == ["freeze agent"]
-    assert shrunk(broken()).plan.bootstrap_acts == ()
+    left = shrunk(broken()).plan
+    assert [act.kind for act in left.acts] == ["freeze agent"]
+    assert left.bootstrap_acts == ()
 
 
 @pytest.mark.sim

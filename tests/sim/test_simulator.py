@@ -14,6 +14,17 @@ from tests.sim.shrink import shorter
 ALIVE = 63
 """Histories that show that the simulated world is alive."""
 CRASH = Act(10.1, "crash server", LEADER)
+STRANDED = Plan(
+    5.0,
+    "a",
+    (
+        Act(8.0, "fail jobs", "c", 30.0),
+        Act(9.0, "reinitialize", "c"),
+        Act(12.0, "cut store", LEADER, 20.0),
+        Act(25.0, "foreign timeline", "b", number=30.0),
+    ),
+)
+"""With seed 1 b leads. It follows a foreign timeline after its demotion, a is tagged nofailover, and c has no data."""
 RARE = {
     "primary without the key stops": Plan(
         5.0,
@@ -49,15 +60,22 @@ RARE = {
     "a hanging promotion ends": Plan(
         5.0, "", (Act(10.0, "promotion hangs", "c", 90.0), Act(12.0, "lose host", LEADER, 20.0)), primary_start_timeout=4.0
     ),
+    "foreign timeline never leads": STRANDED,
+    "stranded cluster asks for help": STRANDED,
     "end of pause is noticed": Plan(5.0, "", (Act(10.0, "pause", "a", 10.0),)),
 }
 """Laws that few histories put to the test, with one that does."""
 SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "60"))
-GROUP = 20
+MORE_SEEDS = 240
+"""With the slow tests."""
+GROUP = 10
 
 
 @pytest.mark.sim
-@pytest.mark.parametrize("start", range(0, SEEDS, GROUP))
+@pytest.mark.parametrize(
+    "start",
+    [pytest.param(start, marks=[pytest.mark.slow] * (start >= SEEDS)) for start in range(0, SEEDS + MORE_SEEDS, GROUP)],
+)
 def test_no_seed_breaks_an_invariant(start: int) -> None:
     """The live modes in turn."""
     for seed in range(start, start + GROUP):
@@ -75,8 +93,8 @@ def test_callbacks_hear_that_a_standby_leader_gives_up_in_its_second_cycle() -> 
 
 @pytest.mark.sim
 @pytest.mark.parametrize("mode", LIVE)
-def test_a_seed_replays_exactly(mode: Mode) -> None:
-    assert run(7, mode=mode).story == run(7, mode=mode).story
+def test_a_seed_replays_exactly_with_or_without_shortcuts(mode: Mode) -> None:
+    assert run(7, mode=mode).story == run.__wrapped__(7, mode=mode).story
 
 
 @pytest.mark.slow

@@ -3,11 +3,13 @@
 from tests.sim.checks import quiet
 from tests.sim.checks.law import EVERYWHERE, HELD, PRIMARIES, SYNCHRONOUS, Law, Seen
 from tests.sim.modes import Mode
-from tests.sim.record import ActBegan, KeySet, Record, WritesBegan
+from tests.sim.record import ActBegan, KeyRequested, KeySet, Record, WritesBegan
 from tests.sim.record_agents import AgentBegan, TimelineTaken
 
 GIVES_WAY_WITHIN = 45.0
 """Seconds after the time that a promotion has: a cycle, a stop, a race, and another promotion."""
+DECIDES_WITHIN = 5.0
+"""Seconds from an agent's probe of its server to its request for the leader lock: it asks the other members meanwhile."""
 BACK = 1.0
 """Seconds after the start of its agent, or the end of a fault, from which on a member can be asked."""
 
@@ -65,8 +67,37 @@ def own_timelines(record: Record) -> Seen:
         yield f"{server.member} is on the foreign timeline {server.timeline}" if server.timeline in taken else HELD
 
 
+def foreign_never_leads(record: Record) -> Seen:
+    """No standby acquires the leader lock on a foreign timeline, but by a request that was on its way before it followed."""
+    followed: dict[tuple[str, int], float] = {}
+    requested: dict[str, float] = {}
+    for event in record.events:
+        match event:
+            case TimelineTaken(at=at, timeline=timeline, follower=member) if member:
+                followed[member, timeline] = at
+            case KeyRequested(at=at, member=member):
+                requested[member] = at
+            case KeySet(at=at, holder=str(member), phase="standby", timeline=timeline) if followed:
+                knew = requested.get(member, at) > followed.get((member, timeline), at) + DECIDES_WITHIN
+                yield f"at {at:.3f} {member} acquires the leader lock on the foreign timeline {timeline}" if knew else HELD
+            case _:
+                pass
+
+
+def stranded_asks(record: Record) -> Seen:
+    """Where only members on a foreign timeline could lead, nobody accepts writes, and each of them asks for an operator."""
+    assert record.end is not None
+    for server in record.end.servers if record.end.stranded else ():
+        if server.writable:
+            yield f"{server.member} accepts writes in a cluster without a leader"
+        if server.member in record.end.stranded:
+            yield HELD if server.needs_operator else f"{server.member} follows a foreign timeline, and does not report it"
+
+
 LAWS = (
     Law("the fittest member leads", fittest_leads, modes=PRIMARIES - SYNCHRONOUS),
     Law("a hanging promotion ends", promotions_end, modes=PRIMARIES - SYNCHRONOUS),
     Law("no foreign timeline", own_timelines, end=True, modes=EVERYWHERE - {Mode.UPGRADE}),  # new data begin with 1
+    Law("foreign timeline never leads", foreign_never_leads, modes=PRIMARIES - {Mode.UPGRADE}),
+    Law("stranded cluster asks for help", stranded_asks, end=True, stranded=True),
 )

@@ -198,7 +198,7 @@ LAWS = (
     Law("data removed only by rule or order", removed_by_rule),
     Law("no data removed in vain", removed_with_reason),
     Law("what nobody else has is kept", unique_kept),
-    Law("one system identifier", one_cluster, end=True),
+    Law("one system identifier", one_cluster, end=True, stranded=True),
     Law("another cluster's data untouched", foreign_data_untouched),
     Law("pg_rewind only when it is safe", rewound_in_order),
     Law("no diverged timeline followed", same_branch),

@@ -3,7 +3,8 @@
 from tests.sim.checks.law import HELD, Law, Seen
 from tests.sim.host_clock import TOLERATED
 from tests.sim.modes import Mode
-from tests.sim.record import FailsafeExtended, KeyRequested, Promised, Record, WritesBegan, WritesEnded
+from tests.sim.record import FailsafeExtended, KeyRequested, Promised, Record, WritesBegan
+from tests.sim.record_agents import HostLost
 
 
 def members_agreed(record: Record) -> Seen:
@@ -25,21 +26,28 @@ def members_agreed(record: Record) -> Seen:
 
 
 def promises_kept(record: Record) -> Seen:
-    """Who has promised a leader without the store not to lead neither asks for the key nor is promoted, unless that leader
-    loses its power: its next life knows of no lead.
+    """A member neither requests the leader lock nor is promoted before its promise ends, whatever becomes of the leader.
+
+    Only a member that has lost its own power since cannot know the promise. It may request the lock sooner, but not while
+    the leader that it promised still leads.
     """
-    promised: dict[str, float] = {}
+    standing: list[Promised] = []
+    forgotten: list[Promised] = []
     for event in record.events:
         match event:
-            case Promised(member=member, until=until):
-                promised[member] = max(until, promised.get(member, 0.0))
-            case WritesEnded(how="lost"):
-                promised = dict.fromkeys(promised, 0.0)
+            case Promised():
+                standing.append(event)
+            case HostLost(member=member):
+                forgotten += [promise for promise in standing if promise.member == member]
             case KeyRequested(at=at, member=member) | WritesBegan(at=at, member=member, how="promoted"):
-                if member in promised:
-                    yield HELD
-                if at < promised.get(member, 0.0) - TOLERATED:
-                    yield f"at {at:.3f} {member} stands in spite of a promise until {promised[member]:.3f}"
+                own = [promise for promise in standing if promise.member == member]
+                for promise in own:
+                    void = isinstance(event, KeyRequested) and promise in forgotten and promise.to not in event.leading
+                    if void or at >= promise.until - TOLERATED:
+                        standing.remove(promise)
+                        yield HELD
+                    else:
+                        yield f"at {at:.3f} {member} runs for leader in spite of a promise until {promise.until:.3f}"
             case _:
                 pass
 

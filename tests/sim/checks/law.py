@@ -23,12 +23,16 @@ ON_ITS_WAY = 0.5
 
 @dataclass(frozen=True)
 class Law:
-    """`end`: needs to see how the history ended, and is unknown without."""
+    """`end`: needs to see how the history ended, and is unknown without.
+
+    A cluster that is stranded (see `End`) cannot heal. Of the invariants of the end only those with `stranded` judge it.
+    """
 
     name: str
     seen: Callable[[Record], Seen]
     end: bool = False
     modes: frozenset[Mode] = EVERYWHERE
+    stranded: bool = False
 
 
 @dataclass

@@ -4,18 +4,20 @@ from tests.sim.checks import quiet
 from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen, watched
 from tests.sim.modes import GO_BACK, UPGRADE_LIVE, Mode
 from tests.sim.record import ActBegan, FailsafeSet, Record, RequestSet, WritesBegan, WritesEnded
+from tests.sim.record_agents import HostLost
 
 
 def not_stopped_in_vain(record: Record) -> Seen:
     """Neither the agent nor the fence ends writes without a reason: an order, or a fault that concerns the leader.
 
     What befalls other members is none; nor is a store that is away from everybody, where all members agree that the leader
-    goes on: but for a new leader that has not yet written down whom to ask. After a power cut a server may come up too late:
-    between the agent's last look and the stop.
+    goes on: but for a new leader that has not yet written down whom to ask. The first start after a power cut may end
+    too late: between the agent's last probe and the stop.
     """
     acts: list[ActBegan] = []
     named: frozenset[str] = frozenset()
-    requested, started = False, 0.0
+    requested, recovering = False, set[str]()
+    recovered: dict[str, float] = {}
     for event, now in watched(record):
         match event:
             case ActBegan():
@@ -26,10 +28,14 @@ def not_stopped_in_vain(record: Record) -> Seen:
                 named = event.named
             case RequestSet():
                 requested = event.revision != 0
-            case WritesBegan(how="started"):
-                started = event.at
+            case HostLost(at=at, member=member) if any(act.kind == "power cut" and at <= act.until for act in acts):
+                recovering.add(member)
+            case WritesBegan(at=at, member=member, how=how) if member in recovering:
+                recovering.remove(member)
+                if how == "started":
+                    recovered[member] = at
             case WritesEnded(at=at, member=member, how="stopped" | "fence" as how) if now.holder == member:
-                too_late = at - started < LOOK and any(act.kind == "power cut" for act in acts)
+                too_late = member in recovered and at - recovered[member] < LOOK
                 if not requested and not too_late and not _reasons(record, acts, member, at, named):
                     yield f"at {at:.3f} the server of the leader {member} was stopped ({how}), and nothing was wrong with it"
             case _:

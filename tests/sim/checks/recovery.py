@@ -9,8 +9,8 @@ from typing import TypeVar
 from tests.sim.checks import quiet, upgrades
 from tests.sim.checks.law import HELD, PRIMARIES, SYNCHRONOUS, Law, Seen
 from tests.sim.modes import Mode
-from tests.sim.record import ActBegan, JobStarted, KeySet, Record, WritesBegan, WritesEnded
-from tests.sim.record_agents import AgentBegan, ConfigSet, JobEnded, PauseSeen, Rewound, TimelineTaken
+from tests.sim.record import JobStarted, KeySet, Record, WritesBegan, WritesEnded
+from tests.sim.record_agents import AgentBegan, ConfigSet, JobEnded, PauseSeen, Rewound, ShutdownEnded, TimelineTaken
 
 E = TypeVar("E")
 AGAIN_WITHIN = 25.0
@@ -39,13 +39,29 @@ def led_again(record: Record) -> Seen:
 
 
 def _another(record: Record, event: KeySet, former: str | None) -> bool:
-    """Whether there is another one that may take the key: with synchronous replication that is who is listed, and after an
-    upgrade who has copied its data. Neither may follow another cluster's timeline.
+    """Whether another member may acquire the lock: with synchronous replication one that is listed, after an upgrade one
+    that has the new data, and never one that follows a foreign timeline.
     """
-    astray = {each.member for each in record.events if isinstance(each, ActBegan) and each.kind == "foreign timeline"}
-    if record.mode is Mode.UPGRADE and not upgrades.equipped(record, event.at) - record.nofailover - astray - {former}:
-        return False
-    return record.mode not in SYNCHRONOUS or bool({*event.sync.standbys} - record.nofailover - astray - {former})
+    able = {each.member for each in record.events if isinstance(each, AgentBegan)}
+    if record.mode is Mode.UPGRADE:
+        able = upgrades.equipped(record, event.at)
+    if record.mode in SYNCHRONOUS:
+        able = {*event.sync.standbys}
+    return bool(able - record.nofailover - _astray(record, event.at) - {former})
+
+
+def _astray(record: Record, at: float) -> set[str]:
+    """The members that follow a foreign timeline when the lock becomes free, or begin to before it must be acquired."""
+    found = set[str]()
+    for event in record.events:
+        match event:
+            case TimelineTaken(follower=member) if event.at <= at + LED_WITHIN:
+                found.add(member)
+            case JobEnded(member=member, job="Rewind" | "Rebuild" | "Clone", ok=True) if event.at <= at:
+                found.discard(member)
+            case _:
+                pass
+    return found
 
 
 def brought_back(record: Record) -> Seen:
@@ -101,19 +117,21 @@ def _keeps_key(record: Record, member: str, at: float) -> str:
 
 
 def rejoins_once(record: Record) -> Seen:
-    """Who was rewound follows: it is not rewound again onto the same leader, when nothing went wrong meanwhile."""
-    last: dict[str, Rewound] = {}
+    """After a successful rewind a member is not rewound again, until a new timeline begins or it follows a foreign one."""
+    rewound, done = set[str](), set[str]()
     for event in record.events:
         match event:
-            case WritesBegan():
-                last.clear()
-            case TimelineTaken(follower=follower):  # it has diverged again
-                last.pop(follower, None)
+            case WritesBegan(how="promoted" | "made"):
+                rewound.clear()
+                done.clear()
+            case TimelineTaken(follower=member):
+                rewound.discard(member)
+                done.discard(member)
             case Rewound(at=at, member=member, source=source):
-                before = last.get(member)
-                again = before is not None and before.source == source and quiet.of(record, member, before.at, at)
-                yield f"at {at:.3f} {member} is rewound with {source} once more" if again else HELD
-                last[member] = event
+                yield f"at {at:.3f} {member} is rewound with {source} once more" if member in done else HELD
+                rewound.add(member)
+            case JobEnded(member=member, job="Rewind", ok=True) if member in rewound:
+                done.add(member)
             case _:
                 pass
 
@@ -149,23 +167,21 @@ def _pausing(record: Record, at: float) -> dict[str, bool]:
 
 
 def _stopped(record: Record, member: str, at: float) -> float:
-    """When the job ended that the member had under way at that instant, if it had one; or when it, or a slow stop by hand,
-    should have.
-    """
-    latest, busy, slow = at + STOPPED_WITHIN, False, False
+    """When the member's job of that moment ended, or else the shutdown that began then; at the latest when it should."""
+    latest, busy = at + STOPPED_WITHIN, False
     for event in record.events:
         match event:
-            case ActBegan(kind="slow stop", member=name) if name == member and event.at <= at <= event.until:
-                slow = True
             case JobStarted(member=name) if name == member and event.at <= at:
                 busy = True
             case JobEnded(member=name) if name == member and busy and event.at >= at:
+                return min(event.at, latest)
+            case ShutdownEnded(member=name, began=began) if name == member and began == at and not busy:
                 return min(event.at, latest)
             case JobEnded(member=name) | AgentBegan(member=name) if name == member:
                 busy = False
             case _:
                 pass
-    return latest if busy or slow else at
+    return latest if busy else at
 
 
 def _acts(record: Record, member: str, since: float, until: float) -> bool:

@@ -1,0 +1,69 @@
+"""Every invariant can fail: each has a record that violates it. A new invariant needs one here, or in a table named here."""
+
+from collections import defaultdict
+from dataclasses import replace
+
+import pytest
+
+from pgctl.model.events import Journal
+from tests.sim import test_checkers as checked
+from tests.sim import test_checkers_agents as agents
+from tests.sim.checkers import LAWS, Verdict
+from tests.sim.modes import STRAY, Mode
+from tests.sim.record import DataRemoved, Event, HandedOver, KeySet, Record, WritesBegan, WritesEnded
+from tests.sim.record_agents import SlotChanged, TimelineTaken
+from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, verdicts
+
+
+def also(found: Record, *events: Event) -> Record:
+    return replace(found, events=[*found.events, *events])
+
+
+def counterexamples() -> dict[str, list[Record]]:
+    found = defaultdict(list)
+    for law, each in (
+        *((law, record(*FAILOVER, event)) for law, event in checked.BY_ONE_EVENT),
+        *checked.AT_THE_END,
+        *((law, in_mode(mode, *FAILOVER, *events)) for law, mode, events in checked.OF_SYNCHRONY),
+        *((law, replace(ended(**change), mode=Mode.SYNCHRONOUS)) for law, change in checked.OF_SYNCHRONY_AT_THE_END),
+        *((law, agents.case(mode, *tried, *breaking)) for law, mode, tried, breaking in agents.CASES),
+        *OTHERS.items(),
+    ):
+        found[law].append(each)
+    return found
+
+
+OTHERS = {
+    "one writable server": record(*A_LEADS, WritesBegan(4, "b", "promoted", (1,))),
+    "only the key's holder confirms": record(*A_LEADS, KeySet(1.1, "a", "primary"), KeySet(3, None), KeySet(9, "b")),
+    "old timeline never takes the key": record(*FAILOVER, KeySet(9, "a", "primary", 1, 2)),
+    "acknowledged commits kept": record(*FAILOVER, log=(1,)),
+    "synchronous commits kept": replace(record(*FAILOVER, log=(1,)), mode=Mode.QUORUM),
+    "no data removed in vain": record(*FAILOVER, DataRemoved(7, "a", "down.60", False, ordered=False, diverged=False)),
+    "what nobody else has is kept": record(*FAILOVER, DataRemoved(7, "a", "down.60", False, lost=1)),
+    "no timeline opened twice": record(*FAILOVER, WritesBegan(8, "a", "promoted", (1, 2), 2)),
+    "WAL kept for every member": ended(slots=()),
+    "unused slots dropped": also(ended(slots=((STRAY, 2),)), SlotChanged(8, "a", STRAY, True)),
+    "request carried out once": record(*FAILOVER, *(HandedOver(at, "a", request_revision=7) for at in (5.2, 5.3))),
+    "journal tells each event once": ended(journal=Journal()),
+    "key released when start fails": replace(record(*agents.BEGAN, *agents.DOWN), primary_start_timeout=5.0),
+    "rewound member streams": also(ended(streams=False), agents.rewound(7)),
+    "no healthy leader stopped": record(*A_LEADS, WritesEnded(5, "a", "stopped")),
+    "standby cluster takes no writes": in_mode(Mode.STANDBY, *FAILOVER),
+    "one standby leader in the end": replace(ended(remote="remote"), mode=Mode.STANDBY),
+    "upgrades come to an end": replace(ended(upgrade="begun"), mode=Mode.UPGRADE),
+    "the fittest member leads": record(*agents.BEGAN, KeySet(9, "b", "standby", fitter=frozenset("a"))),
+    "a hanging promotion ends": replace(record(*agents.BEGAN, KeySet(9, "b", "standby")), primary_start_timeout=4.0),
+    "no foreign timeline": also(ended(timeline=9), TimelineTaken(7, 9, "a")),
+    "stranded cluster asks for help": ended(stranded=frozenset("a")),
+}
+COUNTEREXAMPLES = counterexamples()
+
+
+@pytest.mark.parametrize("law", [law.name for law in LAWS])
+def test_every_invariant_has_a_record_that_violates_it(law: str) -> None:
+    assert {verdicts(each)[law] for each in COUNTEREXAMPLES[law]} == {Verdict.NO}
+
+
+def test_no_two_invariants_have_one_name() -> None:
+    assert len({law.name for law in LAWS}) == len(LAWS)
