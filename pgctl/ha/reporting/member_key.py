@@ -2,6 +2,7 @@
 
 from pgctl.ha.replication import divergence, kept_settings, remote_primary
 from pgctl.ha.reporting import archive_state
+from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import (
@@ -51,7 +52,7 @@ def problems(view: View) -> tuple[str, ...]:
     unfit = sync.name_fault(view.me) if view.settings.synchronous and not view.host.tags.nosync else ""
     name = f"its name {unfit}; to rename it, stop its agent, change `name`, and start it again" if unfit else ""
     found = (_earlier(view), view.memory.needs_operator, failure, name, view.server.start_fault, _far_behind(view))
-    return (*filter(None, found), *rejected)
+    return (*filter(None, found), *logical_slots.invalidated(view), *rejected)
 
 
 def _far_behind(view: View) -> str:

@@ -58,7 +58,7 @@ def step(view: View, slot: Slot, want: WantedSlot | None, *, leading: bool) -> S
     if want is None:
         unsure = wanted_slots.unreadable(view) or slot.name in wanted_slots.unusable(view)
         return Step.KEEP if unsure else Step.DROP
-    if differs(slot, want) or slot.wal_status == "lost" or logical_slots.broken(view, slot) or _in_the_way(view, slot):
+    if differs(slot, want) or _replaceable(view, slot) or _in_the_way(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL and not _expected_active(view, slot.name, leading=leading):
         frozen = slot.has_xmin and (leading_elsewhere(view) or view.server.phase is Phase.PRIMARY)
@@ -69,6 +69,16 @@ def step(view: View, slot: Slot, want: WantedSlot | None, *, leading: bool) -> S
 def differs(slot: Slot, want: WantedSlot) -> bool:
     """Whether an existing slot has the right name, but another type, plugin or database."""
     return (slot.type, slot.database, slot.plugin) != (want.type, want.database, want.plugin)
+
+
+def _replaceable(view: View, slot: Slot) -> bool:
+    """Whether an unusable slot may be created again. A logical one only from the leader's sound one: a new slot would give
+    its consumer a gap instead of an error.
+    """
+    if slot.wal_status != "lost" and not logical_slots.broken(view, slot):
+        return False
+    standby = view.server.phase is Phase.STANDBY and leading_elsewhere(view)
+    return slot.type == wanted_slots.PHYSICAL or (standby and slot.name in view.stored.status.slots)
 
 
 def leading_elsewhere(view: View) -> bool:

@@ -177,6 +177,17 @@ def warning(view: View) -> tuple[str, ...]:
     return (f"logical slots {', '.join(names)} are not ready here: their consumers may miss changes",) if names else ()
 
 
+def invalidated(view: View) -> tuple[str, ...]:
+    """A problem for each permanent logical slot that the primary has invalidated."""
+    lost = [slot.name for slot in view.server.slots if slot.wal_status == "lost" and slot.type == wanted_slots.LOGICAL]
+    return tuple(
+        f"logical slot {name} is invalidated, and its consumer has missed changes; run "
+        f"SELECT pg_drop_replication_slot('{name}') in its database, then resynchronize the consumer with the new slot"
+        for name in lost
+        if view.server.phase is Phase.PRIMARY and name in wanted(view)
+    )
+
+
 def update_ready(view: View, memory: Memory) -> Memory:
     """The memory with the copied slots that are ready by the law above, and without those that are gone.
 

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha import update_memory
+from pgctl.ha.reporting import member_key
 from pgctl.ha.slots import changes
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import candidates as sync_candidates
@@ -12,7 +13,7 @@ from pgctl.model.cluster import Status
 from pgctl.model.documents import tags
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Slot
+from pgctl.model.server import Phase, Slot
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import PLACEHOLDER
 from pgctl.units import Instant, Wall
@@ -112,3 +113,25 @@ def test_settings_that_cannot_be_read_drop_nothing() -> None:
     assert gone({}) == gone({"ignore_slots": [{"name": "other"}], "slots": {"a": None}}) == ("backup_barman",)
     assert gone({"ignore_slots": {"backup_barman": {"type": "physical"}}}) == gone({"ignore_slots": ["backup_barman"]}) == ()
     assert gone({"slots": ["backup_barman"]}) == gone({"permanent_slots": "backup_barman"}) == ()
+
+
+def _with_lost_feed(leader: str, **positions: int) -> View:
+    view, slots = _view(), {"feed": {"type": "logical", "database": "app", "plugin": "pgoutput"}}
+    assert view.cluster is not None
+    lost = Slot("feed", "logical", False, None, Lsn(0x5000000), "app", "pgoutput", wal_status="lost")
+    cluster = snapshots.cluster(leader, members=view.cluster.members)
+    cluster = cluster._replace(settings=Settings(slots=slots), status=cluster.status._replace(slots=positions))
+    phase = Phase.PRIMARY if leader == "a" else Phase.STANDBY
+    return replace(view, cluster=cluster, server=replace(view.server, phase=phase, slots=(lost,)))
+
+
+def test_an_invalidated_logical_slot_is_kept_and_reported_so_its_consumer_gets_an_error() -> None:
+    view = _with_lost_feed("a", feed=0x5000000)
+    assert changes.plan(view, leading=True).drop == ()
+    assert "feed" not in wanted_slots.positions(view)
+    assert [problem[:32] for problem in member_key.problems(view)] == ["logical slot feed is invalidated"]
+
+
+def test_a_standby_replaces_an_invalidated_logical_slot_only_if_the_leader_has_a_sound_one() -> None:
+    assert changes.plan(_with_lost_feed("b-1"), leading=False).drop == ()
+    assert changes.plan(_with_lost_feed("b-1", feed=0x5000000), leading=False).drop == ("feed",)
