@@ -1,7 +1,5 @@
 """Laws of the core, over views that nobody would think of."""
 
-from hypothesis import given
-
 from pgctl.ha import decide, readings
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import divergence, remote_primary
@@ -13,15 +11,22 @@ from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
 from pgctl.model.settings import SyncMode
 from pgctl.model.sync import parse_sync_names
+from tests.laws.together import Properties
 from tests.laws.views import views
+
+holds = Properties(views())
+
+
+def test_every_property_below_holds() -> None:
+    holds.test()
 
 
 def jobs(view: View) -> list[j.Job]:
     return [effect.job for effect in decide.decide(view).effects if isinstance(effect, e.StartJob)]
 
 
-@given(views())
-def test_deciding_is_total_and_repeatable(view: View) -> None:
+@holds
+def deciding_is_total_and_repeatable(view: View) -> None:
     """Law 1: the same view, the same decision; and there always is one, which wakes again in time."""
     first, second = decide.decide(view), decide.decide(view)
     assert first == second
@@ -31,14 +36,14 @@ def test_deciding_is_total_and_repeatable(view: View) -> None:
     failsafe.members_to_ask(view)
 
 
-@given(views())
-def test_at_most_one_job_and_none_beside_another(view: View) -> None:
+@holds
+def at_most_one_job_and_none_beside_another(view: View) -> None:
     """At most one job at a time."""
     assert len(jobs(view)) <= (0 if situation(view) is Situation.JOB else 1)
 
 
-@given(views())
-def test_a_promotion_comes_with_the_lease(view: View) -> None:
+@holds
+def a_promotion_comes_with_the_lease(view: View) -> None:
     """Only in a cycle that takes the leader key, or that sees it there under its own name and holds it by its own clock."""
     decision = decide.decide(view)
     for job in jobs(view):
@@ -54,8 +59,8 @@ def test_a_promotion_comes_with_the_lease(view: View) -> None:
             assert takes or mine or agreed
 
 
-@given(views())
-def test_a_member_that_promised_not_to_lead_does_not_try(view: View) -> None:
+@holds
+def a_member_that_promised_not_to_lead_does_not_try(view: View) -> None:
     """A standby bound by a promise does not ask for the key. Nor does one that `/failsafe` does not name, unless
     all that it names answer that they do not lead.
     """
@@ -67,8 +72,8 @@ def test_a_member_that_promised_not_to_lead_does_not_try(view: View) -> None:
         assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view).effects)
 
 
-@given(views())
-def test_without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
+@holds
+def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
     """It does not take the lead, is not promoted, and a primary that leads is stopped."""
     if not view.host.watchdog_fault:
         return
@@ -79,8 +84,8 @@ def test_without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> 
         assert any(isinstance(job, j.Stop) for job in jobs(view)) or view.lease.failsafe
 
 
-@given(views())
-def test_only_a_round_that_all_accepted_prolongs_the_lead(view: View) -> None:
+@holds
+def only_a_round_that_all_accepted_prolongs_the_lead(view: View) -> None:
     """Not past the lease that the store or the members have granted."""
     for effect in decide.decide(view).effects:
         if isinstance(effect, e.ExtendLead):
@@ -88,16 +93,16 @@ def test_only_a_round_that_all_accepted_prolongs_the_lead(view: View) -> None:
             assert effect.deadline == view.failsafe_answers.sent + view.settings.ttl
 
 
-@given(views())
-def test_the_key_is_taken_before_the_server_becomes_writable(view: View) -> None:
+@holds
+def the_key_is_taken_before_the_server_becomes_writable(view: View) -> None:
     """Stopping after any effect is safe: the lease comes first, the job after it."""
     kinds = [type(effect) for effect in decide.decide(view).effects]
     if e.HoldLease in kinds and e.StartJob in kinds:
         assert kinds.index(e.HoldLease) < kinds.index(e.StartJob)
 
 
-@given(views())
-def test_a_promotion_in_synchronous_mode_comes_after_its_claim(view: View) -> None:
+@holds
+def a_promotion_in_synchronous_mode_comes_after_its_claim(view: View) -> None:
     """`/sync` names this member before, or is written first; and it was listed, or an operator asked for it."""
     effects = decide.decide(view).effects
     kinds = [type(effect) for effect in effects]
@@ -117,8 +122,8 @@ def test_a_promotion_in_synchronous_mode_comes_after_its_claim(view: View) -> No
         assert cluster.sync.lists(view.me) or forced
 
 
-@given(views())
-def test_what_is_published_overlaps_with_what_is_in_force(view: View) -> None:
+@holds
+def what_is_published_overlaps_with_what_is_in_force(view: View) -> None:
     """Whatever a leader writes into `/sync`, PostgreSQL says by then that it waits for them."""
     if situation(view) not in (Situation.LEAD, Situation.PAUSED) or view.server.phase is not Phase.PRIMARY:
         return
@@ -130,8 +135,8 @@ def test_what_is_published_overlaps_with_what_is_in_force(view: View) -> None:
             assert not voters or len(voters | names | {view.me}) <= effect.sync.quorum + running.needed + 1
 
 
-@given(views())
-def test_a_strict_primary_never_runs_without_names(view: View) -> None:
+@holds
+def a_strict_primary_never_runs_without_names(view: View) -> None:
     """Neither a running one that is told others, nor one that is about to be."""
     if not view.settings.synchronous or not view.settings.synchronous_mode_strict or view.cluster is None:
         return
@@ -143,23 +148,23 @@ def test_a_strict_primary_never_runs_without_names(view: View) -> None:
         assert conf.standby or conf.sync_names
 
 
-@given(views())
-def test_a_member_tagged_nofailover_never_stands(view: View) -> None:
+@holds
+def a_member_tagged_nofailover_never_stands(view: View) -> None:
     """Except as a server that is the primary already."""
     if view.host.tags.nofailover and view.server.phase is not Phase.PRIMARY:
         assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view).effects)
 
 
-@given(views())
-def test_another_clusters_data_is_never_touched(view: View) -> None:
+@holds
+def another_clusters_data_is_never_touched(view: View) -> None:
     """Not started, followed, promoted or removed; a server that takes writes is stopped, for nobody guards it."""
     if situation(view) is Situation.ALIEN:
         stopped = [j.Stop] if view.server.phase is Phase.PRIMARY else []
         assert [type(job) for job in jobs(view)] == stopped
 
 
-@given(views())
-def test_pause_touches_nothing_without_an_order(view: View) -> None:
+@holds
+def pause_touches_nothing_without_an_order(view: View) -> None:
     """No start, stop or promotion but by request, or to finish the switchover that a request began."""
     cluster = view.cluster
     if situation(view) not in (Situation.PAUSED, Situation.RESTING) or cluster is None:
@@ -171,8 +176,8 @@ def test_pause_touches_nothing_without_an_order(view: View) -> None:
     assert not any(isinstance(effect, e.SetSlots) and effect.plan.drop for effect in decide.decide(view).effects)
 
 
-@given(views())
-def test_the_lead_is_given_up_only_by_a_server_that_cannot_write(view: View) -> None:
+@holds
+def the_lead_is_given_up_only_by_a_server_that_cannot_write(view: View) -> None:
     """Stopped, or no primary; or another cluster's data, which was never this cluster's primary."""
     released = any(isinstance(effect, e.ReleaseLease) for effect in decide.decide(view).effects)
     alien = situation(view) is Situation.ALIEN or decide.decide(view).rule == "paused.05"
@@ -180,8 +185,8 @@ def test_the_lead_is_given_up_only_by_a_server_that_cannot_write(view: View) -> 
         assert view.server.phase is not Phase.PRIMARY
 
 
-@given(views())
-def test_data_is_removed_only_where_it_is_allowed(view: View) -> None:
+@holds
+def data_is_removed_only_where_it_is_allowed(view: View) -> None:
     """By an operator's order, or where it has proven to have diverged and that is allowed; never on the leader."""
     for job in jobs(view):
         if isinstance(job, j.Rebuild):
@@ -192,15 +197,15 @@ def test_data_is_removed_only_where_it_is_allowed(view: View) -> None:
             assert job.ordered or (allowed and ((proven and job.own_wal) or view.missing_wal))
 
 
-@given(views())
-def test_a_primary_that_sees_another_leader_stops(view: View) -> None:
+@holds
+def a_primary_that_sees_another_leader_stops(view: View) -> None:
     """Its server takes writes that no lease covers."""
     if situation(view) is Situation.FOLLOW and view.server.phase is Phase.PRIMARY:
         assert [type(job) for job in jobs(view)] == [j.Stop]
 
 
-@given(views())
-def test_a_standby_cluster_promotes_nobody(view: View) -> None:
+@holds
+def a_standby_cluster_promotes_nobody(view: View) -> None:
     """Whichever member leads it stays a standby, or becomes one; once `/config` says so, and for ever until it does not."""
     cluster = view.cluster
     if cluster is None or cluster.config is None or cluster.settings.standby_cluster is None:
@@ -211,8 +216,8 @@ def test_a_standby_cluster_promotes_nobody(view: View) -> None:
         assert [type(job) for job in jobs(view)] == [j.Stop]
 
 
-@given(views())
-def test_a_wiped_store_turns_no_primary_into_a_standby(view: View) -> None:
+@holds
+def a_wiped_store_turns_no_primary_into_a_standby(view: View) -> None:
     """What bootstrap.dcs says of a standby cluster is for one yet to be made."""
     cluster = view.cluster
     if cluster is None or cluster.config is not None or view.server.phase is not Phase.PRIMARY:
@@ -232,8 +237,8 @@ def test_ids_are_unique_numbered_and_the_last_row_always_matches() -> None:
         seen |= {row.id for row in table}
 
 
-@given(views())
-def test_every_fact_that_fails_is_explained(view: View) -> None:
+@holds
+def every_fact_that_fails_is_explained(view: View) -> None:
     """Whatever the view: words, and none of them from the code, for each fact or its contrary, whichever does not hold."""
     assert {name for _, name in decide.decide(view).passed_over} <= FACTS.keys()
     for fact in FACTS.values():

@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-from hypothesis import given
 from hypothesis import strategies as st
 
 from pgctl.ha.slots import changes as slot_changes
@@ -13,6 +12,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
 from pgctl.model.server_config import LogicalPlan, Upstream
+from tests.laws.together import Properties
 from tests.laws.views import lsns, views
 
 NAMES = ("a", "b", "c", "gone", "feed", "spare", "stray")
@@ -68,6 +68,13 @@ def slot_views(draw: st.DrawFn) -> View:
     return replace(view, cluster=view.cluster._replace(settings=changed, status=status))
 
 
+holds = Properties(slot_views(), st.booleans())
+
+
+def test_every_property_below_holds() -> None:
+    holds.test()
+
+
 def matched(view: View, slot: Slot) -> bool:
     """`ignore_slots`, a second time and dumbly."""
     for matcher in view.settings.ignore_slots:
@@ -77,8 +84,8 @@ def matched(view: View, slot: Slot) -> bool:
     return False
 
 
-@given(slot_views(), st.booleans())
-def test_what_must_stay_is_in_no_plan(view: View, leading: bool) -> None:
+@holds
+def what_must_stay_is_in_no_plan(view: View, leading: bool) -> None:
     """Nothing in pause, in use, passing, or matched by ignore_slots; and no server's own failover slot."""
     have = {slot.name: slot for slot in view.server.slots}
     plan = slot_changes.plan(view, leading=leading)
@@ -91,8 +98,8 @@ def test_what_must_stay_is_in_no_plan(view: View, leading: bool) -> None:
         assert want.name not in have or want.name in plan.drop
 
 
-@given(slot_views(), st.booleans())
-def test_a_wanted_slot_that_is_sound_is_never_dropped(view: View, leading: bool) -> None:
+@holds
+def a_wanted_slot_that_is_sound_is_never_dropped(view: View, leading: bool) -> None:
     """Only one that is another, is lost, or is frozen goes, and then it is made again at once, where that is possible."""
     want = wanted_slots.wanted(view, leading=leading)
     plan = slot_changes.plan(view, leading=leading)
@@ -109,8 +116,8 @@ def test_a_wanted_slot_that_is_sound_is_never_dropped(view: View, leading: bool)
             assert slot.name in again or want[slot.name].type == "logical"
 
 
-@given(slot_views(), st.booleans())
-def test_a_slot_is_moved_forward_and_not_past_what_the_server_has(view: View, leading: bool) -> None:
+@holds
+def a_slot_is_moved_forward_and_not_past_what_the_server_has(view: View, leading: bool) -> None:
     """A standby's slot is not moved past its replay."""
     have = {slot.name: slot for slot in view.server.slots}
     server = view.server
@@ -119,8 +126,8 @@ def test_a_slot_is_moved_forward_and_not_past_what_the_server_has(view: View, le
         assert have[name].type == "physical" and Lsn(have[name].restart_lsn or 0) < at <= (limit or 0)
 
 
-@given(slot_views(), st.booleans())
-def test_every_other_member_has_a_slot_and_i_have_none(view: View, leading: bool) -> None:
+@holds
+def every_other_member_has_a_slot_and_i_have_none(view: View, leading: bool) -> None:
     """O2, on whoever may lead some day."""
     if view.cluster is None or view.settings.postgresql or not view.settings.member_slots_ttl:
         return
@@ -131,8 +138,8 @@ def test_every_other_member_has_a_slot_and_i_have_none(view: View, leading: bool
         assert others - {slot_name(view.me)} <= names
 
 
-@given(slot_views(), st.booleans())
-def test_done_once_there_is_nothing_more_to_do(view: View, leading: bool) -> None:
+@holds
+def done_once_there_is_nothing_more_to_do(view: View, leading: bool) -> None:
     """A plan carried out leads to a view without another: no slot is made and dropped in turns."""
     plan = slot_changes.plan(view, leading=leading)
     moved = dict(plan.advance)
@@ -152,8 +159,8 @@ def test_done_once_there_is_nothing_more_to_do(view: View, leading: bool) -> Non
         assert (again.drop, again.create, again.advance) == ((), (), ())
 
 
-@given(slot_views())
-def test_a_logical_slot_on_a_standby_is_not_moved_past_replay_or_its_consumer(view: View) -> None:
+@holds
+def a_logical_slot_on_a_standby_is_not_moved_past_replay_or_its_consumer(view: View, leading: bool) -> None:
     """What ignore_slots matches, what is in use, and PostgreSQL's own slots are left alone, too."""
     have = {slot.name: slot for slot in view.server.slots}
     plan = logical_slots.plan(view, Upstream("a", "10.0.0.1", 5432))
@@ -167,8 +174,8 @@ def test_a_logical_slot_on_a_standby_is_not_moved_past_replay_or_its_consumer(vi
     assert not [name for name in plan.make_failover if matched(view, have[name]) or have[name].active]
 
 
-@given(slot_views())
-def test_a_member_that_never_leads_has_no_logical_slots(view: View) -> None:
+@holds
+def a_member_that_never_leads_has_no_logical_slots(view: View, leading: bool) -> None:
     """O8."""
     if view.host.tags.nofailover or view.host.tags.nostream:
         assert logical_slots.plan(view, None) in (LogicalPlan(),)

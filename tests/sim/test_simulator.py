@@ -65,10 +65,12 @@ RARE = {
     "end of pause is noticed": Plan(5.0, "", (Act(10.0, "pause", "a", 10.0),)),
 }
 """Laws that few histories put to the test, with one that does."""
-SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "60"))
-MORE_SEEDS = 240
+SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "40"))
+MORE_SEEDS = 260
 """With the slow tests."""
 GROUP = 10
+REPLAYED = (Mode.QUORUM, Mode.FAILSAFE, Mode.UPGRADE)
+"""In every run: the modes with the most documents in the DCS."""
 
 
 @pytest.mark.sim
@@ -92,7 +94,7 @@ def test_callbacks_hear_that_a_standby_leader_gives_up_in_its_second_cycle() -> 
 
 
 @pytest.mark.sim
-@pytest.mark.parametrize("mode", LIVE)
+@pytest.mark.parametrize("mode", [pytest.param(mode, marks=[pytest.mark.slow] * (mode not in REPLAYED)) for mode in LIVE])
 def test_a_seed_replays_exactly_with_or_without_shortcuts(mode: Mode) -> None:
     assert run(7, mode=mode).story == run.__wrapped__(7, mode=mode).story
 
