@@ -105,7 +105,8 @@ class LogicalPlan:
     """Work on logical slots, which can take long: `create`, `advance` to a position, `make_failover`.
 
     `read_xmins` are the slots whose catalog_xmin is read on `leader`. `check_copyable` are checked for whether they can be
-    copied from there, and `check_failover` for whether they are failover slots there.
+    copied from there, and `check_failover` for whether they are failover slots there. `make_synced` are this standby's own
+    slots that are to be replaced by synchronized ones.
     """
 
     create: tuple[WantedSlot, ...] = ()
@@ -115,6 +116,7 @@ class LogicalPlan:
     check_copyable: tuple[str, ...] = ()
     check_failover: tuple[str, ...] = ()
     leader: Upstream | None = None
+    make_synced: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

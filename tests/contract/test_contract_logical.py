@@ -13,6 +13,7 @@ from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, 
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import logical as logical_slots
+from pgctl.postgresql.slots import synced as synced_slots
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.units import Seconds
@@ -295,3 +296,38 @@ def test_the_leader_tells_of_which_kind_its_slots_are(pair: tuple[Member, Member
     keep(alpha, LogicalPlan(create=(FEED, replace(FEED, name="other", failover=True))))
     found = keep(beta, LogicalPlan(check_failover=("feed", "other", "none"), leader=alpha.upstream()))
     assert (found.failover, found.not_failover) == (("other",), ("feed",))
+
+
+@pytest.mark.pg(">= 17")
+def test_a_standbys_own_slot_gives_way_to_a_synchronized_one_while_the_consumer_is_stopped(
+    pair: tuple[Member, Member], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Dropped and left to PostgreSQL, it would stay temporary until the consumer passes the standby's newest xid."""
+    alpha, beta = pair
+    keep(alpha, LogicalPlan(create=(replace(FEED, failover=True),)))
+    assert beta.caught_up(alpha)
+    keep(beta, LogicalPlan(create=(FEED,), leader=alpha.upstream()))
+    beta.server.write_conf(conf_of(beta, alpha, sync_slots=True), reload=True)
+    plan = LogicalPlan(leader=alpha.upstream(), make_synced=("feed",))
+    keep(beta, plan)
+    assert not slot_of(beta).synced, "the leader's slot is behind"
+
+    for _ in range(3):
+        alpha.sql("INSERT INTO public.t VALUES (1)")
+        alpha.sql("SELECT pg_log_standby_snapshot()")
+        changes(alpha)
+    alpha.sql("INSERT INTO public.t VALUES (2)")
+    alpha.sql("INSERT INTO public.t VALUES (3)")
+    assert beta.caught_up(alpha)
+    own = slot_of(beta)
+    with monkeypatch.context() as patched:
+        patched.setattr(synced_slots, "_SYNC", "SELECT 1/0")
+        patched.setattr(synced_slots, "_WORKER_WITHIN", 0.0)
+        _, failed = beta.server.maintain_logical_slots(plan, lambda: False)
+    assert failed or slot_of(beta).synced, "only the server's own worker may have been quicker"
+    assert slot_of(beta).synced or slot_of(beta) == own
+
+    keep(beta, plan)
+    assert slot_of(beta).synced and not slot_of(beta).temporary
+    fail_over(alpha, beta)
+    assert changes(beta)[-2:] == ["2", "3"]

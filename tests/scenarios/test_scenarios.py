@@ -80,6 +80,7 @@ def logical_words(plan: LogicalPlan) -> list[str]:
         *([f"ask {' '.join(plan.read_xmins)}"] if plan.read_xmins else []),
         *([f"look for {' '.join(plan.check_copyable)}"] if plan.check_copyable else []),
         *([f"sort {' '.join(plan.check_failover)}"] if plan.check_failover else []),
+        *(f"sync {name}" for name in plan.make_synced),
     ]
 
 

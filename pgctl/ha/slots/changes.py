@@ -20,7 +20,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import LogicalSlotMethod, SlotPlan, WantedSlot
+from pgctl.model.server_config import SlotPlan, WantedSlot
 
 UP = (Phase.PRIMARY, Phase.STANDBY)
 
@@ -58,7 +58,7 @@ def step(view: View, slot: Slot, want: WantedSlot | None, *, leading: bool) -> S
     if want is None:
         unsure = wanted_slots.unreadable(view) or slot.name in wanted_slots.unusable(view)
         return Step.KEEP if unsure else Step.DROP
-    if differs(slot, want) or _replaceable(view, slot) or _in_the_way(view, slot):
+    if differs(slot, want) or _replaceable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL and not _expected_active(view, slot.name, leading=leading):
         frozen = slot.has_xmin and (leading_elsewhere(view) or view.server.phase is Phase.PRIMARY)
@@ -87,19 +87,7 @@ def leading_elsewhere(view: View) -> bool:
 
 def _servers_own(view: View, slot: Slot) -> bool:
     """A failover slot belongs to the server and the operator, unless it prevents a synchronized one."""
-    return slot.failover and not _in_the_way(view, slot)
-
-
-def _in_the_way(view: View, slot: Slot) -> bool:
-    """Whether a failover slot on a standby prevents the server from synchronizing it: it is from this server's time as a
-    primary, or made by this agent.
-    """
-    standby = view.server.phase is Phase.STANDBY and leading_elsewhere(view)
-    own = slot.type == wanted_slots.LOGICAL and not (slot.synced or slot.temporary)
-    if not (standby and own and logical_slots.copy_method(view) is LogicalSlotMethod.SYNCHRONIZED):
-        return False
-    marked = view.logical is not None and slot.name in view.logical.failover
-    return slot.failover or (marked and slot.name in logical_slots.wanted(view))
+    return slot.failover and not logical_slots.in_the_way(view, slot)
 
 
 def _expected_active(view: View, name: str, *, leading: bool) -> bool:

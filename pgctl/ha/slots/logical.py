@@ -7,7 +7,8 @@ PostgreSQL 17 and later have failover slots: a standby synchronizes them itself,
 (`with_slot_settings`). That is not possible on a cascading standby, when it is switched off, or when the leader's slot is no
 failover slot, as a subscription or Patroni may make it. Then, and on 16, the standby creates a slot of its own. It begins at
 the standby's position, and is ready once the consumer has reached that. Up to 15 the agent copies the slot's file while the
-standby is down: at every start, and by a restart if a slot is missing.
+standby is down: at every start, and by a restart if a slot is missing. A standby that has a slot of its own keeps and
+advances it until a synchronized one can take its place at once (`postgresql.slots.synced`).
 
 When is a copied slot good? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
 leader's own slot, P that of the leader's physical slot through which this standby streams with feedback, S that of the
@@ -99,8 +100,28 @@ def plan(view: View, leader: Upstream | None) -> LogicalPlan:
         name for name in want if how is LogicalSlotMethod.COPIED and name in have and name not in view.memory.ready_slots
     )
     look, sort = _missing(view), _unsorted(view, want) if how is LogicalSlotMethod.SYNCHRONIZED else ()
-    asked = leader if create or ask or look or sort else None
-    return LogicalPlan(create, advance, (), (*ask, feedback_slot(view)) if ask else (), look, sort, asked)
+    sync = tuple(name for name, slot in have.items() if name in want and _may_give_way(view, slot))
+    asked = leader if create or ask or look or sort or sync else None
+    return LogicalPlan(create, advance, (), (*ask, feedback_slot(view)) if ask else (), look, sort, asked, sync)
+
+
+def in_the_way(view: View, slot: Slot) -> bool:
+    """Whether a slot on a standby prevents the server from synchronizing the leader's: it is from this server's time as a
+    primary, or made by this agent.
+    """
+    standby = view.server.phase is Phase.STANDBY and view.stored.leader_name not in (None, view.me)
+    own = slot.type == wanted_slots.LOGICAL and not (slot.synced or slot.temporary)
+    if not (standby and own and copy_method(view) is LogicalSlotMethod.SYNCHRONIZED):
+        return False
+    marked = view.logical is not None and slot.name in view.logical.failover
+    return slot.failover or (marked and slot.name in wanted(view))
+
+
+def _may_give_way(view: View, slot: Slot) -> bool:
+    """Whether to try to replace a sound slot that is in the way. It stays in use until that succeeds."""
+    untouchable = view.settings.pause or slot.active or wanted_slots.ignored(view, slot)
+    sound = slot.wal_status != "lost" and not broken(view, slot)
+    return in_the_way(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
 
 
 def _unsorted(view: View, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
@@ -126,7 +147,7 @@ def _on_primary(view: View) -> LogicalPlan:
 
 def _goal(view: View, slot: Slot) -> Lsn | None:
     """The position to which to advance a slot on a standby; None if it is there, or if PostgreSQL advances it."""
-    servers = slot.synced or slot.failover or slot.temporary
+    servers = slot.synced or slot.temporary
     mine = slot.type == wanted_slots.LOGICAL and not (servers or slot.active or wanted_slots.ignored(view, slot))
     position = view.stored.status.slots.get(slot.name, 0)
     goal = Lsn(min(position, view.server.replay_lsn or 0))
@@ -152,7 +173,7 @@ def ready(view: View, slot: Slot) -> bool:
     """Whether the consumer of this slot would miss nothing if this standby were promoted now."""
     if slot.wal_status == "lost" or slot.temporary:
         return False
-    if slot.synced:
+    if slot.synced or slot.failover:  # the latter is from this server's time as the primary
         return True
     if logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED:
         return slot.name in view.memory.ready_slots

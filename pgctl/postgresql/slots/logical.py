@@ -22,6 +22,7 @@ from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import copy as slot_copy
 from pgctl.postgresql.slots import physical as physical_slots
+from pgctl.postgresql.slots import synced as synced_slots
 from pgctl.postgresql.slots.physical import Step
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
@@ -62,7 +63,7 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
     failed = physical_slots.try_each(advances, logging.DEBUG, stopped)
     failed += physical_slots.try_each(changes, logging.INFO, stopped)
     there: tuple[Slot, ...] = ()
-    names = {*plan.read_xmins, *plan.check_failover}
+    names = {*plan.read_xmins, *plan.check_failover, *plan.make_synced}
     if names and plan.leader is not None and not stopped():
         try:
             rows = connection.ask(instance, plan.leader, _SLOTS, [list(names)], instance.after(_ASK_WITHIN))
@@ -71,6 +72,11 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
             failed += [f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}" for name in lacking]
         except ServerError as error:
             failed.append(f"read the logical slots of {plan.leader.name}: {error}")
+    if replacing := [slot for slot in there if slot.name in plan.make_synced and slot.failover]:
+        try:
+            synced_slots.replace_own(instance, replacing)
+        except ServerError as error:
+            failed.append(f"replace this standby's logical slots by synchronized ones: {physical_slots.describe(error)}")
     copyable: tuple[str, ...] = ()
     if plan.check_copyable and plan.leader is not None and not stopped():
         try:
