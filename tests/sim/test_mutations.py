@@ -4,6 +4,7 @@ The same histories with the guards whole break nothing; so it is the guard that 
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -193,12 +194,17 @@ def test_nor_do_its_other_seeds(plan: Callable[[int], Plan]) -> None:
     assert {seed: found for seed in range(SEEDS) if (found := violated(plan, seed))} == {}
 
 
+def silently(view, keep_out=foreign_timeline.keep_out):
+    """The member stays out of the race, and does not report why."""
+    return replace(keep_out(view), memory=view.memory)
+
+
 @pytest.mark.sim
 @pytest.mark.parametrize(
     ("name", "broken", "law"),
     [
         ("why", lambda view: "", "foreign timeline never leads"),
-        ("keep_out", lambda view: view, "stranded cluster asks for help"),
+        ("keep_out", silently, "stranded cluster asks for help"),
     ],
 )
 def test_an_agent_that_mishandles_a_foreign_timeline_is_found(monkeypatch, name, broken, law) -> None:
