@@ -1,5 +1,7 @@
 """Logical slots on real servers: how each version lets a standby have one, and that it gives what its consumer lacks."""
 
+import os
+import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -218,9 +220,14 @@ def test_a_standby_makes_a_slot_of_its_own_without_a_restart(pair: tuple[Member,
     alpha, beta = pair
     keep(alpha, LogicalPlan(create=(FEED,)))
     assert beta.caught_up(alpha)
-    before, begun = beta.look().postmaster, CLOCK.now()
-    keep(beta, LogicalPlan(create=(FEED,), leader=alpha.upstream()))
-    assert CLOCK.now() - begun < 10 and beta.look().postmaster == before
+    before = beta.look().postmaster
+    ((writer,),) = alpha.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")
+    os.kill(writer, signal.SIGSTOP)  # it would say so unasked, every 15 s
+    try:
+        keep(beta, LogicalPlan(create=(FEED,), leader=alpha.upstream()))
+    finally:
+        os.kill(writer, signal.SIGCONT)
+    assert beta.look().postmaster == before
     alpha.sql("INSERT INTO public.t VALUES (1)")
     assert changes(alpha) == ["1"]
     follow(alpha, beta)
