@@ -14,6 +14,7 @@ from tests.sim.shrink import shorter
 ALIVE = 63
 """Histories that show that the simulated world is alive."""
 CRASH = Act(10.1, "crash server", LEADER)
+ASTRAY = Plan(5.0, "", (Act(10.0, "foreign timeline", LEADER, number=30.0), Act(10.2, "lose host", LEADER, 20.0)))
 STRANDED = Plan(
     5.0,
     "a",
@@ -54,13 +55,11 @@ RARE = {
     "free key is taken": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),)),
     "key released when start fails": Plan(5.0, "", (Act(10.0, "fail jobs", LEADER, 40.0), CRASH), primary_start_timeout=4.0),
     "the fittest member leads": Plan(5.0, "", (Act(10.0, "power cut", LEADER, 8.0),), after=45.0),
-    "no foreign timeline": Plan(
-        5.0, "", (Act(10.0, "foreign timeline", LEADER, number=30.0), Act(10.2, "lose host", LEADER, 20.0))
-    ),
+    "no foreign timeline": ASTRAY,
     "a hanging promotion ends": Plan(
         5.0, "", (Act(10.0, "promotion hangs", "c", 90.0), Act(12.0, "lose host", LEADER, 20.0)), primary_start_timeout=4.0
     ),
-    "foreign timeline never leads": STRANDED,
+    "foreign timeline never leads": ASTRAY,
     "stranded cluster asks for help": STRANDED,
     "end of pause is noticed": Plan(5.0, "", (Act(10.0, "pause", "a", 10.0),)),
 }
