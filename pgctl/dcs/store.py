@@ -141,7 +141,8 @@ class Store(ABC):
     def renew(self, *, ttl: Seconds, budget: Seconds) -> WriteResult:
         """Extends the lease and its keys to `ttl` from now; `ttl` may differ from before. Rejected if there is no lease.
 
-        This is the only write that may be repeated within a budget.
+        The result's deadline may be earlier, where a DCS cannot promise all of that time. This is the only write that may
+        be repeated within a budget.
         """
 
     @abstractmethod

@@ -104,6 +104,22 @@ def test_an_expired_session_is_a_lost_lease(port: int, opened: Open) -> None:
         store.close()
 
 
+def test_the_session_lasts_a_ttl_from_a_ping_that_the_ensemble_knows_of(servers: Servers, opened: Open) -> None:
+    """A renewal itself may reach the ensemble's leader only a second later, or never."""
+    server = servers.get("zookeeper")
+    store = opened(server.port)
+    held = applied(store.hold("a", ttl=TTL, budget=SOON))
+    (owner,) = store._lease.owners()
+    (connection,) = [line for line in server.says("cons").splitlines() if f"sid=0x{owner:x}," in line]
+    assert "to=30000," in connection
+
+    def renew() -> float:
+        return applied(store.renew(ttl=TTL, budget=SOON)).deadline
+
+    wait_for(lambda: renew() > held.deadline + 1, what="a later deadline")
+    assert renew() <= CLOCK.now() + TTL - 1
+
+
 HOLDER = """
 import sys, time
 from pgctl.clock import SystemClock

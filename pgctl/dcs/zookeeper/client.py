@@ -32,6 +32,8 @@ _SHORTEST_CONNECT = 2.0
 """The least time that a server gets to answer a new connection."""
 _SHORTEST_SILENCE = 0.8
 """The least time without an answer before a server is given up."""
+_PINGS_KEPT = 64
+"""More than are answered while one renewal is under way."""
 _ACCESS_HINT = "Look at zookeeper.auth_data, zookeeper.sasl_options and zookeeper.set_acls."
 _REASONS = {
     "AuthFailedError": "the credentials are not accepted",
@@ -60,6 +62,11 @@ class ZookeeperConnection:
         """Why the last attempt to connect failed, and a hint if the credentials are the cause."""
         self.silent_since: Instant | None = None
         """When the oldest unanswered request was sent."""
+        self._connected_at = Instant(0)
+        """When the last connection that was accepted was begun."""
+        self._pings: tuple[tuple[Instant, Instant], ...] = ()
+        """When each of the last answered pings was sent, and answered."""
+        self._ping: Any = None
         self._credential: tuple[int, bytes] | None = None
         self.granted_timeout = timeout
         self.lost = False
@@ -99,6 +106,25 @@ class ZookeeperConnection:
                 detail=f"could not connect to {hosts}: {self.connect_failure[0]}",
                 hint=self.connect_failure[1],
             )
+
+    def ping(self) -> None:
+        """Sends a sign of life, unless the last one is still unanswered. Does not wait.
+
+        kazoo sends its own too rarely, and does not tell when. `sync` needs no right, and writes nothing.
+        """
+        sent = self._clock.now()
+
+        def answered(result: Any) -> None:
+            if result.successful():
+                self._pings = (*self._pings[-_PINGS_KEPT:], (sent, self._clock.now()))
+
+        if self.connected and (self._ping is None or self._ping.ready()):
+            self._ping = self._client.sync_async("/")
+            self._ping.rawlink(answered)
+
+    def last_heard(self, *, answered_by: Instant) -> Instant:
+        """When the last sign of life was sent: a ping that was answered by then, or a connection."""
+        return max([self._connected_at, *(sent for sent, answered in self._pings if answered <= answered_by)])
 
     def note_silence(self, asked: Instant) -> None:
         """Notes that a request sent at `asked` timed out. After an eighth of the session's timeout, moves to the next
@@ -141,6 +167,7 @@ class ZookeeperConnection:
         self._client = KazooClient(
             timeout=self._timeout, connection_retry=retry, logger=_log, client_id=self._credential, **self._options
         )
+        self._ping = None  # a former client may never answer it
         self._client.add_listener(self._changed)
         self._observe(self._client._connection)
         self._connected: threading.Event = self._client.start_async()
@@ -165,13 +192,14 @@ class ZookeeperConnection:
         connect, loop = connection._connect, connection.zk_loop
 
         def connecting(*arguments: Any) -> Any:
+            begun = self._clock.now()
             try:
                 result = connect(*arguments)
             except Exception as error:
                 self.connect_failure = reason_of(error), hint_for(error)
                 raise
             self.granted_timeout = Seconds(result[0] * 1.5 / 1000)  # kazoo keeps two thirds of it
-            self._credential = self._client.client_id
+            self._credential, self._connected_at = self._client.client_id, begun
             self.connect_failure = _NO_ANSWER
             return result
 

@@ -6,17 +6,17 @@ It does so when it has heard nothing from it for the session's timeout, rounded 
 1. *A renewal is an empty transaction.* Only a majority can commit it, so a majority had it after p. A deposed leader that
    has not noticed gets no majority, although it would answer a `sync`. A later leader needs one member of that majority. So
    it begins after p, and then gives every session its whole timeout.
-2. *Under the same leader* the request keeps the session alive, but at first only at the server we are connected to. That
+2. *Under the same leader* a request keeps the session alive, but at first only at the server we are connected to. That
    server reports it in its answer to the leader's next heartbeat, up to half a tick later, and may lose the leader before.
-   The leader then counts from the previous renewal. Therefore the requested timeout is `ttl`, plus a renewal's period (a
-   quarter of it), plus a second. If the server grants less, the deadline is that much earlier.
+   The renewal shows that it had not lost it at p. So the deadline counts from the last request that was answered half a tick
+   before p, or from the last connection, which a server reports before it accepts it. Pings keep that request recent.
 3. *The answer must come in time.* An answer after the last deadline proves nothing, because the session may be about to end.
    The session then counts as ended.
 
 Sources: SessionTrackerImpl, LearnerHandler and Leader.startZkServer of ZooKeeper 3.9; ZooKeeper Internals.
 
-kazoo keeps a session alive as long as its process lives, even if the agent is stuck. So a thread watches the deadline. If it
-passes without a renewal, the thread ends the session, and with it the keys.
+kazoo keeps a session alive as long as its process lives, even if the agent is stuck. So the thread that pings watches
+the deadline. If it passes without a renewal, the thread ends the session, and with it the keys.
 """
 
 import threading
@@ -31,6 +31,11 @@ from pgctl.units import Instant, Seconds
 
 _RELAY = 1.0
 """Seconds within which a server reports a session's sign of life to the ensemble's leader."""
+_PING_EVERY = 0.5
+_ALLOWANCE = 2.0
+"""Seconds by which the sign of life that a deadline counts from may be older than the renewal, when all is well."""
+_LONG = 20.0
+"""Seconds. A lease of this length can spare the allowance."""
 
 
 class ZookeeperLease(GrantedLease[ZookeeperSession]):
@@ -67,22 +72,23 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[ZookeeperSession]:
         sent = self._clock.now()
-        session = ZookeeperSession(self._options, Seconds(ttl * 1.25 + _RELAY), self._clock, reopens=False)
+        session = ZookeeperSession(self._options, _timeout(ttl), self._clock, reopens=False)
         try:
             session.wait_connected(end)
         except StoreUnreachable:
             session.abandon()
             raise
-        return Grant(session, ttl, Instant(sent + _lasting(session, ttl)))
+        return Grant(session, ttl, Instant(sent + min(ttl, session.granted_timeout)))
 
     def _renew(self, grant: Grant[ZookeeperSession], ttl: Seconds, end: Instant) -> Seconds | None:
-        session = grant.id
+        session, sent = grant.id, self._clock.now()
         try:
             session.catch_up(end)
         except StoreUnreachable:
             if not session.lost:
                 raise
-        return None if session.lost else _lasting(session, ttl)
+        ends = session.last_heard(answered_by=Instant(sent - _RELAY)) + session.granted_timeout
+        return None if session.lost else Seconds(min(ttl, ends - sent))
 
     def _in_time(self, grant: Grant[ZookeeperSession]) -> bool:
         return self._clock.now() < grant.deadline
@@ -91,10 +97,11 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         lease.abandon()
 
     def _guard(self, session: ZookeeperSession) -> None:
-        """A thread that ends the session if its deadline passes without a renewal. It exits when the session is given up."""
+        """A thread that pings, and ends the session if its deadline passes. It exits when the session is given up."""
         with self._changed:
             while (grant := self._known(session)) and not session.lost and (left := grant.deadline - self._clock.now()) > 0:
-                self._changed.wait(left)
+                session.ping()
+                self._changed.wait(min(left, _PING_EVERY))
             self._forget(session)
         if grant is None:
             session.abandon()
@@ -105,7 +112,6 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         return next((grant for grant in self._grants if grant.id is session), None)
 
 
-def _lasting(session: ZookeeperSession, ttl: Seconds) -> Seconds:
-    """The time for which the server certainly keeps the session after a renewal."""
-    allowance = ttl / 4 + _RELAY
-    return Seconds(min(ttl, max(session.granted_timeout / 2, session.granted_timeout - allowance)))
+def _timeout(ttl: Seconds) -> Seconds:
+    """The session timeout to request: `ttl`, so that the keys of a lost member expire in time, or more for a short one."""
+    return Seconds(max(ttl, min(ttl + _ALLOWANCE, _LONG)))
