@@ -140,7 +140,8 @@ def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig
     until = instance.after(_PREPARE)
     role = connection.accepted(instance, source, connection.rewind_role(instance), until)
     with login.files_for([(source.host, source.port)], role) as environment:
-        environment |= {"PGOPTIONS": "-c statement_timeout=0"}
+        # The source would take longer to compile pg_rewind's query for its files than to run it.
+        environment |= {"PGOPTIONS": "-c statement_timeout=0 -c jit=off"}
         environment |= postmasters.stale_lock_environment(instance, ())
         done = instance.run(
             command(instance, source, conf), None, variables=environment, on_line=on_line, cancelled=instance.cancelled
