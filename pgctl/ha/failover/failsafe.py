@@ -35,7 +35,7 @@ most a ttl after the last question, which is no longer than the key of a leader 
 is bound is no candidate for a switchover, so that no leader stops for one that has to wait.
 
 The members are asked only once renewals have failed for a third of the ttl: a store that fails for a second binds no
-member.
+member. From then on they are asked once in a loop_wait, as the request brings them the positions of the slots.
 """
 
 from collections.abc import Mapping
@@ -60,8 +60,9 @@ def topology(view: View) -> dict[str, str]:
 
 def due(view: View) -> bool:
     """Whether this member leads, the store cannot be read, and the lease runs out."""
-    left = view.lease.left(view.now)
-    return view.cluster is None and not view.settings.pause and 0 < left < DUE * view.settings.ttl
+    left, settings = view.lease.left(view.now), view.settings
+    below = max(DUE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
+    return view.cluster is None and not settings.pause and 0 < left < below
 
 
 def usable(view: View) -> bool:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha import decide
+from pgctl.ha.failover import failsafe
 from pgctl.ha.types.effects import ExtendLead, FailsafeAnswers, SetSlots
 from pgctl.ha.types.view import Lease, View
 from pgctl.model.failsafe import Ping, Promise
@@ -66,3 +67,14 @@ slot gone at 0/5000000
     effects = decide.decide(led).effects
     assert effects[0] == ExtendLead(Instant(heard.sent + 30))
     assert changes(led) == [SlotPlan(advance=(("c", Lsn(0x5000050)),))], "and none is dropped without the store"
+
+
+def test_members_that_have_promised_get_the_positions_once_in_a_loop_wait() -> None:
+    view = cut("host a\nleader a leased\nmember a primary\nserver primary lsn 0/5000060")
+    view = replace(view, memory=view.memory._replace(settings=Settings(failsafe_mode=True, ttl=30, loop_wait=2)))
+
+    def due(left: float, *, promised: bool) -> bool:
+        return failsafe.due(replace(view, lease=Lease(True, Instant(view.now + left), failsafe=promised)))
+
+    assert due(27, promised=True) and not due(29, promised=True)
+    assert due(19, promised=False) and not due(27, promised=False)
