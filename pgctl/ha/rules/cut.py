@@ -85,8 +85,8 @@ CUT = (
     ),
     rule(
         "cut.50",
-        "the lease is lost, and the server is down: start it as a standby for reading",
-        [server.lease_lost, server.server_down, ~cluster.foreign_data, ~backup.restored],
+        "the lease is lost or about to end, and the server is down: start it as a standby for reading",
+        [server.lease_nearly_out, server.server_down, ~cluster.foreign_data, ~backup.restored],
         lead.start_standby,
     ),
     rule(
