@@ -40,7 +40,8 @@ def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> upkeep
         return ()
     known = last._replace(status=last.status._replace(slots={**last.status.slots, **positions}))
     view = replace(view, cluster=known)
-    physical, logical = slot_changes.plan(view, leading=leading), logical_slots.plan(view, upstreams.leader_upstream(view))
+    physical = slot_changes.plan(view, leading=leading, may_drop=False)
+    logical = logical_slots.plan(view, upstreams.leader_upstream(view))
     return upkeep.slot_effects(
         SlotPlan(create=physical.create, advance=physical.advance), LogicalPlan(advance=logical.advance)
     )

@@ -33,13 +33,15 @@ class Step(StrEnum):
     RENEW = "drop and create"
 
 
-def plan(view: View, *, leading: bool) -> SlotPlan:
+def plan(view: View, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     """The changes of slots; empty if there are none, or if the desired slots are unknown."""
     if view.server.phase not in UP or view.stored.config is None:
         return SlotPlan()
     want = wanted_slots.wanted(view, leading=leading)
     have = {slot.name: slot for slot in view.server.slots}
-    steps = {name: step(view, slot, want.get(name), leading=leading) for name, slot in have.items()}
+    steps = {
+        name: step(view, slot, want.get(name), leading=leading) if may_drop else Step.KEEP for name, slot in have.items()
+    }
     gone = tuple(name for name, what in steps.items() if what is not Step.KEEP)
     physical = (slot for slot in want.values() if slot.type == wanted_slots.PHYSICAL)  # logical ones can take long
     create = tuple(slot for slot in physical if steps.get(slot.name, Step.RENEW) is Step.RENEW)

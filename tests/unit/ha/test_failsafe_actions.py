@@ -59,7 +59,7 @@ member b
 member c replicatefrom b
 server primary lsn 0/5000060 sends b
 slot b at 0/5000060 active
-slot c at 0/5000000
+slot c at 0/5000000 xmin
 slot gone at 0/5000000
 """)
     heard = FailsafeAnswers(Instant(view.now - 0.1), (("b", Lsn(0x5000060)), ("c", Lsn(0x5000050))))
