@@ -59,18 +59,24 @@ demo:
 demo-stop:
 	@scripts/demo.sh stop
 
-test:
+# Without bytecode each process that a test starts would compile pgctl again.
+PYTEST = PATH="$(CURDIR)/.venv/bin:$$PATH" PYTHONDONTWRITEBYTECODE= python -m pytest -q
+IS_ROOT = $(filter 0,$(shell id -u))
+
+# run.sh becomes another user, so the tests that need root run before it.
+test: venv
+	@$(if $(and $(ALL),$(IS_ROOT)),$(PYTEST) -m root tests/unit)
 	@scripts/run.sh python -m pytest -n auto --dist loadgroup $(if $(ALL),--all) $(PYTEST_ARGS)
 
 # ruff, mypy and import-linter are tests too (tests/checks).
 check: venv
-	@PATH="$(CURDIR)/.venv/bin:$$PATH" python -m pytest -q -n auto -m "not pg" tests/checks tests/unit $(PYTEST_ARGS)
+	@$(PYTEST) -n auto -m "not pg and not browser" tests/checks tests/unit $(PYTEST_ARGS)
 
 release-check:
 	@scripts/release-check.sh $(PARTS)
 
 docs: venv
-	@PATH="$(CURDIR)/.venv/bin:$$PATH" python -m pytest -q tests/docs --rewrite
+	@$(PYTEST) tests/docs --rewrite
 
 simulate: venv
 	@.venv/bin/python -m tests.sim.simulate $(START) $(SEEDS) $(MODE) --jobs $(JOBS)

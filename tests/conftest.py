@@ -98,6 +98,8 @@ def pytest_collection_modifyitems(config, items):
 def _is_in_tier(item, config):
     if item.get_closest_marker("slow") and not config.option.slow:
         return False
+    if item.get_closest_marker("root") and os.geteuid() != 0:
+        return False
     return not (_is_short(config) and _needs_all(item))
 
 
@@ -137,7 +139,7 @@ def _needs_all(item):
     if item.get_closest_marker("e2e"):
         return "each_store" not in item.fixturenames or _one_store() not in stores
     if item.get_closest_marker("contract") is None:
-        return False
+        return item.get_closest_marker("browser") is not None
     stores |= _named_stores(item)
     another_version = " on " in item.nodeid  # such as "[etcd3 on 3.5]"
     return item.get_closest_marker("pg") is not None or another_version or bool(stores - {_one_store(), "inproc", "sqlite"})

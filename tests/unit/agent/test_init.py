@@ -64,7 +64,7 @@ def test_an_agent_that_was_killed_ends_it_too() -> None:
     process.stdout.close()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="a process namespace needs root")
+@pytest.mark.root
 def test_the_agent_runs_as_process_1() -> None:
     """It is a child then, and what it complains of reaches the container's log."""
     command = ["unshare", "--fork", "--pid", "--mount-proc", sys.executable, "-m", "pgctl.agent.main", "/nowhere.yml"]

@@ -21,6 +21,8 @@ from tests.unit.agent.browser import Browser
 from tests.unit.agent.fakes import PATIENCE, eventually
 from tests.unit.agent.site import LOCAL, Agent
 
+pytestmark = pytest.mark.browser
+
 WITH_ACCOUNTS = replace(
     LOCAL,
     administrator=Credentials("admin", "secret"),

@@ -17,7 +17,6 @@ from pgctl.config import privileges
 from pgctl.config.privileges import ANYBODY
 
 USER, OTHER = pwd.getpwnam("nobody"), pwd.getpwnam("daemon")
-needs_root = pytest.mark.skipif(os.getuid() != 0, reason="only root can become another user")
 AGENT = "scope: prod\nname: a\nrestapi: {listen: '127.0.0.1:8008'}\n"
 
 
@@ -65,7 +64,7 @@ def test_a_path_is_controlled_by_the_owners_of_its_parts(tmp_path):
     assert privileges.controllers("/tmp/no such file") == {ANYBODY}
 
 
-@needs_root
+@pytest.mark.root
 def test_links_directories_groups_and_modes_count(place):
     def controllers(name):
         return privileges.controllers(f"{place}/{name}")
@@ -84,7 +83,7 @@ def test_links_directories_groups_and_modes_count(place):
     assert controllers("own") == {ANYBODY}
 
 
-@needs_root
+@pytest.mark.root
 @pytest.mark.parametrize("theirs", ["pgctl.yaml", "kubeconfig", "plugin"])
 def test_a_plugin_runs_as_the_user_who_can_choose_it(place, theirs):
     def owner(name):
@@ -107,7 +106,7 @@ def test_a_plugin_runs_as_the_user_who_can_choose_it(place, theirs):
     assert int(session) != os.getsid(0) and "SECRET=of root" not in variables and f"HOME={USER.pw_dir}" in variables
 
 
-@needs_root
+@pytest.mark.root
 def test_a_link_of_another_user_does_not_lead_to_roots_files(place):
     (place / "theirs/link").symlink_to(write(place / "private/secret", "scope: secret\n"))
     own = write(place / "pgctl.yaml", f"scope: prod\nsqlite: {{path: {place}/store.db}}")
@@ -119,7 +118,7 @@ def test_a_link_of_another_user_does_not_lead_to_roots_files(place):
     assert f"Root runs this as {USER.pw_name}" in done.stderr and empty.read_text() == ""
 
 
-@needs_root
+@pytest.mark.root
 def test_files_of_several_users_are_refused(place):
     done = pgctl(write(place / "theirs/pgctl.yaml", "scope: prod\n", OTHER), "list")
     assert done.returncode == 1 and "daemon can change" in done.stderr and "nobody can change" in done.stderr
@@ -127,7 +126,7 @@ def test_files_of_several_users_are_refused(place):
     assert done.returncode == 1 and "every user can change" in done.stderr
 
 
-@needs_root
+@pytest.mark.root
 @pytest.mark.parametrize("theirs", ["pgctl.yaml", "postgres"])
 def test_validation_runs_the_servers_binary_as_the_user_who_can_choose_it(place, theirs):
     reporter(place / "postgres", place, USER if theirs == "postgres" else None)
@@ -139,7 +138,7 @@ postgresql: {{listen: '127.0.0.1:5432', data_dir: {place}/data, bin_dir: {place}
     assert ran_as(place) == (USER.pw_uid, False)
 
 
-@needs_root
+@pytest.mark.root
 def test_validation_as_another_user_still_asks_the_server(place, newest_bindir):
     text = f"""{AGENT}sqlite: {{path: {place}/store.db}}
 postgresql: {{listen: '127.0.0.1:5432', data_dir: {place}/data, bin_dir: {newest_bindir}, parameters: {{work_mem: x}}}}"""
@@ -147,7 +146,7 @@ postgresql: {{listen: '127.0.0.1:5432', data_dir: {place}/data, bin_dir: {newest
     assert "PostgreSQL cannot take" in done.stderr and "work_mem" in done.stderr, done.stderr
 
 
-@needs_root
+@pytest.mark.root
 def test_a_checkout_that_only_root_can_reach_uses_the_sqlite_file_of_another_user(place):
     """As after `make demo` below /root: the modules of the DCS are imported after root has become that user."""
     shutil.copytree(Path(privileges.__file__).parents[1], place / "private/checkout/pgctl")
@@ -159,7 +158,7 @@ def test_a_checkout_that_only_root_can_reach_uses_the_sqlite_file_of_another_use
     assert 'there is no cluster "prod"' in pgctl(config, "list", cwd=place / "private/checkout").stderr
 
 
-@needs_root
+@pytest.mark.root
 def test_setup_is_root_only_for_the_steps_that_need_it(place):
     (place / "theirs/way").symlink_to(place / "private")
     code = f"""
@@ -179,7 +178,7 @@ worker.run([steps.File("{place}/theirs/way/start.conf", "")])
     assert "Permission denied" in done.stderr and not any((place / "private").iterdir())
 
 
-@needs_root
+@pytest.mark.root
 def test_libpq_keeps_roots_login_in_this_process_alone(place):
     write(place / "private/.pgpass", "*:*:*:report:secret\n", mode=0o600)
     code = f"""
@@ -195,7 +194,7 @@ subprocess.run(["cat", os.environ["PGPASSFILE"].replace("self", str(os.getpid())
     assert done.stdout == f"{(USER.pw_uid,) * 3} root *:*:*:report:secret\n" and "Permission denied" in done.stderr
 
 
-@needs_root
+@pytest.mark.root
 def test_another_users_demo_cannot_have_a_process_of_root_stopped(place):
     with subprocess.Popen(["sleep", "60"]) as ours, write(place / "theirs/demo.lock", str(ours.pid), USER).open() as lock:
         try:

@@ -316,7 +316,7 @@ def test_a_store_that_was_closed_can_be_closed_again_and_forgotten(tmp_path: Pat
 # --- users ---
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
+@pytest.mark.root
 def test_what_root_writes_the_owner_can_open() -> None:
     """A root command line makes the file and its companions; the agents' user reads, writes and wakes."""
     with tempfile.TemporaryDirectory() as name:
