@@ -15,6 +15,7 @@ scripts/hosts.sh on 1 'cat >try.sh && timeout 180 sh -eu try.sh' <<'END' ||
 file=/etc/pgctl/pgctl.yaml
 agent() { systemctl show -P MainPID pgctl-agent; }
 server() { head -n 1 /var/lib/postgresql/data/postmaster.pid; }
+fails() { ! "$@"; } # set -e ignores a command that begins with !
 healthy() { for _ in $(seq 90); do ! pgctl list --check >/dev/null 2>&1 || return 0; sleep 1; done; pgctl list --check; }
 
 ip address add 192.0.2.1/24 dev lo
@@ -22,7 +23,7 @@ systemctl disable --now postgresql
 
 echo "It installs, and waits for its configuration"
 dpkg -i pgctl.deb
-! systemctl is-active pgctl-agent
+fails systemctl is-active pgctl-agent
 pgctl-agent --generate-sample-config $file
 chown postgres $file
 sed -i -e '/^etcd3:/,/^postgresql:/{/^postgresql:/!d}' $file
@@ -45,8 +46,8 @@ echo "agent: $now, then $(agent); server: $before, then $(server)"
 
 echo "It goes, and its server with it"
 dpkg -r pgctl
-! pgrep postgres
-! systemctl cat pgctl-agent 2>/dev/null
+fails pgrep postgres
+fails systemctl cat pgctl-agent 2>/dev/null
 [ "$(find /etc /usr /opt -name '*pgctl*' 2>/dev/null | sort | tr '\n' ' ')" = "/etc/pgctl $file " ]
 END
     fail "the package does not do all of this" "The last line above tells where it ended."

@@ -92,7 +92,8 @@ lose_each() {
         goes_on
         scripts/hosts.sh wipe $n
         install $n
-        ! join $n "$line" || fail "a token let two hosts in" "See pgctl/setup/admission.py."
+        join $n "pgctl join 10.24.5.$other ${line##* }" 2>&1 | grep "valid only once" ||
+            fail "a used token was not refused as such" "See pgctl/setup/admission.py."
         line=$(on $other pgctl token new)
         join $n "$line"
         healthy $other
