@@ -204,6 +204,7 @@ def test_one_dead_node_of_three_is_got_round_and_the_others_are_learnt(tmp_path:
         heard: list[frozenset[str]] = []
         watching = threading.Thread(target=lambda: store.watch(Revision(0), heard.append, budget=Seconds(3600)), daemon=True)
         watching.start()
+        wait_for(lambda: heard, what="the watch to begin")
         assert isinstance(store.put("config", "1", budget=SOON), Applied)
         wait_for(lambda: any("config" in keys for keys in heard), what="the change")
         store.close()

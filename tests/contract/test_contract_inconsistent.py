@@ -54,11 +54,13 @@ def test_a_rewind_that_was_cut_short_is_not_started_and_can_be_done_again(tmp_pa
         beta.server.promote(deadline=soon(), point_of_no_return=lambda: True)
         alpha.sql("CREATE TABLE public.own AS SELECT generate_series(1, 1000)")
         stop_fast(alpha)
-        told: list[str] = []
         conf = alpha.standby_conf(beta)
-        with pytest.raises(ServerError):
-            watched = alpha.server.for_job(told.append, lambda: any("need to copy" in line for line in told))
-            watched.rewind(beta.upstream(), conf)
+        # pg_rewind copies in the order of the paths: it fails here, after the files of base/ and before those of pg_wal/.
+        obstacle = Path(alpha.section.data_dir, "global", "pg_filenode.map")
+        obstacle.chmod(0o400)
+        with pytest.raises(ServerError, match="pg_filenode.map"):
+            alpha.server.rewind(beta.upstream(), conf)
+        obstacle.chmod(0o600)
         with pytest.raises(ServerError, match="a rewind of the data was cut short"):
             alpha.server.start(conf, deadline=soon())
         alpha.server.rewind(beta.upstream(), conf)

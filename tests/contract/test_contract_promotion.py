@@ -32,7 +32,7 @@ def test_a_promotion_that_hangs_ends_with_its_server(
         (tmp_path / "stalled").touch()
         jobs = Jobs(Steps(beta.server, PoolerWorker(beta.server), None, CLOCK, lambda: True, Wakeup().set))
         assert jobs.start(Promote()) == ""
-        wait_for(Path(beta.section.data_dir, "promote").exists, what="the request to promote")
+        wait_for(lambda: jobs.latest().irrevocable, what="the point of no return")
         assert not jobs.wait(Seconds(1))
         assert beta.look().phase is Phase.STANDBY
         jobs.cancel("somebody else can lead")

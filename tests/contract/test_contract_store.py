@@ -253,6 +253,10 @@ def test_renew_and_hold_extend_from_now(backend: Backend) -> None:
     for extend in (partial(a.hold, "a"), a.renew):
         before = CLOCK.now()
         values(a)  # etcd counts from the last reading, if that is recent
+        if backend.kind == "zookeeper":  # it counts from a ping that was answered a second before the renewal
+            wait_for(
+                lambda extend=extend, end=before + TTL: applied(extend(ttl=TTL, budget=SOON)).deadline >= end, what="a ping"
+            )
         deadline = applied(extend(ttl=TTL, budget=SOON)).deadline
         assert deadline is not None and before + TTL <= deadline <= CLOCK.now() + TTL
 
