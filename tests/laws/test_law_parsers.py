@@ -15,6 +15,8 @@ from pgctl.agent.api import routes
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.connection import Connection
 from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.waits import Steps, Turns
+from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.cli.commands import edit_config
 from pgctl.cli.output import formats, times
@@ -205,9 +207,11 @@ class Answering:
     clock = SystemClock()
     options = SimpleNamespace(headers={"Server": "pgctl"})
 
-    def refusal(self, request: HttpRequest, requester: Requester) -> None: ...
+    def refusal(self, request: HttpRequest, requester: Requester) -> Steps[None]:
+        yield from ()
 
-    def answer(self, request: HttpRequest, requester: Requester) -> Reply:
+    def answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
+        yield from ()
         return Reply(200, repr((request, requester)))
 
 
@@ -217,25 +221,22 @@ class Sending:
     def __init__(self, parts: list[bytes]) -> None:
         self.parts = [*parts]
         self.answers = b""
-        self.setblocking = self.setsockopt = self.shutdown = self.close = lambda *_: None
-        self.getsockname = lambda: ("192.0.2.1", 8008)
+        self.setblocking = self.shutdown = lambda *_: None
 
-    def recv_into(self, buffer: memoryview) -> int:
-        part = self.recv()
-        buffer[: len(part)] = part
-        return len(part)
-
-    def recv(self, _: int = 0) -> bytes:
+    def recv(self, _: int) -> bytes:
         return self.parts.pop(0) if self.parts else b""
 
-    def sendall(self, data: bytes) -> None:
+    def send(self, data: memoryview) -> int:
         self.answers += data
+        return len(data)
 
 
 def read(parts: list[bytes]) -> bytes:
     """What a connection answers, with the bytes in these parts."""
     client = Sending(parts)
-    Connection(client, "192.0.2.2", None, Answering(), 10).run()
+    wire = Wire(client, None, Answering.clock)
+    for _wait in Connection(wire, "192.0.2.2", Answering(), Turns(1), 10, local=False).steps:
+        pass  # this client is always ready
     return re.sub(rb"Date: .*", b"", client.answers)
 
 
@@ -245,6 +246,13 @@ def test_a_request_is_the_same_however_it_arrives(lines: list[bytes], cuts: list
     ends = [0, *sorted(min(cut, len(raw)) for cut in cuts), len(raw)]
     parts = [raw[start:end] for start, end in zip(ends, ends[1:], strict=False) if end > start]
     assert read(parts) == read([raw] if raw else [])
+    assert b"internal error" not in read(parts)
+
+
+def test_a_request_that_arrives_byte_by_byte_is_answered() -> None:
+    raw = b"PATCH /config HTTP/1.1\r\nContent-Length: 5\r\n\r\nhello"
+    answer = read([bytes([each]) for each in raw])
+    assert answer.startswith(b"HTTP/1.1 200") and b"body=b'hello'" in answer
 
 
 @given(st.text(), ODD_TEXTS)

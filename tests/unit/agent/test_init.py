@@ -1,6 +1,5 @@
 """Process 1: in a process that orphans are given to, as the kernel gives them to a container's first."""
 
-import os
 import signal
 import subprocess
 import sys
