@@ -184,4 +184,11 @@ need_balancers() { PATH=$PATH:/usr/sbin; { command -v haproxy && command -v pgbo
 # What people restore from. Neither package starts a server.
 need_backups() { { command -v pgbackrest && command -v barman; } >/dev/null || install_packages pgbackrest barman; }
 
+# For the tests of a server whose messages are not in English.
+need_german() {
+    locale -a | grep -qx de_DE.utf8 && return
+    [ -e /usr/share/i18n/locales/de_DE ] || install_packages locales
+    localedef -i de_DE -f UTF-8 de_DE.UTF-8
+}
+
 need_zookeeper() { has_zookeeper || install_packages zookeeper; }

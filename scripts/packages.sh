@@ -1,11 +1,11 @@
 #!/bin/sh
 # packages.sh [NAME...]: PostgreSQL, etcd (this release's, and 3.5), Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest, Barman,
-# Prometheus, a browser, and the packages NAME..., by apt. Starts no server of its own.
+# Prometheus, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from conda-forge, and Patroni
+# from PyPI. Starts no server of its own.
 # kube-apiserver is in no package of Debian: it comes from conda-forge when it is named, and else taken only if it is at hand.
 #
 # Says at the end what is there and what is missing, with the command that brings it. What cannot be had does not keep the
-# rest away: the tests that need it are skipped. Fails when anything is missing that it was to bring, but for Consul, the
-# newer etcd and Prometheus, which are unpacked from other releases, and the browser, which not every release has.
+# rest away: the tests that need it are skipped. Fails only when a package that every release has cannot be installed.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -22,6 +22,7 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_backups) || failed=1
 (need_prometheus >/dev/null) || say "going on without Prometheus"
 patroni=$(scripts/peer.sh) || say "going on without Patroni"
+(need_german) || say "going on without a German locale"
 (need_browser >/dev/null) || say "going on without a browser"
 packages=
 how=--at-hand
