@@ -30,7 +30,10 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import RestSection
 from pgctl.errors import PgctlError, ServerError
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.reporting import member_key
+from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.model.failsafe import Ping
+from pgctl.model.server import Phase
 from pgctl.model.values import json_values
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall
@@ -46,6 +49,8 @@ _HANDED_ON_AT_ONCE = 3
 _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
+BECOMING_PRIMARY = 0.5
+"""Seconds for which a check for the primary waits while this server becomes it: less than a load balancer's timeout."""
 _FOR_METRICS, _FOR_HANDOVER = 0.1, 0.02
 """Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent:
 rates are computed from metrics, and a leader hands over only to a member with all of its WAL.
@@ -141,6 +146,8 @@ class RequestHandler:
         if (good_for := self._positions_good_for(request)) is not None:
             with suppress(Refused):  # the last positions will do
                 yield from self._in("positions", partial(self._renew_positions, good_for), _PATIENCE)
+        if request.asks_for_primary:
+            yield from self._await_primary()
         if request.asks_members:
             request = yield from self._in("members", partial(self._with_members, request, requester))
         if request.is_health_check or request.endpoint == schema.STATUS:
@@ -154,6 +161,15 @@ class RequestHandler:
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
         hidden = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
         return Reply(found.status) if hidden else found
+
+    def _await_primary(self) -> Steps[None]:
+        """Waits a moment for the end of a start or promotion. The server accepts writes before a cycle has seen that."""
+        until, view = Instant(self.clock.now() + BECOMING_PRIMARY), self._published_state.last_view
+        with suppress(TimeoutError):
+            while (
+                isinstance(member_key.running_job(view), StartPrimary | Promote) and view.server.phase is not Phase.PRIMARY
+            ):
+                view = yield from waits.delivery(partial(self._published_state.after_view, view), until)
 
     def _route(self, request: HttpRequest) -> Reply | AcceptedCommand:
         found = routes.answer(request, self._published_state.read(), self.clock.now(), self.clock.wall())

@@ -4,7 +4,9 @@ Each part is one reference that is replaced as a whole. So readers never lock, n
 immutable values.
 """
 
+from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -18,6 +20,9 @@ from pgctl.model.health import is_leading
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
 from pgctl.model.values.votes import Vote
 from pgctl.units import Instant, Wall
+
+_MOST_AWAITING = 1000
+"""Bounds the memory while a loop hangs. The oldest callers have given up by then."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,12 +76,25 @@ class PublishedState:
         self._lease = lease
         self._promise = promise
         self._positions: tuple[Positions | None, Instant] = (None, now)
+        self._awaiting: deque[Callable[[View], None]] = deque(maxlen=_MOST_AWAITING)
         self.votes: tuple[Vote, ...] = ()
         """The voting members of etcd, and whether each answers."""
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
         self._snapshot = _with_view(self._snapshot, view)
+        self._notify()
+
+    def after_view(self, view: View, deliver: Callable[[View], None]) -> None:
+        """Calls `deliver`, in any thread, once a later view than this one is published."""
+        self._awaiting.append(deliver)
+        if self.last_view is not view:
+            self._notify()
+
+    def _notify(self) -> None:
+        with suppress(IndexError):  # another thread has taken the last one
+            for _ in range(len(self._awaiting)):
+                self._awaiting.popleft()(self.last_view)
 
     def set_decision(self, view: View, decision: Decision, now: Instant | None = None) -> None:
         """Publishes a finished cycle, which ended `now`, or else at the view's own instant."""

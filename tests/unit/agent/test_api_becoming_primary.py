@@ -1,0 +1,71 @@
+"""A check for the primary during a start or promotion, when the server may accept writes before a cycle has seen it."""
+
+import pytest
+
+from pgctl.agent.api import routes
+from pgctl.agent.api.access import Requester
+from pgctl.agent.api.handler import ApiOptions, RequestHandler
+from pgctl.config.sections import RestSection
+from pgctl.ha.types.jobs import Promote, Stop
+from pgctl.ha.types.view import JobState, View
+from pgctl.units import Instant
+from tests.unit.agent import snapshots
+from tests.unit.agent.fakes import rest_services
+
+
+@pytest.fixture
+def services():
+    found = rest_services(snapshots.host())
+    found.lease.hold(Instant(found.clock.now() + 3600))
+    yield found
+    found.wakeup.close()
+
+
+def publish(services, server, job=None):
+    now = services.clock.now()
+    view = View(now, services.clock.wall(), snapshots.host(), server, snapshots.cluster(), job=job and JobState(job, now))
+    services.published_state.set_view(view)
+
+
+def ask(services, path):
+    handler = RequestHandler(ApiOptions.of(RestSection()), services)
+    return handler.answer(routes.parse_request("GET", path), Requester("127.0.0.1"))
+
+
+def status(resume):
+    with pytest.raises(StopIteration) as end:
+        resume()
+    return end.value.value.status
+
+
+def test_it_passes_with_the_first_view_of_a_primary(services):
+    publish(services, snapshots.standby(), Promote())
+    steps, resumed = ask(services, "/primary"), []
+    for count, (server, job) in enumerate(((snapshots.standby(), Promote()), (snapshots.primary(), None))):
+        next(steps).begin(lambda: resumed.append(True))
+        assert len(resumed) == count
+        publish(services, server, job)
+        assert len(resumed) == count + 1
+    assert status(steps.__next__) == 200
+
+
+def test_a_view_just_before_the_wait_is_not_missed(services):
+    publish(services, snapshots.standby(), Promote())
+    steps, resumed = ask(services, "/primary"), []
+    wait = next(steps)
+    publish(services, snapshots.primary())
+    wait.begin(lambda: resumed.append(True))
+    assert resumed and status(steps.__next__) == 200
+
+
+def test_it_fails_if_the_promotion_takes_longer(services):
+    publish(services, snapshots.standby(), Promote())
+    steps = ask(services, "/primary")
+    next(steps)
+    assert status(lambda: steps.throw(TimeoutError())) == 503
+
+
+@pytest.mark.parametrize(("path", "job"), [("/standby-leader", Promote()), ("/primary", Stop()), ("/primary", None)])
+def test_nothing_else_waits(services, path, job):
+    publish(services, snapshots.standby(), job)
+    assert status(ask(services, path).__next__) == 503
