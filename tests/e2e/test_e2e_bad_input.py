@@ -53,9 +53,9 @@ def test_a_wrong_configuration_ends_the_agent_with_every_fault_named(build: Buil
 
 @pytest.mark.slow
 @pytest.mark.expiry
-def test_a_name_that_postgresql_cuts(build: Build) -> None:
+def test_a_name_that_postgresql_changes(build: Build) -> None:
     """Refused for a new member. One that is there follows and takes over, and is told why it cannot be synchronous."""
-    cluster, name = build(nodes=2), "n" * 70
+    cluster, name = build(nodes=2), "münchen"
 
     def rename(node: str, to: str) -> None:
         edit(cluster.plan, node, lambda document: document.update(name=to))
@@ -76,7 +76,7 @@ def test_a_name_that_postgresql_cuts(build: Build) -> None:
         assert cluster.pgctl("edit-config", "--force", "-s", f"synchronous_mode={mode}").returncode == 0
 
     synchronous("on")
-    cluster.wait("the name is blamed", lambda: "its name has 70 bytes" in cluster.pgctl("list", "--check").stderr)
+    cluster.wait("the name is blamed", lambda: "its name has letters" in cluster.pgctl("list", "--check").stderr)
     synchronous("off")
     moved = cluster.pgctl("switchover", "--force", "--candidate", name, timeout=120)
     assert moved.returncode == 0 and cluster.leader() == name, moved.stderr

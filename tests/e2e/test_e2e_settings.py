@@ -75,6 +75,7 @@ def test_servers_run_without_the_parameters_that_they_cannot_take(build: Build) 
 
 
 @pytest.mark.slow
+@pytest.mark.expiry
 def test_the_newest_settings_win_when_the_store_has_lost_them(build: Build) -> None:
     """Who leads first was away when they were changed last."""
     pair = build(nodes=2).start()
