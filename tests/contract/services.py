@@ -4,6 +4,7 @@ import base64
 import contextlib
 import fcntl
 import functools
+import getpass
 import json
 import os
 import shutil
@@ -56,18 +57,22 @@ def newer_etcd_program() -> str:
 def free_ports(count: int) -> list[int]:
     """Ports that no other process of the tests gets from here, also while their server is not started yet or is down."""
     found: list[int] = []
+    reservations = _reservations()
     while len(found) < count:
         (port,) = host.free_ports(1)
         with contextlib.suppress(BlockingIOError, PermissionError):  # another process has it
-            fcntl.lockf(_reservations(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+            fcntl.lockf(reservations, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
             found.append(port)
     return found
 
 
 @functools.cache
 def _reservations() -> int:
-    """An empty file whose locked bytes are ports; the locks end with the process. Not in TMPDIR: each run has its own."""
-    return os.open(f"/tmp/pgctl-test-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    """An empty file whose locked bytes are ports; the locks end with the process. Not in TMPDIR: each run has its own.
+
+    It goes by the user's name, for in a user namespace everybody has the id 0.
+    """
+    return os.open(f"/tmp/pgctl-test-ports-{getpass.getuser()}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
 
 
 def wait_for(happened: Callable[[], object], *, what: str, within: float = PATIENCE) -> None:

@@ -19,7 +19,7 @@ from psycopg2.extensions import connection as Connection
 
 from pgctl.cli.demo import files, host
 from pgctl.cli.demo import plan as plans
-from pgctl.cli.demo.plan import KINDS, Plan
+from pgctl.cli.demo.plan import KINDS, Node, Plan
 from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
@@ -31,6 +31,7 @@ from pgctl.model.cluster import Cluster as State
 from pgctl.model.member import Member
 from pgctl.units import Instant, Seconds
 from tests import process
+from tests.contract import services
 from tests.process import Process
 from tests.signals import send
 
@@ -64,7 +65,7 @@ class Cluster:
         bin_dir: str = "",
     ) -> None:
         self.clock = SystemClock()
-        self.plan: Plan = replace(plans.new(directory, nodes, dcs), dcs_settings={"failsafe_mode": False, **settings})
+        self.plan = replace(_reserved(plans.new(directory, nodes, dcs)), dcs_settings={"failsafe_mode": False, **settings})
         if bin_dir:
             self.plan = replace(self.plan, bin_dir=bin_dir)
         if beside is not None:
@@ -357,6 +358,13 @@ class Cluster:
     def last_words(self, lines: int = 12) -> str:
         """The end of each agent's log, for a failed test's report."""
         return "\n".join(f"--- {name}\n" + "\n".join(self.log(name).splitlines()[-lines:]) for name in self.agents)
+
+
+def _reserved(plan: Plan) -> Plan:
+    """The plan with ports that no other test gets, also while a server here is down."""
+    nodes = tuple(Node(node.name, *services.free_ports(2)) for node in plan.nodes)
+    server = plan.server and replace(plan.server, ports=tuple(services.free_ports(len(plan.server.ports))))
+    return replace(plan, nodes=nodes, server=server)
 
 
 def fences(directory: str) -> tuple[Process, ...]:

@@ -8,9 +8,9 @@ from pathlib import Path
 import psycopg2
 from psycopg2.extensions import connection as Connection
 
-from pgctl.cli.demo import host
 from pgctl.cli.demo import plan as plans
 from tests.balancer import HAPROXY, PGBOUNCER, on_loopback
+from tests.contract.services import free_ports
 from tests.e2e.cluster import Cluster
 
 CONFIGURATION = """
@@ -30,7 +30,8 @@ pool_mode = transaction
 @contextmanager
 def balancer(cluster: Cluster, directory: Path) -> Iterator[int]:
     """HAProxy on the loopback; its port for writing, before that for reading."""
-    port = next(port for port in host.free_ports(50) if host.port_free(port + 1))
+    ports = free_ports(8)
+    port = next(port for port in ports if port + 1 in ports)
     printed = cluster.pgctl("haproxy", "--port", str(port))
     assert printed.returncode == 0, printed.stderr
     file = directory / "haproxy.cfg"
@@ -73,7 +74,7 @@ class Pooler:
 @contextmanager
 def pooler(cluster: Cluster, directory: Path) -> Iterator[Pooler]:
     """One that the cluster's settings name, before an HAProxy."""
-    port, user, users = host.free_ports(1)[0], plans.SUPERUSER, directory / "users"
+    port, user, users = free_ports(1)[0], plans.SUPERUSER, directory / "users"
     users.write_text(f'"{user}" "{cluster.plan.passwords["superuser"]}"\n')
     file = directory / "pgbouncer.ini"
     with balancer(cluster, directory) as behind, (directory / "pgbouncer.log").open("w") as log:

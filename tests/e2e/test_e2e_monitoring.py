@@ -11,8 +11,7 @@ import pytest
 import urllib3
 import yaml
 
-from pgctl.cli.demo import host
-from tests.contract.services import find
+from tests.contract.services import find, free_ports
 from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
@@ -43,7 +42,7 @@ class Prometheus:
 @contextmanager
 def prometheus(cluster: Cluster, directory: Path) -> Iterator[Prometheus]:
     """One that reads every member each second, and has our alerts."""
-    (port,) = host.free_ports(1)
+    (port,) = free_ports(1)
     targets = [f"127.0.0.1:{node.rest_port}" for node in cluster.plan.nodes]
     job = {"job_name": "pgctl", "static_configs": [{"targets": targets}]}
     document = {

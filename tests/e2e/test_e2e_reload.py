@@ -13,18 +13,13 @@ from pathlib import Path
 import pytest
 
 from tests.contract.certificates import Authority
+from tests.contract.services import free_ports
 from tests.e2e.cluster import Cluster
 from tests.e2e.editing import edit, section
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def _certificate(port: int) -> str:
@@ -73,7 +68,7 @@ def test_a_reload_says_what_is_in_force_and_stops_nothing(build: Callable[..., C
     assert _certificate(node.port) == Path(new[0]).read_text()
     shutil.copy(new[1], key)
 
-    port = _free_port()
+    (port,) = free_ports(1)
     address = {"listen": f"127.0.0.1:{port}", "connect_address": f"127.0.0.1:{port}"}
     edit(pair.plan, leader, lambda document: section(document, "postgresql").update(address))
     done = pair.pgctl("reload", leader, "--force")

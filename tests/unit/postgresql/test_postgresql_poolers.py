@@ -17,6 +17,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.server import poolers
 from pgctl.units import Seconds
 from tests.balancer import PGBOUNCER, needs_pgbouncer
+from tests.contract.services import free_ports
 from tests.unit.agent.fakes import eventually
 
 pytestmark = [needs_pgbouncer, pytest.mark.skipif(os.geteuid() == 0, reason="PgBouncer refuses to run as root")]
@@ -32,7 +33,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 @contextmanager
 def pgbouncer(directory: Path, more: str = "") -> Iterator[int]:
-    port = host.free_ports(1)[0]
+    (port,) = free_ports(1)
     (directory / "users").write_text('"boss" "secret"\n"app" "secret"\n')
     (directory / "ini").write_text(
         f"[databases]\na-b = host=127.0.0.1 port=1\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n"
