@@ -6,7 +6,7 @@ its own file.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from signal import Signals
@@ -96,7 +96,9 @@ def _kube_options(server: Server, port: int) -> Mapping[str, object]:
 
 def _kube_namespace(server: Server, name: str) -> Mapping[str, object]:
     assert isinstance(server, KubeApi)
-    return {"namespace": server.namespace(name) if server.healthy() else name}
+    with suppress(OSError):  # a test has killed the server
+        server.namespace(name)
+    return {"namespace": name}
 
 
 def _pod(server: Server, options: Mapping[str, object], scope: str, member: str) -> None:

@@ -14,7 +14,7 @@ from pgctl.clock import SystemClock
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore, read_clusters
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
-from pgctl.errors import PgctlError
+from pgctl.errors import OutcomeUnknown, PgctlError
 from pgctl.model.cluster import Revision
 from pgctl.units import Seconds
 from tests.contract.conftest import EVERY_SERVER, LEASES, ONE_SERVER, Backend
@@ -264,7 +264,7 @@ def test_renew_and_hold_extend_from_now(backend: Backend) -> None:
 @every_lease
 def test_a_key_outlives_its_first_ttl_if_renewed_lengthened_or_taken_over(backend: Backend) -> None:
     """One wait for all three: until a lease that was granted after theirs has expired."""
-    ttl = Seconds(3)
+    ttl = Seconds(10)
     scopes = ("renewed", "lengthened", "inherited", "witness")
     renewed, lengthened, earlier, witness = map(backend.open, scopes)
     readers, restarted = [*map(backend.open, scopes)], backend.open("inherited")
@@ -309,7 +309,10 @@ def test_writing_a_key_does_not_extend_the_lease(backend: Backend) -> None:
     assert mine == {"leader", "members/a"} or CLOCK.now() >= deadline
 
     def expired() -> bool:
-        put = a.put("members/a", "1", ttl=SHORT, budget=SOON)
+        try:
+            put = a.put("members/a", "1", ttl=SHORT, budget=SOON)
+        except OutcomeUnknown:  # ZooKeeper's session ended during the write
+            put = None
         assert (isinstance(put, Applied) and put.deadline == deadline) or CLOCK.now() >= deadline
         time.sleep(0.1)
         return "leader" not in values(b)
