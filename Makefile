@@ -38,8 +38,8 @@ PARTS =
 help:
 	@echo 'make demo       a cluster to try things on, until Ctrl-C (NODES=3, DCS=sqlite|etcd3|consul, FRESH=1, DETACH=1)'
 	@echo 'make demo-stop  stop a demo that was left running'
-	@echo 'make check      linters, types, layers and unit tests: 2 minutes'
-	@echo 'make test       also the simulator, and a real cluster on one DCS: 6 minutes (ALL=1: what CI runs; PYTEST_ARGS="-k word")'
+	@echo 'make check      linters, types, layers and unit tests'
+	@echo 'make test       also the simulator, and a real cluster on one DCS (ALL=1: what CI runs; PYTEST_ARGS="-k word")'
 	@echo 'make release-check  what CI has no time for: slow tests, the package, three hosts, chaos (as root; PARTS="deb hosts")'
 	@echo 'make docs       write the generated pages of docs/ again'
 	@echo 'make simulate   seeded histories with faults (SEEDS=1000, START=0, MODE="pause ...", JOBS=1)'
