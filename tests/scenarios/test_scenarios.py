@@ -124,3 +124,15 @@ def test_every_rule_has_a_scenario() -> None:
     text = "\n".join(path.read_text() for path in play.FILES)
     missing = [row.id for table in TABLES.values() for row in table if f"=> {row.id}  " not in text]
     assert missing == []
+
+
+def test_a_job_carries_the_number_of_the_request_that_it_fulfils() -> None:
+    fulfilled = {
+        (type(view.order).__name__, type(effect.job).__name__)
+        for view, decision in play.every()
+        for effect in decision.effects
+        if isinstance(effect, e.StartJob) and effect.job.order
+    }
+    restarts = {("RestartOrder", "Restart"), ("RestartOrder", "Rewind")}
+    assert fulfilled >= {*restarts, ("ReinitOrder", "Rebuild"), ("RecoverOrder", "Recover")}
+    assert {pair for pair in fulfilled if pair[0] == "RestartOrder"} == restarts

@@ -10,7 +10,6 @@ from types import SimpleNamespace
 from typing import Any
 
 from pgctl.agent import leadership
-from pgctl.agent.commands import results
 from pgctl.agent.loop import Backoff
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
@@ -197,7 +196,7 @@ class Agent:
         self._heartbeat.cycle_ended()
         running = self.jobs.running
         self.interest = awaited_changes(view, decision, self.store.revision, running.job if running else None)
-        if self.order is not None and results.taken_up(self.order, self.jobs.look()):
+        if self.order is not None and (job := self.jobs.look()) is not None and job.job.order == self.order.id:
             self.order = None
         if self.driver.quitting:
             self.node.world.tell(f"{self.node.name}: quits: {self.driver.quitting}")

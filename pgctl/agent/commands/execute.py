@@ -269,8 +269,8 @@ class CommandExecutor:
             return Reply(503, why)
         if not force and (busy := self._busy(view)):
             return Reply(503, busy)
-        order, since = ReinitOrder(self._next_id, force, from_leader, command.requested_by), self._clock.now()
-        return self._await_job(command, order, lambda job, _: results.rebuilding(job, since))
+        order = ReinitOrder(self._next_id, force, from_leader, command.requested_by)
+        return self._await_job(command, order, results.rebuilding)
 
     def recover(self, command: Command, view: View) -> Reply | None:
         to = str(command.body["to"])
@@ -288,12 +288,14 @@ class CommandExecutor:
             return f"{job.job.name} already in progress"
         return "another order already in progress" if self.current_order is not None else ""
 
-    def _await_job(
-        self, command: Command, order: Order, find: Callable[[JobState | None, int], Reply | None]
-    ) -> Reply | None:
-        """Gives the order to the next cycle. The answer comes from its job, or says that no job started."""
+    def _await_job(self, command: Command, order: Order, reply: Callable[[JobState], Reply | None]) -> Reply | None:
+        """Gives the order to the next cycle. The answer comes from its own job, or says that no job started."""
+
+        def find(view: View) -> Reply | None:
+            return reply(view.job) if view.job is not None and view.job.job.order == order.id else self._given_up(order.id)
+
         self._give_order(order, command.deadline)
-        self._pending.append(PendingReply(command, lambda view: find(view.job, order.id) or self._given_up(order.id)))
+        self._pending.append(PendingReply(command, find))
         return None
 
     def _give_order(self, order: Order, until: Instant) -> None:
@@ -352,5 +354,6 @@ class CommandExecutor:
             elif self._clock.now() < pending.command.deadline:
                 kept.append(pending)
         self._pending = kept
-        if self.current_order is not None and (results.taken_up(self.current_order, job) or self._refusal or self._late()):
+        begun = job is not None and self.current_order is not None and job.job.order == self.current_order.id
+        if begun or self._refusal or self._late():
             self.current_order = None

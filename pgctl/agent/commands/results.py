@@ -1,8 +1,7 @@
 """The answers to clients that wait for the result of a command. Pure."""
 
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha.types.jobs import Clone, Rebuild, Recover, Restart, Rewind
-from pgctl.ha.types.view import JobState, Order, RecoverOrder, RestartOrder, View
+from pgctl.ha.types.view import JobState, View
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role
 from pgctl.units import Instant
@@ -30,9 +29,9 @@ def result(view: View, closed: str, request: FailoverRequest, former: str | None
     return Reply(200, f'{past.capitalize()} over to "{leader}" instead of "{request.candidate}"')
 
 
-def restarted(job: JobState | None, number: int) -> Reply | None:
-    """The answer to an order to restart, once its job has ended."""
-    if job is None or not job.ended or not isinstance(job.job, Restart | Rewind) or job.job.order != number:
+def restarted(job: JobState) -> Reply | None:
+    """The answer to a request to restart, once its job has ended."""
+    if not job.ended:
         return None
     if job.ok:
         return Reply(200, "restarted successfully")
@@ -51,27 +50,13 @@ def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
     return Reply(202, f"in force, but for {'; '.join(sentences)}" if sentences else "in force")
 
 
-def rebuilding(job: JobState | None, since: Instant) -> Reply | None:
-    """The answer to an order to reinitialize, once its job has begun."""
-    begun = job is not None and isinstance(job.job, Rebuild | Clone) and job.started >= since
-    return Reply(200, "reinitialize started") if begun else None
+def rebuilding(_job: JobState) -> Reply:
+    """The answer to a request to reinitialize, once its job has begun."""
+    return Reply(200, "reinitialize started")
 
 
-def recovering(job: JobState | None, number: int) -> Reply | None:
-    """The answer to an order to recover, once the archive has been checked."""
-    if job is None or not isinstance(job.job, Recover) or job.job.order != number:
-        return None
+def recovering(job: JobState) -> Reply | None:
+    """The answer to a request to recover, once the archive has been checked."""
     if job.ended and not job.ok:
         return Reply(503, f"recovery failed: {job.message}")
     return Reply(200, "recovery started") if job.state is not None else None
-
-
-def taken_up(order: Order, job: JobState | None) -> bool:
-    """Whether the job for this order has started, so that no later cycle must start it again."""
-    if job is None:
-        return False
-    if isinstance(order, RestartOrder):
-        return isinstance(job.job, Restart | Rewind) and job.job.order == order.id
-    if isinstance(order, RecoverOrder):
-        return isinstance(job.job, Recover) and job.job.order == order.id
-    return isinstance(job.job, Rebuild | Clone) and not job.ended

@@ -13,7 +13,7 @@ from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import ReinitOrder, View
 
 
 def copy_slots(view: View) -> Plan:
@@ -30,9 +30,8 @@ def clone(view: View) -> Plan:
 
 
 def rewind(view: View) -> Plan:
-    """Also fulfils an order to restart, as the server runs afterwards."""
-    origin, order = upstreams.rewind_source(view), view.order.id if isinstance(view.order, RestartOrder) else 0
-    job = Rewind(source=origin, conf=upstreams.standby_conf(view), order=order)
+    origin = upstreams.rewind_source(view)
+    job = Rewind(source=origin, conf=upstreams.standby_conf(view))
     return lead_actions.start(view, job, f"with {origin.name}" if origin else "")
 
 

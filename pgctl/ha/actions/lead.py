@@ -194,7 +194,7 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     conf = upstreams.primary_conf(view) if primary else upstreams.standby_conf(view)
     timeout = order.timeout or view.settings.primary_start_timeout or 300
     stop = (view.settings.primary_stop_timeout if primary else 0) or timeout
-    job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, at_once=at_once, order=order.id)
+    job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, at_once=at_once)
     return start(view, job, keep_fence=primary)
 
 

@@ -25,7 +25,6 @@ def recover(view: View) -> Plan:
         timeline=timeline,
         leader=leader,
         conf=_conf(view),
-        order=order.id,
     )
     return replace(_claimed(view, job), reason=f"to {order.to.isoformat()}")
 
@@ -36,7 +35,7 @@ def recover_beside(view: View) -> Plan:
     assert isinstance(order, RecoverOrder)
     job = Recover(to=order.to, line=backups.present_line(view.stored), timeline=timeline_claim.free_timeline(view),
                   leader=upstreams.upstream_of(view, own, slot=False) if own else None,
-                  conf=upstreams.primary_conf(view), order=order.id, beside=True)  # fmt: skip
+                  conf=upstreams.primary_conf(view), beside=True)  # fmt: skip
     claim = timeline_claim.claim(view, job.timeline)
     return upkeep.add(upkeep.leading(view), *claim, StartJob(job), reason=f"to {order.to.isoformat()}")
 

@@ -23,6 +23,8 @@ class Job:
     """
 
     rule: str = ""
+    order: int = 0
+    """The number of the operator's request that it fulfils, if any."""
     name: ClassVar[str]
     event: ClassVar[str]
     state: ClassVar[State | None]
@@ -71,8 +73,6 @@ class Rewind(Job, name="rewind", event="rewind", state=State.STOPPED):
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
-    order: int = 0
-    """The number of the ordered restart, if there is one."""
 
 
 class Recover(Job, name="recover", event="recover"):
@@ -90,7 +90,6 @@ class Recover(Job, name="recover", event="recover"):
     """For the leader of a cluster of one: the server goes on until the data is complete, and starts on it as a primary."""
     leader: Upstream | None = None
     conf: ServerConfig = ServerConfig()
-    order: int = 0
 
 
 class RecoverBackup(Job, name="recover", event="recover"):
@@ -123,7 +122,6 @@ class Restart(Job, name="restart", event="restart", state=State.RESTARTING):
     """The part of it for the stop. After that the server is stopped immediately, and killed."""
     at_once: bool = False
     """It serves no clients: if it runs at all, it is stopped immediately."""
-    order: int = 0
 
     @property
     def primary(self) -> bool:

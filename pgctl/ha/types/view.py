@@ -7,10 +7,10 @@ decision.
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
-from pgctl.ha.types.jobs import Job
+from pgctl.ha.types.jobs import Clone, Job, Rebuild, Recover, Restart, Rewind
 from pgctl.ha.types.memory import Memory
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LostWal
@@ -73,6 +73,7 @@ class RestartOrder:
     id: int
     timeout: float | None = None
     by: str = ""
+    fulfilled_by: ClassVar = (Restart, Rewind)
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +82,7 @@ class ReinitOrder:
     force: bool = False
     from_leader: bool = False
     by: str = ""
+    fulfilled_by: ClassVar = (Rebuild, Clone)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +92,7 @@ class RecoverOrder:
     id: int
     to: datetime
     by: str = ""
+    fulfilled_by: ClassVar = (Recover,)
 
 
 class ConfigOrder(NamedTuple):

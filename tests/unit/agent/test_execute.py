@@ -16,7 +16,7 @@ from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.errors import ConfigError, ServerError
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseOrder
-from pgctl.ha.types.jobs import Clone, Rebuild, Recover, Restart, Rewind, Stop
+from pgctl.ha.types.jobs import Clone, Rebuild, Recover, Restart, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Host, JobState, RecoverOrder, ReinitOrder, RestartOrder, View
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
@@ -567,16 +567,7 @@ def test_a_restart_is_passed_on_until_its_job_began_and_answered_when_it_ended(c
 )
 def test_a_restart_that_failed_says_why(message: str, text: str) -> None:
     job = done(Restart(order=3), ok=False, message=message)
-    assert results.restarted(job, 3) == Reply(503, text)
-    assert results.restarted(job, 4) is None
-
-
-def test_a_rewind_that_a_restart_took_is_its_answer() -> None:
-    """Data that had diverged had to be rewound before the server could start."""
-    job = done(Rewind(order=3))
-    assert results.restarted(job, 3) == Reply(200, "restarted successfully")
-    assert results.taken_up(RestartOrder(3), done(Rewind(order=3), ended=False))
-    assert not results.taken_up(RestartOrder(3), done(Rewind(), ended=False))
+    assert results.restarted(job) == Reply(503, text)
 
 
 def test_one_order_at_a_time(client: CommandClient) -> None:
@@ -608,12 +599,14 @@ def test_conditions_of_an_immediate_restart(client: CommandClient) -> None:
     assert client.executor.current_order is None
 
 
-def test_a_reinitialize_is_answered_once_it_began(client: CommandClient) -> None:
+def test_a_reinitialize_is_answered_by_its_own_job_and_not_by_the_one_that_it_cancels(client: CommandClient) -> None:
     assert client.order("POST", "/reinitialize", {"force": True, "from_leader": False}) is None
-    assert isinstance(client.executor.current_order, ReinitOrder)
-    old = done(Clone(), ended=False, started=999)
-    assert client.finish_cycle(view(job=old), done(Stop(), ended=False)) is None
-    begun = done(Rebuild(), ended=False)
+    order = client.executor.current_order
+    assert isinstance(order, ReinitOrder)
+    automatic = done(Rebuild(), ended=False)
+    assert client.finish_cycle(view(job=automatic), automatic) is None
+    assert client.executor.current_order is order
+    begun = done(Rebuild(order=order.id), ended=False)
     assert client.finish_cycle(view(job=begun), begun) == Reply(200, "reinitialize started")
     assert client.executor.current_order is None
 
