@@ -44,6 +44,12 @@ DYNAMIC: dict[str, object] = {
 }
 
 
+def archiving_to(directory: Path) -> str:
+    """An archive_command that survives a killed server: it leaves no partial file, and accepts a file that is there."""
+    file = f"{directory}/%f"
+    return f"cmp -s %p {file} || (test ! -f {file} && cp %p {directory}/.%f.$$ && mv {directory}/.%f.$$ {file})"
+
+
 def soon(seconds: float = PATIENCE) -> Instant:
     return Instant(CLOCK.now() + seconds)
 

@@ -25,7 +25,7 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import server_log
 from pgctl.postgresql.wal import reserved_timelines
 from pgctl.units import Seconds
-from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon, stop_fast
+from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, archiving_to, member, soon, stop_fast
 from tests.contract.services import PATIENCE, wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
@@ -281,7 +281,7 @@ def test_a_timeline_that_is_passed_over_is_archived_where_it_is_missing(
 ) -> None:
     """Who follows by the archive alone must find every number; a real file that is there must not meet ours."""
     alpha, beta = pair
-    settings = {"archive_mode": "on", "archive_command": f"test ! -f {tmp_path}/%f && cp %p {tmp_path}/%f"}
+    settings = {"archive_mode": "on", "archive_command": archiving_to(tmp_path)}
     dynamic = {
         **beta.standby_conf(alpha).postgresql,
         "parameters": settings,

@@ -10,7 +10,7 @@ from pgctl.model.server import Phase
 from pgctl.model.server_config import KnownTimelines, StopMode
 from pgctl.model.timeline import Parting, TimelineHistory
 from pgctl.units import Seconds
-from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon, stop_fast
+from tests.contract.pg_fixtures import CLOCK, DYNAMIC, archiving_to, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -25,7 +25,7 @@ def pair(tmp_path, pg_bindir):
 
 def with_archive(conf, archive):
     """Its restore_command stands in the settings, or in the operator's own file, which counts as well."""
-    settings = {"archive_mode": "on", "archive_command": f"test ! -f {archive}/%f && cp %p {archive}/%f"}
+    settings = {"archive_mode": "on", "archive_command": archiving_to(archive)}
     dynamic = {**DYNAMIC, "parameters": {**DYNAMIC["parameters"], **settings}}
     return replace(conf, postgresql={**dynamic, "recovery_conf": {"restore_command": f"cp {archive}/%f %p"}})
 

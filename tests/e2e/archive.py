@@ -6,6 +6,8 @@ import subprocess
 import time
 from pathlib import Path
 
+from tests.contract.pg_fixtures import archiving_to
+
 
 def settings(directory):
     """Cluster-wide settings for a plain archive below `directory`."""
@@ -19,7 +21,7 @@ def settings(directory):
             "recovery_conf": {"restore_command": f"cp {wal}/%f %p"},
             "parameters": {
                 "archive_mode": "on",
-                "archive_command": f"test ! -f {wal}/%f && cp %p {wal}/%f",
+                "archive_command": archiving_to(wal),
                 "max_connections": 50,
                 "shared_buffers": "16MB",
                 "wal_keep_size": "64MB",

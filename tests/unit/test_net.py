@@ -1,6 +1,7 @@
 """net: what a caller learns when the other side refuses, is silent, drips, breaks off or answers."""
 
 import contextlib
+import re
 import select
 import socket
 import ssl
@@ -23,7 +24,7 @@ Handler = Callable[[socket.socket], None]
 
 @contextlib.contextmanager
 def listening(handler: Handler) -> Iterator[str]:
-    """A server on a free port that gives each connection, its request read, to `handler`; yields host:port."""
+    """A server on a free port that gives each connection to `handler`; yields host:port."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:
@@ -42,9 +43,21 @@ def listening(handler: Handler) -> Iterator[str]:
         thread.join(PATIENCE)
 
 
+def read_request(connection: socket.socket) -> bytes:
+    """A whole request, whose body may come in a packet of its own; empty if the client has left."""
+    found = b""
+    while piece := connection.recv(65536):
+        found += piece
+        head, end, body = found.partition(b"\r\n\r\n")
+        length = re.search(rb"(?i)content-length: (\d+)", head)
+        if end and len(body) >= (int(length[1]) if length else 0):
+            break
+    return found
+
+
 def answering(text: bytes) -> Handler:
     def handler(connection: socket.socket) -> None:
-        connection.recv(65536)
+        read_request(connection)
         connection.sendall(text)
 
     return handler
@@ -62,7 +75,7 @@ def dripping(begin: bytes, drop: bytes, end: bytes) -> Handler:
     """Sends `drop` again and again. A client that has not left after PATIENCE gets a complete answer."""
 
     def handler(connection: socket.socket) -> None:
-        connection.recv(65536)
+        read_request(connection)
         connection.sendall(begin)
         for _ in range(int(PATIENCE / 0.02)):
             if select.select([connection], [], [], 0.02)[0]:
@@ -143,7 +156,7 @@ def test_a_name_server_that_is_slow_ends_at_the_timeout_and_nothing_is_sent_late
         return look_up(host, *rest, **more)
 
     def hear(connection: socket.socket) -> None:
-        heard.append(connection.recv(65536))
+        heard.append(read_request(connection))
 
     with listening(hear) as place:
         monkeypatch.setattr(socket, "getaddrinfo", slowly)
@@ -166,7 +179,7 @@ def chunk(text: bytes) -> bytes:
 
 def test_a_stream_yields_lines_as_they_come_and_ends_in_time() -> None:
     def slowly(connection: socket.socket) -> None:
-        connection.recv(65536)
+        read_request(connection)
         connection.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + chunk(b'{"a":1}\n{"b"'))
         first_read.wait(PATIENCE)
         connection.sendall(chunk(b":2}\n"))
@@ -195,7 +208,7 @@ def test_a_stream_ended_by_the_other_side_is_no_reply() -> None:
 
 def hang(connection: socket.socket) -> None:
     """After the first line."""
-    connection.recv(65536)
+    read_request(connection)
     connection.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + chunk(b"one\n"))
     connection.recv(1)
 
@@ -226,7 +239,7 @@ def test_a_stream_that_is_read_from_keeps_its_file_until_the_reader_lets_go() ->
 
 def test_closing_a_stream_that_has_ended_cuts_no_other_request() -> None:
     def close_before_answering(connection: socket.socket) -> None:
-        while connection.recv(65536):
+        while read_request(connection):
             for stream in ended:
                 stream.close()
             connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n")
@@ -252,7 +265,7 @@ def test_connections_are_kept_and_a_dropped_one_is_replaced() -> None:
 
     def twice(connection: socket.socket) -> None:
         for _ in range(2):
-            connection.recv(65536)
+            read_request(connection)
             connection.sendall(OK)
         connection.close()
         dropped.release()
@@ -267,7 +280,7 @@ def test_connections_are_kept_and_a_dropped_one_is_replaced() -> None:
 
 def test_a_kept_connection_has_the_time_of_its_new_request() -> None:
     def note(connection: socket.socket) -> None:
-        while connection.recv(65536):
+        while read_request(connection):
             wires.extend(exchange.wire for exchange in http._under_way)
             connection.sendall(OK)
 
@@ -292,7 +305,7 @@ def test_every_way_to_end_an_answer_is_understood_and_only_a_whole_one_keeps_its
     used: list[int] = []
 
     def answer(connection: socket.socket) -> None:
-        while answers and connection.recv(65536):
+        while answers and read_request(connection):
             used.append(connection.fileno())
             text = answers.pop(0)
             connection.sendall(text)
@@ -311,7 +324,7 @@ def test_what_is_sent() -> None:
     sent: list[bytes] = []
 
     def note(connection: socket.socket) -> None:
-        sent.append(connection.recv(65536))
+        sent.append(read_request(connection))
         connection.sendall(b"HTTP/1.1 200 OK\r\nSet-Cookie: a\r\nSet-Cookie: b\r\nEmpty:\r\nContent-Length: 0\r\n\r\n")
 
     with listening(note) as place:
@@ -343,7 +356,7 @@ def test_a_header_cannot_bring_others_with_it() -> None:
 
 def test_a_head_without_end_is_no_reply() -> None:
     def endless(connection: socket.socket) -> None:
-        connection.recv(65536)
+        read_request(connection)
         connection.sendall(b"HTTP/1.1 200 OK\r\n")
         while True:
             connection.sendall(b"a: " + b"b" * 60000 + b"\r\n")
@@ -388,7 +401,7 @@ def over_tls(certificate: Path) -> Handler:
 
     def handler(connection: socket.socket) -> None:
         with context.wrap_socket(connection, server_side=True) as secure:
-            secure.recv(65536)
+            read_request(secure)
             secure.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
     return handler
@@ -444,7 +457,7 @@ def test_unusable_tls_files_are_the_operators_to_mend(tmp_path: Path) -> None:
 
 def test_aborting_ends_what_is_under_way_in_another_thread() -> None:
     def abort(connection: socket.socket) -> None:
-        connection.recv(65536)
+        read_request(connection)
         http.abort()
         if not select.select([connection], [], [], PATIENCE)[0]:
             connection.sendall(OK)
