@@ -17,7 +17,6 @@ from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied, Rejected, Store
 from pgctl.errors import OutcomeUnknown, PgctlError, StoreUnreachable
-from pgctl.model.cluster import Revision
 from pgctl.units import Seconds
 from tests.contract import services
 from tests.contract.certificates import Authority
@@ -194,7 +193,8 @@ def test_one_dead_node_of_three_costs_nobody_anything(three: Sequence[Etcd], ope
     store, watcher = opened(three), opened(three)
     assert isinstance(settled(lambda: store.hold("a", ttl=TTL, budget=SOON)), Applied)
     heard: list[frozenset[str]] = []
-    watching = threading.Thread(target=lambda: watcher.watch(Revision(0), heard.append, budget=FOREVER), daemon=True)
+    since = store.snapshot(budget=SOON).revision
+    watching = threading.Thread(target=lambda: watcher.watch(since, heard.append, budget=FOREVER), daemon=True)
     watching.start()
     for node in three:
         node.kill()
