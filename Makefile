@@ -65,7 +65,7 @@ IS_ROOT = $(filter 0,$(shell id -u))
 
 # run.sh becomes another user, so the tests that need root run before it.
 test: venv
-	@$(if $(and $(ALL),$(IS_ROOT)),$(PYTEST) -m root tests/unit)
+	@$(if $(and $(ALL),$(IS_ROOT)),$(PYTEST) -m root $$(grep -rl "mark.root" tests/unit))
 	@scripts/run.sh python -m pytest -n auto --dist loadgroup $(if $(ALL),--all) $(PYTEST_ARGS)
 
 # ruff, mypy and import-linter are tests too (tests/checks).

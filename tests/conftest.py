@@ -74,8 +74,8 @@ def pytest_timeout_set_timer(settings):
 
 
 def pytest_xdist_auto_num_workers() -> int:
-    """Much of the time tests wait for servers, so two processors bear three workers."""
-    return (os.cpu_count() or 1) + 1
+    """Much of the time tests wait for servers, so two processors bear four workers."""
+    return (os.cpu_count() or 1) + 2
 
 
 ORDER = ("unit", "scenarios", "laws", "docs", "mutants", "checks", "sim", "chaos", "contract", "e2e")
@@ -85,9 +85,9 @@ ORDER = ("unit", "scenarios", "laws", "docs", "mutants", "checks", "sim", "chaos
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(config, items):
     """The quick tests come first; without `--all` or a choice of tests, those of one store are enough."""
-    wanted = [item for item in items if _is_in_tier(item, config)]
-    config.hook.pytest_deselected(items=[item for item in items if not _is_in_tier(item, config)])
-    items[:] = wanted
+    left_out = {item for item in items if not _is_in_tier(item, config)}
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [item for item in items if item not in left_out]
     items.sort(key=lambda item: ORDER.index(item.path.relative_to(TESTS).parts[0]))
     for item in items:
         group = _group(item)

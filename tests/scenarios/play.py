@@ -1,7 +1,7 @@
 """All scenarios, cut into blocks, read, and decided on. Says nothing about what should come of them."""
 
-from collections.abc import Iterator
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 from pgctl.ha import decide, update_memory
@@ -29,7 +29,7 @@ def decided(block: list[str]) -> tuple[View, Decision]:
     return view, decide.decide(view)
 
 
-def every() -> Iterator[tuple[View, Decision]]:
+@cache
+def every() -> tuple[tuple[View, Decision], ...]:
     """As `decided`, for each scenario of each file."""
-    for path in FILES:
-        yield from map(decided, blocks(path))
+    return tuple(decided(block) for path in FILES for block in blocks(path))
