@@ -128,6 +128,15 @@ class LastBackup(NamedTuple):
     fault: str = ""
 
 
+class RestoredBackup(NamedTuple):
+    """A backup that an operator restored, and that needs recovery. `target` is its recovery target, as a setting."""
+
+    target: str | None = None
+
+    def __str__(self) -> str:
+        return self.target or "the end of its WAL"
+
+
 class DiskRoom(NamedTuple):
     """Bytes of the file systems that hold the data directory and pg_wal, often the same one."""
 
@@ -219,8 +228,7 @@ class ServerState:
     """None: no archive of base backups is configured, or it was not asked yet."""
     restored_to: str = ""
     """The data is recovered to this earlier moment (ISO 8601), and no further."""
-    to_recover: str = ""
-    """The recovery target, in words, of a backup that an operator restored here."""
+    to_recover: RestoredBackup | None = None
     history: TimelineHistory | None = None
     """The history of the data's timeline; None if no file has it."""
     restorable: bool = False

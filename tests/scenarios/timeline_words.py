@@ -9,6 +9,7 @@ to-recover 'recovery_target_time = 1'          an operator restored a backup her
 from dataclasses import replace
 
 from pgctl.model import lsn as lsns
+from pgctl.model.server import RestoredBackup
 from pgctl.model.timeline import Parting, Switch, TimelineHistory
 
 
@@ -25,7 +26,8 @@ def own_history(draft, words):
 
 
 def to_recover(draft, words):
-    draft.server = replace(draft.server, to_recover=words.first())
+    target = words.first()
+    draft.server = replace(draft.server, to_recover=RestoredBackup(target if "=" in target else None))
 
 
 READERS = {"parted": parted, "own-history": own_history, "to-recover": to_recover}

@@ -14,7 +14,7 @@ from pgctl.ha.types.view import View
 
 
 def take_lead_to_recover(view: View) -> Plan:
-    return replace(lead_actions.take_leader_key(view), reason=view.server.to_recover)
+    return replace(lead_actions.take_leader_key(view), reason=str(view.server.to_recover))
 
 
 def recover(view: View) -> Plan:
@@ -34,4 +34,4 @@ def let_others_lead(view: View) -> Plan:
 
 def wait(view: View) -> Plan:
     memory = view.memory._replace(others_unready_at=backup_facts.others_unready_at(view))
-    return replace(lead_actions.wait_soon(view), memory=memory, reason=view.server.to_recover)
+    return replace(lead_actions.wait_soon(view), memory=memory, reason=str(view.server.to_recover))

@@ -21,6 +21,10 @@ def to_be_recovered(view: View) -> bool:
     return asked and not (server_facts.another_leads(view) and leader is not None and leader.state == State.RUNNING)
 
 
+def _has_target(view: View) -> bool:
+    return view.server.to_recover is not None and view.server.to_recover.target is not None
+
+
 def _show_members(view: View) -> str:
     names = ", ".join(_members_first(view)) or "a member that is still to start"
     return f"{names} may have newer data, and the recovery has no target"
@@ -43,7 +47,7 @@ def meant_to_lead(view: View) -> bool:
     request = view.stored.failover_request
     ordered = request is not None and request.candidate == view.me
     alone = not _members_first(view) and others_unready_at(view) is None and view.stored.known_identifier is not None
-    return "=" in view.server.to_recover or ordered or alone or _overdue(view) > 0
+    return _has_target(view) or ordered or alone or _overdue(view) > 0
 
 
 @fact(
@@ -53,7 +57,7 @@ def meant_to_lead(view: View) -> bool:
 def outlived(view: View) -> bool:
     """The other member has two ttl to take the lead, once `/sync` names it."""
     turn = 0 < _overdue(view) <= 2 * view.settings.ttl
-    return turn and "=" not in view.server.to_recover and candidates.voting(view) and bool(heirs.heirs_of_backup(view))
+    return turn and not _has_target(view) and candidates.voting(view) and bool(heirs.heirs_of_backup(view))
 
 
 def _overdue(view: View) -> float:
@@ -81,11 +85,11 @@ def others_unready_at(view: View) -> Instant | None:
 @fact(
     "the recovery has no target and has not begun, and other members run",
     "no other member goes before the restored data",
-    lambda view: view.server.to_recover,
+    lambda view: str(view.server.to_recover or ""),
 )
 def others_first(view: View) -> bool:
     """This member took the lead before the restore. The others may have all WAL of the data that was here then."""
-    return "=" not in view.server.to_recover and not view.server.unfinished and bool(_members_first(view))
+    return not _has_target(view) and not view.server.unfinished and bool(_members_first(view))
 
 
 def _members_first(view: View) -> list[str]:
@@ -116,4 +120,4 @@ def recovery_due(view: View) -> bool:
 )
 def recovery_hopeless(view: View) -> bool:
     """With a target an operator wants the cluster back at that moment, and corrects the settings."""
-    return "=" not in view.server.to_recover and view.memory.start_failures >= crash_recovery.MAX_STARTS
+    return not _has_target(view) and view.memory.start_failures >= crash_recovery.MAX_STARTS

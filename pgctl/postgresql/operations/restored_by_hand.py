@@ -8,6 +8,7 @@ Recovering Using a Continuous Archive Backup.
 
 from pathlib import Path
 
+from pgctl.model.server import RestoredBackup
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
@@ -17,19 +18,18 @@ from pgctl.postgresql.operations import restored
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.wal import cluster_timelines
 
-TO_THE_END = "the end of its WAL"
 _TARGETS = ("recovery_target", "recovery_target_time", "recovery_target_xid", "recovery_target_lsn", "recovery_target_name")
 
 
-def goal(instance: Instance) -> str:
-    """The recovery's target, for people; empty if no operator has configured a recovery. Raises ServerError."""
+def goal(instance: Instance) -> RestoredBackup | None:
+    """The recovery that an operator has configured here, if any. Raises ServerError."""
     data_dir = instance.data_dir
     if not (data_dir / "recovery.signal").exists() or (data_dir / "standby.signal").exists():
-        return ""
+        return None
     if recovery_target.moment(data_dir) or (files.unfinished(data_dir).exists() and not _begun(data_dir).exists()):
-        return ""  # ours, or a new cluster's
+        return None  # ours, or a new cluster's
     found = _settings(instance)
-    return next((f"{name} = '{found[name]}'" for name in _TARGETS if name in found), TO_THE_END)
+    return RestoredBackup(next((f"{name} = '{found[name]}'" for name in _TARGETS if name in found), None))
 
 
 def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:

@@ -9,7 +9,7 @@ from pgctl.ha.facts import backup
 from pgctl.ha.types.view import Host, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.server import Phase, RestoredBackup, ServerState
 from pgctl.units import Instant, Wall
 from tests.scenarios import reader, timeline_words
 
@@ -19,7 +19,7 @@ def test_the_key_of_a_leader_that_was_stopped_is_none_to_follow(state: str | Non
     """All agents were stopped, and this one is back within the old lease: its recovery is not dropped."""
     members = (Member(MemberName("a"), state=state, role="primary"),) if state else ()
     cluster = Cluster("demo", Leader(MemberName("a"), Revision(1)), members)
-    server = ServerState(Phase.DOWN, to_recover="recovery_target_time = '2030-01-01'")
+    server = ServerState(Phase.DOWN, to_recover=RestoredBackup("recovery_target_time = '2030-01-01'"))
     view = View(Instant(1), Wall(1), Host(MemberName("b"), "", "", ""), server, cluster)
     assert backup.to_be_recovered(view) is recovered
 

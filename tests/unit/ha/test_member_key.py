@@ -14,7 +14,7 @@ from pgctl.model.documents import tags
 from pgctl.model.documents.member import write_member
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName, RejectedParameter, Role, State
-from pgctl.model.server import ControlData, Phase, ServerState
+from pgctl.model.server import ControlData, Phase, RestoredBackup, ServerState
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.units import Instant, Wall
@@ -46,7 +46,7 @@ HUNG = ServerState(Phase.HUNG, control=ControlData("in production", "7", Lsn(1),
 
 def test_a_restored_backup_counts_as_no_data_until_it_is_recovered() -> None:
     """Else the other synchronous members wait for the commits that were here before."""
-    waiting = View(Instant(1), Wall(1), HOST, ServerState(Phase.DOWN, control=HUNG.control, to_recover="the end of its WAL"))
+    waiting = View(Instant(1), Wall(1), HOST, ServerState(Phase.DOWN, control=HUNG.control, to_recover=RestoredBackup()))
     recovered = replace(waiting, server=ServerState(Phase.STANDBY, control=HUNG.control))
     assert (member_key.role(waiting), member_key.role(recovered)) == (Role.UNINITIALIZED, Role.DEMOTED)
 
