@@ -44,7 +44,7 @@ def _is_alive(node: Node) -> bool:
 
 FIT: dict[str, Callable[[Node], bool]] = {
     **dict.fromkeys(("crash server", "stop server", "full disk", "hang server"), _runs),
-    **dict.fromkeys(("kill backend", "stray slots"), _is_up),
+    **dict.fromkeys(("kill backend", "stray slots", "snapshot", "restore backup"), _is_up),
     **dict.fromkeys(
         ("restart", "reinitialize", "kill agent", "restart agent", "old fence record", "freeze agent", "stick loop"),
         _is_alive,
@@ -111,6 +111,9 @@ class Injector:
             "refuse login": lambda: self._span(node.server, "refuses_login", lasts, True, False),
             "slow stop": lambda: self._span(node, "slow_stop", lasts, act.number, 0.0),
             "fail jobs": lambda: self._span(node, "fail_jobs", lasts, True, False),
+            "slow jobs": lambda: self._span(node, "slow_jobs", lasts, True, False),
+            "snapshot": lambda: self._put_back(node, act.number / 5, lasts, backup=False),
+            "restore backup": lambda: self._put_back(node, act.number / 5, lasts, backup=True),
             "lose host": lambda: self._lose_host(node, lasts),
             "power cut": lambda: self._cut_power(min(lasts, POWER_BACK)),
             "slow replay": lambda: self._span(node.server, "replay_stands_at", lasts, node.server.flushed, None),
@@ -240,6 +243,20 @@ class Injector:
         node.lose_host()
         self._world.at(lasts, node.boot)
 
+    def _put_back(self, node: Node, age: float, lasts: float, *, backup: bool) -> bool:
+        """The host is lost in `age` seconds, and returns with its disk as it is now; or with a base backup of that."""
+        if not _is_up(node):
+            return False
+        snapshot = node.server.snapshot()
+
+        def put_back() -> None:
+            self._lose_host(node, lasts)
+            node.server.put_back(snapshot)
+            node.server.restored = backup
+
+        self._world.at(age, put_back)
+        return True
+
     def _cut_power(self, lasts: float) -> None:
         """Hosts go one after another, the leader last. They boot together, and have unequally much to replay."""
         for node in self._nodes.values():
@@ -361,6 +378,7 @@ class Injector:
         for node in self._nodes.values():
             self._take_away(node)
             node.cut_from_store, node.fail_jobs, node.host_up, node.server.hung = False, False, True, False
+            node.slow_jobs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False
             node.server.replay_stands_at, node.server.recovers_for = None, 0.0
             node.stale_for = node.clock.wall_off = node.server.slow_disk = node.slow_steps = 0.0

@@ -124,8 +124,14 @@ class JobsModel:
                 yield from self._start_standby(job.conf)
             case jobs.Stop():
                 yield from self._stop(job.mode, job.timeout)
+            case jobs.RecoverBackup(timeline=timeline):
+                yield self._between(0.5, 3.0)
+                self._require(Phase.DOWN)
+                self._server.recover(timeline)
+                yield from self._start_primary(job.conf, PROMOTE_WITHIN)
             case jobs.PrepareUpgrade():
                 yield self._between(0.5, 3.0)
+                yield from self._drag_on()
                 yield from self._fail()
                 self._server.prepared = str(7_000_000_000_000_000_000 + self._world.random.randrange(10**9))
             case jobs.UpgradeData(timeline=timeline):
@@ -213,6 +219,12 @@ class JobsModel:
     def _follows(self, name: str, serving: Any) -> None:
         if not serving.published or not self._world.linked(self._node.name, name):
             raise Failed("the other server does not answer")
+
+    def _drag_on(self) -> Work:
+        while self._node.slow_jobs:
+            if self._cancelled:
+                raise Failed("called off")
+            yield LOOK
 
     def _fail(self) -> Work:
         if self._node.fail_jobs:

@@ -43,6 +43,8 @@ class Step:
 
 Story = tuple[Step, ...]
 """Acts that belong together, with quiet before and after them: so that what must come about in time can be seen."""
+OF_DISKS = ("snapshot", "restore backup")
+"""A host returns with earlier data. Only in stories: together with another fault, the last copy of a commit may be lost."""
 OF_SERVER: tuple[Story, ...] = (
     (Step("lose host", 45.0),),
     (Step("lose host", 45.0),),
@@ -70,6 +72,7 @@ OF_SERVER: tuple[Story, ...] = (
     (Step("promotion hangs", 100.0, leader=False), Step("lose host", 20.0, 5.0)),
     (Step("incomplete copies", 12.0), Step("reinitialize", after=3.0, leader=False)),
     (Step("incomplete copies", 45.0), Step("lose host", 10.0, 3.0)),
+    *((Step(kind, lasts, leader=leader),) for kind in OF_DISKS for lasts in (2.0, 45.0) for leader in (True, False)),
 )
 """What befalls servers and hosts, a leader whose lease ends under it, and settings that cannot be taken."""
 OF_PAUSE: tuple[Story, ...] = (

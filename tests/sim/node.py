@@ -82,7 +82,7 @@ class Node:
         self.peers: dict[str, Node] = {}
         self.host_up = True
         self.clock = HostClock(lambda: world.now, world.clock.wall)
-        self.cut_from_store = self.fail_jobs = self.copies_incomplete = False
+        self.cut_from_store = self.fail_jobs = self.slow_jobs = self.copies_incomplete = False
         self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.stale_for = 0.0
         self._released: set[Revision] = set()
         self._ended_early: dict[Revision, bool] = {}

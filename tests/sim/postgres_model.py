@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData, Phase, Postmaster, ServerState, Slot, WalEnd, WalSender
+from pgctl.model.server import ControlData, Phase, Postmaster, RestoredBackup, ServerState, Slot, WalEnd, WalSender
 from pgctl.model.server_config import ServerConfig, SlotPlan
 from pgctl.model.timeline import Switch, TimelineHistory
 from tests.sim import logical_model, sync_names_model
@@ -73,6 +73,8 @@ class Server:
     """Seconds that it replays WAL for when it starts next; 0: hardly any."""
     incomplete: bool = False
     """A copy, or rewound data, whose WAL is gone: it starts, and never becomes consistent."""
+    restored: bool = False
+    """A backup that an operator restored, with recovery.signal and no target."""
     replay_stands_at: int | None = None
     """Records after which it replays nothing for the present."""
     promotion_hangs: bool = False
@@ -184,7 +186,7 @@ class Server:
             )
         if self.phase is Phase.DOWN:
             return ServerState(self.phase, control=self._pg_control(), version=self.version, can_rewind=self.can_rewind,
-                               wal_end=self._wal_end(),
+                               wal_end=self._wal_end(), to_recover=RestoredBackup() if self.restored else None,
                                system_identifier=self.identifier, standby_signal=self.recovers,
                                prepared_upgrade=self.prepared, upgraded_from=self._former(),
                                upgraded_copy=self._copied())  # fmt: skip
@@ -238,7 +240,7 @@ class Server:
         """A postmaster that is not up yet; `come_up` follows."""
         self.phase = Phase.STARTING
         self.control = "in archive recovery" if standby else "in production"
-        self.streams, self.hung = False, False
+        self.streams = self.hung = self.restored = False
         self.starts += 1
         self.born = self.starts
         self.reload()
@@ -362,9 +364,26 @@ class Server:
         self.version = other.version
         self.timeline, self.switches = other.timeline, list(other.switches)
         self.control_timeline, self.checkpoint_at = other.control_timeline, other.flushed
-        self.published = self.apart = self.unopened = False
+        self.published = self.apart = self.unopened = self.restored = False
         self.phase, self.control, self.slots, self.logical = Phase.DOWN, "in archive recovery", {}, {}
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
+
+    def snapshot(self) -> "Server":
+        """What is on its disk now."""
+        found = Server(self.name)
+        found.put_back(self)
+        return found
+
+    def put_back(self, snapshot: "Server") -> None:
+        """The disk of a stopped server becomes that of the snapshot."""
+        self.copy_from(snapshot)
+        self.control, self.checkpoint_at, self.slots = snapshot.control, snapshot.checkpoint_at, dict(snapshot.slots)
+
+    def recover(self, timeline: int) -> None:
+        """The recovery of a restored backup, to the end of its own WAL; it leaves a stopped primary."""
+        self.switches = [*self.switches, (self.timeline, len(self.wal))]
+        self.timeline, self.control, self.restored = max(self.timeline + 1, timeline), "shut down", False
+        self.checkpoint()
 
     def change_over(self) -> None:
         """The copy takes the place of the data."""
@@ -374,6 +393,7 @@ class Server:
 
     def empty(self) -> None:
         self.crash()
+        self.restored = False
         self.identifier, self.wal, self.timeline, self.switches, self.phase = None, [], 1, [], Phase.EMPTY
         self.flushed, self.written_names, self.slots, self.logical, self.prepared = 0, "", {}, {}, ""
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
