@@ -9,7 +9,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pgctl.ha import decide, readings, update_memory
-from pgctl.ha.failover import failsafe, foreign_timeline
+from pgctl.ha.failover import failsafe
+from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import (
     Answer,

@@ -4,7 +4,7 @@ from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, crash_recovery, former_leader, preferred, switchover
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import divergence, remote_primary
+from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadUpstreamHistory
@@ -33,7 +33,7 @@ def peers(view: View) -> AskPeers | None:
     if server_facts.handing_over(view) and (stopped or ending):
         return switchover.members_to_ask(view)
     ordered = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_ordered(view)
-    if (where is Situation.LAME or ordered) and crash_recovery.unverified(view):
+    if (where is Situation.LAME or ordered) and own_data.unverified(view):
         return AskPeers(candidates.electorate(view))
     request = view.stored.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:

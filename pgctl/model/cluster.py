@@ -71,6 +71,16 @@ class Cluster(NamedTuple):
         return self.member(self.leader.name) if self.leader else None
 
     @property
+    def synchronous(self) -> bool:
+        """Whether `/sync` decides who may be promoted."""
+        return self.sync.active and self.settings.synchronous
+
+    @property
+    def failsafe_members(self) -> Mapping[str, str]:
+        """Name → API URL of the members that a leader in failsafe mode asks; empty while that mode is off."""
+        return (self.failsafe or {}) if self.settings.failsafe_mode else {}
+
+    @property
     def known_identifier(self) -> str | None:
         """The cluster's system identifier: the value of `initialize`, if it has ten digits or more.
 

@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from pgctl.model import sync
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Tags, nothing
-from pgctl.model.server import WalEnd
+from pgctl.model.server import WalEnd, WalSender
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +29,12 @@ class PeerStatus:
     """The end of the WAL on disk, for a server that is in recovery or about to start it."""
     tags: Tags = Tags()
     watchdog_failed: bool = False
+    withdrawn: str = ""
+    """Why it keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
+    dcs_unseen_for: float = 0.0
+    """Seconds since it last read the DCS, by its own clock; 0 if it does not say."""
+    senders: tuple[WalSender, ...] | None = None
+    """The standbys that are connected to it; None if that is not known."""
     up_to_date: bool = True
     """False: a pgctl member that has not yet seen that the leader is gone, so its positions may be older than that."""
     failsafe: bool = False
@@ -51,6 +58,9 @@ class PeerStatus:
     unserved: bool = False
     """Its host is up, and no agent listens there."""
     body: Mapping[str, object] = field(default_factory=nothing)
+
+    def senders_to(self, name: str) -> tuple[WalSender, ...]:
+        return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))
 
     @property
     def position(self) -> Lsn:

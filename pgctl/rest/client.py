@@ -244,7 +244,7 @@ def _status(answer: CallResult) -> PeerStatus:
     name = answer.call.name
     if answer.response is None:
         return PeerStatus(name, False, problem=answer.problem, refused=answer.refused, unserved=answer.unserved)
-    status = replace(schema.read_status(name, answer.response.text), date=answer.response.headers.get("date", ""))
+    status = schema.read_status(name, answer.response.text, answer.response.headers.get("date", ""))
     if status.body or answer.response.status < 400:
         return status
     refused = answer.response.status in (401, 403)

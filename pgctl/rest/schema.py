@@ -5,6 +5,7 @@ A member's status is read leniently, because it may run Patroni 4.1.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
+from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import urlsplit, urlunsplit
 
@@ -13,7 +14,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import RejectedParameter, State
 from pgctl.model.orders.backups import Backup, BackupList
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNKNOWN_END, WalEnd
+from pgctl.model.server import UNKNOWN_END, WalEnd, WalSender
 from pgctl.model.upgrade import HostReport
 from pgctl.model.values import json_values
 
@@ -115,8 +116,8 @@ def read_backups(text: str) -> BackupList | None:
     return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)))
 
 
-def read_status(name: str, text: str) -> PeerStatus:
-    """Parses a body of `/patroni`. Never raises."""
+def read_status(name: str, text: str, date: str = "") -> PeerStatus:
+    """Parses a body of `/patroni`, which came with that HTTP date. Never raises."""
     body = json_values.mapping(json_values.load(text))
     if body is None:
         return PeerStatus(name, False, problem="the answer is not a JSON object")
@@ -144,6 +145,9 @@ def read_status(name: str, text: str) -> PeerStatus:
         wal_end=wal_end,
         tags=tags.read(json_values.fields(body.get("tags"))),
         watchdog_failed=json_values.flag(body.get("watchdog_failed")),
+        withdrawn=json_values.text(own.get("withdrawn")) or "",
+        dcs_unseen_for=_seconds_since(json_values.integer(body.get("dcs_last_seen")), date),
+        senders=tuple(map(_sender, json_values.rows(own["senders"]))) if "senders" in own else None,
         up_to_date="pgctl" not in body or json_values.flag(body.get("cluster_unlocked")),
         failsafe=json_values.flag(body.get("failsafe_mode_is_active")),
         live="pgctl" not in body,
@@ -151,9 +155,29 @@ def read_status(name: str, text: str) -> PeerStatus:
         restored_to=(json_values.text(own.get("restored_to")) or "") if body.get("state") == State.RESTORED else "",
         version=json_values.integer(body.get("server_version")) or 0,
         software=f"pgctl {own.get('version')} ({peer})" if own else peer,
+        date=date,
         problem=problem,
         body=body,
     )
+
+
+def _seconds_since(seen: int | None, date: str) -> float:
+    """Both times are by the member's clock, so its offset does not matter."""
+    try:
+        return datetime.strptime(date, "%a, %d %b %Y %H:%M:%S GMT").replace(tzinfo=UTC).timestamp() - seen if seen else 0.0
+    except ValueError:
+        return 0.0
+
+
+def write_senders(senders: Iterable[WalSender] | None) -> dict[str, object]:
+    """The field by which others judge a server's standbys as it does itself."""
+    rows = ({"name": each.application_name, "state": each.state, "flush_lsn": each.flush_lsn} for each in senders or ())
+    return {} if senders is None else {"senders": list(rows)}
+
+
+def _sender(row: Mapping[str, object]) -> WalSender:
+    name, state = (json_values.text(row.get(key)) or "" for key in ("name", "state"))
+    return WalSender("", name, None, state, "", 0, flush_lsn=json_values.position(row.get("flush_lsn")))
 
 
 def write_wal_end(end: WalEnd | None) -> dict[str, object]:

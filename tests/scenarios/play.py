@@ -5,7 +5,7 @@ from functools import cache
 from pathlib import Path
 
 from pgctl.ha import decide, update_memory
-from pgctl.ha.failover import foreign_timeline
+from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.types.view import Decision, View
 from tests.scenarios import reader
 

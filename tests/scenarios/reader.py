@@ -64,7 +64,6 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
 import shlex
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from email.utils import format_datetime
 
 from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Handover, Memory, SyncEvidence, Told
@@ -497,11 +496,7 @@ def peer(draft: Draft, words: Words) -> None:
         tags=tags(words),
     )
     if blind := words.number("blind"):
-        answer = replace(
-            answer,
-            date=format_datetime(datetime.fromtimestamp(WALL, UTC), usegmt=True),
-            body={"dcs_last_seen": int(WALL) - blind},
-        )
+        answer = replace(answer, dcs_unseen_for=blind)
     if recovers or unseen:
         answer = replace(answer, lsn=Lsn(0), wal_end=WalEnd(answer.timeline or 1, answer.lsn) if recovers else UNKNOWN_END)
     draft.peers = [*(draft.peers or []), answer]

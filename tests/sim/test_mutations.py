@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha.failover import foreign_timeline
+from pgctl.ha.replication import foreign_timeline
 from tests.sim import generators
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
@@ -203,7 +203,7 @@ def silently(view, keep_out=foreign_timeline.keep_out):
 @pytest.mark.parametrize(
     ("name", "broken", "law"),
     [
-        ("why", lambda view: "", "foreign timeline never leads"),
+        ("why", lambda view: None, "foreign timeline never leads"),
         ("keep_out", silently, "stranded cluster asks for help"),
     ],
 )

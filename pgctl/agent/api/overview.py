@@ -12,11 +12,10 @@ from typing import NamedTuple
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.model import events, health
+from pgctl.model import election, events, health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Role, State
-from pgctl.model.orders.failover_objections import unfit_members
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values.votes import describe
@@ -117,7 +116,7 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
         document["store_read_at"] = date(snapshot.cluster_read_at)
     document["standby_cluster"] = cluster.settings.standby_cluster is not None
     document["last_change"] = _last_change(cluster)
-    document["takeover"] = _takeover(cluster, heard, statuses, now, wall)
+    document["takeover"] = _takeover(cluster, heard, statuses, now)
     end = max((each.lsn for each in statuses.values() if each.primary), default=cluster.status.optime)
     listed = {str(each["name"]): each for each in _mappings(reading["members"])}
     document["members"] = [
@@ -144,10 +143,10 @@ def _last_change(cluster: Cluster) -> Document | None:
     return {"what": "promotion", "timeline": last.timeline + 1, **{key: value for key, value in known.items() if value}}
 
 
-def _takeover(cluster: Cluster, heard: Heard, statuses: Statuses, now: Instant, wall: Wall) -> Document:
+def _takeover(cluster: Cluster, heard: Heard, statuses: Statuses, now: Instant) -> Document:
     """Why each member could not take over (empty if it could), and `within_s`: when a lost leader's lease expires."""
-    unfit = unfit_members(cluster, datetime.fromtimestamp(wall, UTC), statuses)
-    found: Document = {"members": [{"name": name, "why": why} for name, why in sorted(unfit.items())]}
+    blockers = sorted(election.blockers_now(cluster, statuses).items())
+    found: Document = {"members": [{"name": name, "why": blocker.text if blocker else ""} for name, blocker in blockers]}
     leader = cluster.leader_name or ""
     if leader in heard.silent_since and leader != heard.listening:
         found["within_s"] = round(max(0.0, heard.silent_since[leader] + cluster.settings.ttl - now))

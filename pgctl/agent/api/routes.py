@@ -173,7 +173,7 @@ def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wal
     if cluster is None:
         return _unread(snapshot)
     wanted = FailoverRequest(cluster.leader_name, request.query.get("candidate"))
-    found = objections(cluster, wanted, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False)
+    found = objections(cluster, wanted, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True)
     told = forecast.of_switchover(cluster, wanted, statuses)
     steps = (*told.steps, *(f"{line[:1].upper()}{line[1:]}." for line in forecast.cautions(cluster, wanted)))
     problems = tuple(f"{each.text}. {each.hint}".strip() for each in found)

@@ -5,7 +5,8 @@ The status body is Patroni's, and the key `pgctl`, by which another member knows
 
 import pgctl
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha.failover import crash_recovery, recovering
+from pgctl.ha.failover import candidates, recovering
+from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import member_key
 from pgctl.ha.rules.tables import FACTS, SENTENCES
 from pgctl.ha.types.jobs import Recover
@@ -80,7 +81,8 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
     if answering(server):
         body |= _server(server)
     body |= _cluster(snapshot, now)
-    tags = dict(view.host.tags.published) | ({"nofailover": True} if crash_recovery.lets_others_lead(view) else {})
+    own = candidates.own_status(view)
+    tags = dict(view.host.tags.published) | ({"nofailover": True} if own.withdrawn else {})
     if tags:
         body["tags"] = tags
     if server.system_identifier:
@@ -101,6 +103,8 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         "rule": snapshot.decision.rule if snapshot.decision else None,
         **_for_doctor(server),
         **schema.write_wal_end(recovering.own_end(view)),
+        **(schema.write_senders(own.senders) if own.primary else {}),
+        **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),
         **({"may_lead_in_s": round(barred, 3)} if barred else {}),
         **(_detail(snapshot, now) if detailed else {}),
@@ -194,7 +198,7 @@ def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
 def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
     """Why this member does what it does: the last rule, what made it hold, and what was passed over before it."""
     view, decision = snapshot.view, snapshot.decision
-    waited = view.memory.leaderless_since
+    waited, data = view.memory.leaderless_since, own_data.verdict(snapshot.decided_view or view)
     return {
         "name": view.me,
         "scope": snapshot.scope,
@@ -217,6 +221,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         "leaderless_s": None if waited is None else round(max(0.0, now - waited), 3),
         "cut": view.store_problem,
         "server": str(view.server.phase),
+        "data": {"verdict": str(data.state), "evidence": data.evidence},
         "problem": member_key.problem(view),
         "last_failure": decision.memory.last_failure if decision else "",
         "timeline": view.server.timeline,

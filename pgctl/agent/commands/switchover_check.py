@@ -5,10 +5,10 @@ from collections.abc import Mapping
 from datetime import datetime
 
 from pgctl.agent.shared.command_queue import Reply
+from pgctl.ha.failover import candidates
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
 from pgctl.model.orders.failover_objections import objections
 from pgctl.model.peer_status import PeerStatus
 from pgctl.rest.client import MemberClient
@@ -20,11 +20,14 @@ log = logging.getLogger(__name__)
 def ask(
     cluster: Cluster, request: FailoverRequest, view: View, client: MemberClient, budget: Seconds
 ) -> Mapping[str, PeerStatus]:
-    """Fetches the status of the candidate, or of all members if none is named, and adds this member's own."""
+    """Fetches the status of the candidate, or of all members if they matter too, and adds this member's own.
+
+    Without a leader the candidate itself receives a failover request.
+    """
     others = [(each.name, each.api_url) for each in cluster.members if each.api_url and each.name != view.me]
-    if request.candidate:
+    if request.candidate and not cluster.sync.quorum:
         others = [(name, url) for name, url in others if name == request.candidate]
-    return {peer.name: peer for peer in client.status(others, budget=budget)} | {view.me: _own_status(view)}
+    return {peer.name: peer for peer in client.status(others, budget=budget)} | {view.me: candidates.own_status(view)}
 
 
 def refusal(
@@ -41,19 +44,3 @@ def refusal(
         return None
     log.info("refused: %s", "; ".join(f"{each.text} {each.hint}".strip() for each in problems))
     return Reply(problems[0].status, problems[0].text)
-
-
-def _own_status(view: View) -> PeerStatus:
-    """This member's status. Without a leader the candidate itself receives the failover request, so it must count."""
-    server = view.server
-    problem = "" if server.lsn is not None else "its server does not answer"
-    return PeerStatus(
-        view.me,
-        not problem,
-        lsn=server.lsn or Lsn(0),
-        timeline=server.timeline,
-        tags=view.host.tags,
-        watchdog_failed=bool(view.host.watchdog_fault),
-        live=False,
-        problem=problem,
-    )

@@ -24,7 +24,7 @@ from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.model.values import poolers
-from pgctl.rest import certificates
+from pgctl.rest import certificates, schema
 from pgctl.units import parse_bool
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
@@ -162,7 +162,7 @@ def read(context: CommandContext, name: str | None) -> Reading:
         api_urls = without_store.api_urls(without_store.last_cluster(context, scope) or {})
     now = _now(context)  # taken just before the members are asked, to compare their clocks with it
     budget = context.budget(3.0) if error is None else without_store.BUDGET
-    answers = context.client.status(tuple(api_urls.items()), budget=budget)
+    answers = context.client.status(tuple(api_urls.items()), budget=budget, path=schema.DETAILED)
     if host is not None and cluster is not None:
         host = tried(host, cluster)
     etcd = context.own_etcd if error is None else None

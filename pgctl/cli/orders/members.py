@@ -68,15 +68,17 @@ def longest_restart(settings: Settings, start_timeout: float) -> float:
     return max(start_timeout, settings.ttl) + max(settings.primary_stop_timeout, 60.0) + 10.0
 
 
-def ask_status(context: CommandContext, members: Sequence[Member]) -> tuple[PeerStatus, ...]:
+def ask_status(context: CommandContext, members: Sequence[Member], path: str | None = None) -> tuple[PeerStatus, ...]:
     """Asks all these members for their status at once."""
-    return context.client.status([(member.name, member.api_url or "") for member in members], budget=context.budget(3.0))
+    return context.client.status(
+        [(member.name, member.api_url or "") for member in members], budget=context.budget(3.0), path=path
+    )
 
 
-def ask_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
+def ask_cluster(context: CommandContext, cluster: Cluster, path: str | None = None) -> dict[str, PeerStatus]:
     """Asks each member that has an API for its status, and returns the answers by name."""
     members = [member for member in cluster.members if member.api_url]
-    return {status.name: status for status in ask_status(context, members)}
+    return {status.name: status for status in ask_status(context, members, path)}
 
 
 def explain(context: CommandContext, *members: Member) -> list[Mapping[str, object]]:

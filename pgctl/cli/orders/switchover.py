@@ -19,7 +19,7 @@ from pgctl.cli.output import times
 from pgctl.cli.views import explain as explain_view
 from pgctl.dcs.store import Rejected
 from pgctl.errors import ExitCode, PgctlError, RequestRefused
-from pgctl.model import health
+from pgctl.model import election, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_request import FailoverRequest
@@ -119,14 +119,20 @@ class SentRequest:
 
 
 def check_objections(
-    cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], now: datetime, action: str = "switchover"
+    cluster: Cluster,
+    request: FailoverRequest,
+    statuses: Mapping[str, PeerStatus],
+    now: datetime,
+    action: str = "switchover",
+    *,
+    final: bool = False,
 ) -> None:
     """Raises RequestRefused with every objection. If no agent answers, only the state in the store is checked."""
     any_answer = any(status.body for status in statuses.values())
     if not any_answer:
         _check_access(statuses)
     objections = failover_objections.objections(
-        cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover"
+        cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover", final=final
     )
     if objections:
         known, silent = target.registered(cluster), list[str]()
@@ -140,6 +146,20 @@ def check_objections(
             detail="; ".join(objection.text for objection in objections),
             hint=" ".join(dict.fromkeys(filter(None, hints))),
         )
+
+
+def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest, action: str) -> None:
+    """Raises RequestRefused if the leader would refuse the request. Like the leader, waits for a candidate to catch up."""
+    deadline = context.deadline(election.CATCH_UP_WITHIN)
+    while True:
+        statuses = member_orders.ask_cluster(context, cluster, path=schema.DETAILED)
+        try:
+            return check_objections(cluster, request, statuses, context.local_time(), action, final=True)
+        except RequestRefused:
+            if context.clock.now() >= deadline:
+                raise
+        context.wait_for_change(cluster, context.time_left(deadline, _ANSWER_INTERVAL))
+        cluster = context.read_cluster(cluster.scope)
 
 
 def _check_access(statuses: Mapping[str, PeerStatus]) -> None:

@@ -87,6 +87,7 @@ def in_full(explanation: Explanation) -> tuple[str, ...]:
         "because": listed(explanation, "facts").replace("_", " "),
         "since": f"{since} ago" if since else "",
         "server": ", ".join(filter(None, (text(explanation, "server"), timeline, text(explanation, "problem")))),
+        "data": _data(json_values.fields(explanation.get("data"))),
         "leader": _leader(explanation),
         "lease": f"{duration(explanation, 'lease_left_s')} left" if explanation.get("lease_left_s") else "",
         "own file": f"overrides the cluster's {listed(explanation, 'overrides')}" if explanation.get("overrides") else "",
@@ -98,6 +99,11 @@ def in_full(explanation: Explanation) -> tuple[str, ...]:
         *(f"  {line.removeprefix(f'{name}: ')}" for line in notes(explanation)),
         *_earlier_rules(explanation),
     )
+
+
+def _data(verdict: Explanation) -> str:
+    evidence = text(verdict, "evidence")
+    return text(verdict, "verdict") + (f": it {evidence}" if evidence else "")
 
 
 def _earlier_rules(explanation: Explanation) -> list[str]:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import timeline_claim, upkeep
 from pgctl.ha.facts import backup as backup_facts
-from pgctl.ha.failover import heirs
+from pgctl.ha.failover import successors
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import RecoverBackup
@@ -27,7 +27,7 @@ def recover(view: View) -> Plan:
 
 
 def let_others_lead(view: View) -> Plan:
-    names = heirs.heirs_of_backup(view)
+    names = successors.substitutes_for_backup(view)
     known = all(view.stored.sync.lists(name) for name in names)
     return wait(view) if known else upkeep.add(wait(view), lead_actions.name_successors(view, names))
 

@@ -9,9 +9,9 @@ from dataclasses import replace
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
 from pgctl.ha.actions import timeline_claim, upkeep
-from pgctl.ha.failover import candidates, crash_recovery, failsafe, heirs, recovering, switchover
+from pgctl.ha.failover import candidates, crash_recovery, failsafe, recovering, successors, switchover
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import divergence, remote_primary
+from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
@@ -116,7 +116,7 @@ def release(view: View) -> Plan:
 
 
 def close_failover_request(view: View) -> Plan:
-    why = failover_requests.objection(view)
+    why = successors.refusal(view) or ""
     plan = upkeep.leading(view) if view.server.phase is Phase.PRIMARY else upkeep.quiet(view)
     return upkeep.add(plan, *failover_requests.close(view, why), reason=why)
 
@@ -129,7 +129,7 @@ def lead(view: View) -> Plan:
 
 def lead_soon(view: View) -> Plan:
     """The same, with another look in a moment."""
-    reason = failover_requests.unfitness(view, view.stored.failover_request)
+    reason = successors.explain(view, view.stored.failover_request)
     return replace(upkeep.leading(view), wake_in=SOON, reason=reason)
 
 
@@ -170,7 +170,7 @@ def restart_in_place(view: View) -> Plan:
 
     So does data that may be an older copy. It gets the WAL that the archive still has, and a timeline of its own.
     """
-    if divergence.was_primary(view.server.control) and not crash_recovery.needs_new_timeline(view):
+    if divergence.was_primary(view.server.control) and not own_data.needs_new_timeline(view):
         return start_primary(view)
     return start(view, StartStandby(conf=upstreams.standby_conf(view)), keep_fence=True)
 
@@ -210,9 +210,9 @@ def give_up_lead(view: View) -> Plan:
     """Gives up the lead, and does not take it again at once. If no member in `/sync` could take over, names others there."""
     plan = release(view)
     memory = (plan.memory or view.memory)._replace(gave_up_at=view.now)
-    names = () if failover_requests.successors(view) else heirs.heirs(view)
+    names = () if successors.eligible(view) else successors.substitutes(view)
     named = (name_successors(view, names),) if names else ()
-    return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=crash_recovery.why_give_way(view))
+    return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=crash_recovery.why_give_way(view) or "")
 
 
 def name_successors(view: View, names: tuple[str, ...]) -> WriteSync:
@@ -220,10 +220,10 @@ def name_successors(view: View, names: tuple[str, ...]) -> WriteSync:
     return WriteSync(SyncState(view.me, tuple(sorted(names))), view.stored.revision("sync"))
 
 
-def let_heirs_lead(view: View) -> Plan:
+def let_substitutes_lead(view: View) -> Plan:
     """Names them in `/sync` once the server here has replayed all that it has."""
-    plan, replayed = follow_soon(view), view.since(view.memory.stalled_since) >= candidates.FITTER_GRACE
-    return upkeep.add(plan, name_successors(view, heirs.heirs(view))) if replayed else plan
+    plan, replayed = follow_soon(view), view.since(view.memory.stalled_since) >= candidates.RIVAL_GRACE
+    return upkeep.add(plan, name_successors(view, successors.substitutes(view))) if replayed else plan
 
 
 def release_to_newer_data(view: View) -> Plan:
@@ -249,7 +249,7 @@ def stop_stuck(view: View) -> Plan:
 
 def cancel_to_give_way(view: View) -> Plan:
     return replace(
-        upkeep.add(upkeep.quiet(view), CancelJob("another member can lead")), reason=crash_recovery.why_give_way(view)
+        upkeep.add(upkeep.quiet(view), CancelJob("another member can lead")), reason=crash_recovery.why_give_way(view) or ""
     )
 
 
@@ -269,12 +269,13 @@ def cancel_for_reinit(view: View) -> Plan:
     return upkeep.add(upkeep.quiet(view), CancelJob("a reinitialize was ordered with force"))
 
 
-def wait_barred(view: View) -> Plan:
-    return replace(upkeep.following(view), reason=candidates.why_barred(view), wake_in=SOON)
+def wait_ineligible(view: View) -> Plan:
+    blocker = candidates.own_blocker(view)
+    return replace(upkeep.following(view), reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
 
 
-def wait_for_fitter(view: View) -> Plan:
-    names, sync = ", ".join(candidates.fitter_members(view)), view.stored.sync
+def wait_for_rivals(view: View) -> Plan:
+    names, sync = ", ".join(candidates.rivals(view)), view.stored.sync
     reason = f"{names} should lead instead" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
     return replace(upkeep.following(view), reason=reason, wake_in=SOON)
 

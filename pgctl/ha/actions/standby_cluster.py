@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import upkeep
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import successors
 from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.reporting import callbacks, member_key
@@ -74,14 +75,14 @@ def copy_remote(view: View) -> Plan:
 
 def give_up(view: View) -> Plan:
     """Gives up the key for a switchover. The server goes on streaming until it gets another upstream."""
-    named = failover_requests.successor(view)
+    named = successors.chosen(view)
     status = WriteStatus(member_key.status(view))
     given = ReleaseLease(view.stored.revision("leader"))
     return Plan((status, given), view.memory._replace(handover=Handover(named)), wake_in=0.0, reason=f"for {named}")
 
 
 def close_failover_request(view: View) -> Plan:
-    why = failover_requests.objection(view)
+    why = successors.refusal(view) or ""
     return upkeep.add(keep(view), *failover_requests.close(view, why), reason=why)
 
 

@@ -5,8 +5,7 @@ WAL.
 """
 
 from pgctl.ha.actions import upkeep
-from pgctl.ha.failover import preferred, switchover
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import preferred, successors, switchover
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import OrderSwitchover, ReleaseLease, StartJob, WriteStatus
 from pgctl.ha.types.jobs import Stop
@@ -34,7 +33,7 @@ def step_aside(view: View) -> Plan:
     effects = (*upkeep.arm_fence(view), *upkeep.history(view), StartJob(stop))
     # Without a candidate the successor is known only after the shutdown, so the journal names none here.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", back to {back}" if back else "")
-    return Plan(effects, view.memory._replace(handover=Handover(failover_requests.successor(view))), reason=reason)
+    return Plan(effects, view.memory._replace(handover=Handover(successors.chosen(view))), reason=reason)
 
 
 def return_lead(view: View) -> Plan:

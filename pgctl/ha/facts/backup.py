@@ -1,7 +1,7 @@
 """Facts about a backup that an operator restored into the data directory. `facts.server` says how to add one."""
 
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, heirs
+from pgctl.ha.failover import crash_recovery, successors
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
@@ -57,7 +57,7 @@ def meant_to_lead(view: View) -> bool:
 def outlived(view: View) -> bool:
     """The other member has two ttl to take the lead, once `/sync` names it."""
     turn = 0 < _overdue(view) <= 2 * view.settings.ttl
-    return turn and not _has_target(view) and candidates.voting(view) and bool(heirs.heirs_of_backup(view))
+    return turn and not _has_target(view) and view.stored.synchronous and bool(successors.substitutes_for_backup(view))
 
 
 def _overdue(view: View) -> float:
@@ -101,7 +101,7 @@ def _members_first(view: View) -> list[str]:
 
 def _synchronous_members(view: View) -> set[str]:
     """The other members in `/sync`, except those without data."""
-    listed = view.stored.sync if candidates.voting(view) else SyncState()
+    listed = view.stored.sync if view.stored.synchronous else SyncState()
     empty = {member.name for member in view.stored.members if member.role == Role.UNINITIALIZED}
     names = {name for name in (listed.leader, *listed.standbys) if name and name.lower() != view.me.lower()}
     return names - empty

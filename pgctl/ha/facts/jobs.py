@@ -3,8 +3,8 @@
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, recovering
-from pgctl.ha.replication import divergence
+from pgctl.ha.failover import crash_recovery, recovering
+from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReinitOrder, RestartOrder, View
@@ -78,9 +78,9 @@ def _why_in_doubt(view: View) -> str:
     leads_next = not server_facts.another_leads(view) and not cluster_facts.standby_cluster(view)
     if not (leads_next and server_facts.server_down(view) and was_primary(view)):
         return ""
-    if crash_recovery.older_copy(view):
+    if own_data.stale(view):
         return "its data is an older copy, and lacks WAL that it wrote as the leader"
-    silent = ", ".join(peer.name for peer in recovering.awaited(view)) if candidates.voting(view) else ""
+    silent = ", ".join(peer.name for peer in recovering.awaited(view)) if view.stored.synchronous else ""
     return f"its data may be an older copy, and {silent} has not told how much WAL it has" if silent else ""
 
 

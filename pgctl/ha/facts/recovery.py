@@ -1,8 +1,7 @@
 """Facts about data of an earlier moment. `facts.server` says how to add one."""
 
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.facts import succession as succession_facts
-from pgctl.ha.failover import failsafe
+from pgctl.ha.failover import candidates
 from pgctl.ha.types.jobs import Recover
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import RecoverOrder, View
@@ -28,11 +27,9 @@ def restoring_beside(view: View) -> bool:
 
 @fact("the cluster is to go back to the data here", "the cluster is not asked to go back to the data here")
 def asked_to_go_back(view: View) -> bool:
-    """Everything that forbids a member to lead counts here, except its tags: they only prevent an automatic failover."""
     request = view.stored.failover_request
-    asked = request is not None and request.candidate == view.me and request.restored_to == view.server.restored_to != ""
-    forbidden = server_facts.watchdog_failed(view) or succession_facts.led_without_store(view) or failsafe.excluded(view)
-    return asked and not forbidden
+    asked = request is not None and request.candidate == view.me and request.restored_to != ""
+    return asked and candidates.own_blocker_on_request(view) is None
 
 
 @fact("the data is not yet recovered to its moment", "the data is recovered to its moment")

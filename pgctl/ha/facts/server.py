@@ -7,12 +7,13 @@ function. The other subjects have files of their own here.
 
 from pgctl.ha.failover import crash_recovery
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import divergence
+from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import RecoverOrder, ReinitOrder, RestartOrder, View
+from pgctl.model.data_verdict import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.units import show_seconds
@@ -197,7 +198,7 @@ def start_pending(view: View) -> bool:
 @fact("the server does not come up in time, or not for long", "the server has time left to come up", show_start_failures)
 def recovery_failed(view: View) -> bool:
     """How long a leader waits for its own server: `failover.crash_recovery`."""
-    return crash_recovery.why_give_way(view) != ""
+    return crash_recovery.why_give_way(view) is not None
 
 
 def starting_too_long(view: View) -> bool:
@@ -302,12 +303,12 @@ def about_to_stop(view: View) -> bool:
 def unverified_standby(view: View) -> bool:
     """Only under an earlier agent's key. A leader compares its data with the others' only while its server is down."""
     starts = view.server.phase is Phase.STARTING and view.server.standby_signal
-    return (standby(view) or starts) and lease_unconfirmed(view) and crash_recovery.unverified(view)
+    return (standby(view) or starts) and lease_unconfirmed(view) and own_data.unverified(view)
 
 
 @fact("the data has diverged from its upstream's", "the data is not known to have diverged", show_divergence)
 def diverged(view: View) -> bool:
-    return divergence.diverged(view) is True
+    return own_data.verdict(view).state is DataState.DIVERGED
 
 
 @fact(

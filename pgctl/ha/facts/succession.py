@@ -1,24 +1,27 @@
 """Facts about who leads next: what is requested, who may take the lead, and who is ahead."""
 
-from pgctl.ha.facts import cluster as cluster_facts
+from collections.abc import Callable
+
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import (
     candidates,
     crash_recovery,
     failsafe,
     former_leader,
-    heirs,
     preferred,
     recovering,
+    successors,
     switchover,
 )
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.replication import own_data
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.types.jobs import Promote
-from pgctl.ha.types.rule import fact
+from pgctl.ha.types.rule import Details, fact
 from pgctl.ha.types.view import View
 from pgctl.model import lsn as lsns
-from pgctl.model.orders import replay
+from pgctl.model import replay
+from pgctl.model.election import Blocker
 from pgctl.units import show_seconds
 
 
@@ -45,7 +48,7 @@ def _show_timelines(view: View) -> str:
 def _show_unfitness(view: View) -> str:
     if view.peers is None:
         return "no other member was asked"
-    return failover_requests.unfitness(view, None) or "no other member may lead"
+    return successors.explain(view)
 
 
 def _show_positions(view: View) -> str:
@@ -57,33 +60,8 @@ def _show_positions(view: View) -> str:
     return f"{', '.join(others) or 'there is no other member'}; here {own}"
 
 
-def _why_banned(view: View) -> str:
-    """Its tags, its watchdog, a promise of any member, or `/failsafe`; empty if nothing forbids this member to lead."""
-    if view.host.tags.nofailover:
-        return "it is tagged nofailover"
-    if server_facts.watchdog_failed(view):
-        return f"its watchdog cannot be used: {view.host.watchdog_fault}"
-    if led_without_store(view):
-        return "a leader without the store has been promised the lead"
-    return "it is not in the failsafe topology" if failsafe.excluded(view) else ""
-
-
-def _why_ineligible(view: View) -> str:
-    """Why this member may not lead on request: a tag, an older timeline, or missing WAL of a leader that stepped down.
-
-    A manual failover names no leader, and accepts the loss of missing WAL. That may be a whole timeline, if its only host is
-    lost; the new timeline gets a number of its own (`timeline_claim`). In synchronous mode a switchover needs the same votes
-    as a race, because the leader may have died while it stopped.
-    """
-    request, banned = view.stored.failover_request, _why_banned(view)
-    if banned or request is None or not request.switchover:
-        return banned
-    if candidates.older_timeline(view):
-        return _show_timelines(view)
-    missing = lsns.lag(view.stored.status.optime, view.server.lsn or 0)
-    if missing and not cluster_facts.standby_cluster(view):
-        return f"{missing} bytes of the former leader's WAL are missing"
-    return "" if candidates.entitled(view) else "too few synchronous members confirm that it has every commit"
+def _shown(blocker: Callable[[View], Blocker | None]) -> Details:
+    return lambda view: f"it {found.text}" if (found := blocker(view)) else ""
 
 
 # --- switchover and failover requests ---------------------------------------------------------------------------------
@@ -91,7 +69,7 @@ def _why_ineligible(view: View) -> str:
 
 @fact("the requested switchover or failover is not possible", "no request for a switchover or failover has to be refused")
 def request_impossible(view: View) -> bool:
-    return not failover_requests.fulfilled(view) and failover_requests.objection(view) != ""
+    return not failover_requests.fulfilled(view) and successors.refusal(view) is not None
 
 
 def _show_preferred(view: View) -> str:
@@ -100,7 +78,7 @@ def _show_preferred(view: View) -> str:
 
 @fact("the preferred leader can have the lead back", "the lead does not return to a preferred leader now", _show_preferred)
 def lead_may_return(view: View) -> bool:
-    return view.activity == "" and preferred.hindrance(view) == ""
+    return view.activity == "" and preferred.hindrance(view) is None
 
 
 @fact("this member is asked to hand over the lead", "this member is not asked to hand over the lead", _show_request)
@@ -117,7 +95,7 @@ def asked_to_hand_over(view: View) -> bool:
 )
 def successor_catching_up(view: View) -> bool:
     request = view.stored.failover_request
-    return request is not None and asked_to_hand_over(view) and failover_requests.successor_coming(view, request)
+    return request is not None and asked_to_hand_over(view) and successors.catching_up(view, request)
 
 
 @fact(
@@ -164,22 +142,22 @@ def another_asked_to_lead(view: View) -> bool:
     return request.leader == view.me
 
 
-@fact("this member is fit to lead on request", "this member is not fit to lead on request", _why_ineligible)
-def eligible(view: View) -> bool:
-    return _why_ineligible(view) == ""
+@fact("this member is eligible on request", "this member is not eligible", _shown(candidates.own_blocker_on_request))
+def eligible_on_request(view: View) -> bool:
+    return candidates.own_blocker_on_request(view) is None
 
 
 # --- who may take the lead --------------------------------------------------------------------------------------------
 
 
-@fact("this member may not take the lead", "nothing keeps this member from taking the lead")
-def barred(view: View) -> bool:
-    return candidates.why_barred(view) != ""
+@fact("this member is eligible", "this member is not eligible", _shown(candidates.own_blocker))
+def eligible(view: View) -> bool:
+    return candidates.own_blocker(view) is None
 
 
-@fact("nothing forbids this member to lead", "this member must not lead", _why_banned)
+@fact("nothing forbids this member to lead", "this member must not lead", _shown(candidates.own_blocker_for_any_data))
 def free_to_lead(view: View) -> bool:
-    return _why_banned(view) == ""
+    return candidates.own_blocker_for_any_data(view) is None
 
 
 @fact(
@@ -200,8 +178,7 @@ def another_primary_answers(view: View) -> bool:
     "no leader without the store has been promised the lead",
 )
 def led_without_store(view: View) -> bool:
-    """By this member, or by another that answers."""
-    return failsafe.promise_left(view) > 0 or any(peer.reachable and peer.failsafe for peer in view.peers or ())
+    return failsafe.promised(view)
 
 
 @fact(
@@ -236,9 +213,9 @@ def recovering_member_awaited(view: View) -> bool:
     "the data here is no older copy, or no member that `/sync` leaves out has more WAL",
     _show_positions,
 )
-def heir_unnamed(view: View) -> bool:
+def substitute_unlisted(view: View) -> bool:
     sync = view.stored.sync
-    return any(not sync.lists(name) for name in heirs.heirs(view))
+    return any(not sync.lists(name) for name in successors.substitutes(view))
 
 
 @fact("another member can take over", "no other member can take over", _show_unfitness)
@@ -247,7 +224,7 @@ def successor_available(view: View) -> bool:
 
 
 def _successors(view: View) -> tuple[str, ...]:
-    return failover_requests.successors(view) or heirs.heirs(view)
+    return successors.eligible(view) or successors.substitutes(view)
 
 
 @fact(
@@ -274,7 +251,7 @@ def sync_names_another_leader(view: View) -> bool:
 @fact("another member was promoted meanwhile", "no other member was promoted meanwhile", _show_timelines)
 def cluster_moved_on(view: View) -> bool:
     """The history has a later timeline than the server here, or `/sync` names another leader."""
-    return candidates.older_timeline(view) or sync_names_another_leader(view)
+    return own_data.verdict(view).on_old_timeline or sync_names_another_leader(view)
 
 
 @fact(
@@ -284,4 +261,4 @@ def cluster_moved_on(view: View) -> bool:
 )
 def outvoted(view: View) -> bool:
     """A vote is the answer of a member in `/sync` that has no more WAL than this one."""
-    return bool(candidates.fitter_members(view)) or (candidates.voting(view) and not candidates.elected(view))
+    return bool(candidates.rivals(view)) or not candidates.elected(view)

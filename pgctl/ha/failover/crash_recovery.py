@@ -16,14 +16,11 @@ A promotion has the same time, but never less than QUICK seconds. It may have mu
 begins that again; so it is given up only for a member that could take writes at once.
 """
 
-from pgctl.ha.replication import divergence, remote_primary
+from pgctl.ha.replication import own_data, remote_primary
 from pgctl.ha.types.jobs import HandOverUpgrade, Rebuild, Restart, Rewind, Stop, UpgradeData
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
-from pgctl.model import lsn as lsns
-from pgctl.model.lsn import Lsn
-from pgctl.model.member import Role
-from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
+from pgctl.model.server import Phase
 from pgctl.model.settings import Settings
 from pgctl.units import show_seconds
 
@@ -91,8 +88,8 @@ def lets_others_lead(view: View) -> bool:
     return since is not None and view.now - since < OTHERS_FIRST
 
 
-def why_give_way(view: View) -> str:
-    """Why another member should lead, if one can; empty while waiting is better."""
+def why_give_way(view: View) -> str | None:
+    """Why another member should be the leader, if one can; None while waiting is better."""
     memory = view.memory
     if memory.start_failures >= MAX_STARTS:
         return f"it failed to start {memory.start_failures} times: {memory.last_failure}"
@@ -100,85 +97,8 @@ def why_give_way(view: View) -> str:
         return f"it crashed {len(memory.crashes)} times within {show_seconds(view.now - memory.crashes[0])}"
     if overdue(view):
         return f"it is not up within {show_seconds(allowance(view))}"
-    return "it did not come up in time" if memory.giving_way else _why_too_old(view)
-
-
-def older_copy(view: View) -> bool:
-    """Whether this member was promoted last, and lacks WAL that it had then."""
-    end = own_end(view)
-    if end is None or not _promoted_last(view):
-        return False
-    newest = max(end.timeline, view.stored.history.timeline, _unrecorded_timeline(view))
-    return end < WalEnd(newest, _written(view, end.timeline))
-
-
-def unverified(view: View) -> bool:
-    """Whether this member was promoted last, and its agent has not seen the server at work yet.
-
-    The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the store does
-    not show that for certain, as it is up to a loop_wait old. Only the other members know more.
-    """
-    at_work = view.memory.seen_primary or view.memory.streamed_at is not None
-    return not at_work and _promoted_last(view) and remote_primary.section(view) is None
-
-
-def needs_new_timeline(view: View) -> bool:
-    """Whether another member has WAL that this one wrote and lost, or may have it and was not heard.
-
-    On the same timeline that member would have other WAL at the same positions, and neither PostgreSQL nor pg_rewind looks
-    for that.
-    """
-    heard = {view.me, *(peer.name for peer in view.peers or () if peer.position)}
-    silent = any(member.name not in heard and member.role != Role.UNINITIALIZED for member in view.stored.members)
-    crashed = view.server.control is not None and not view.server.control.cleanly_stopped
-    return older_copy(view) or (unverified(view) and crashed and silent)
-
-
-def _promoted_last(view: View) -> bool:
-    cluster = view.stored
-    lines = cluster.history.lines
-    first = view.me if divergence.was_primary(view.server.control) else None  # before any promotion only one was a primary
-    recorded = lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader or first
-    return view.me == recorded or bool(_unrecorded_timeline(view))
-
-
-def _unrecorded_timeline(view: View) -> int:
-    """The timeline that this member has claimed and opened, if `/history` does not show it yet; otherwise 0.
-
-    A new primary takes writes before its agent writes `/history` and `/status`.
-    """
-    claim, end = view.stored.timeline_claim, own_end(view)
-    if claim.member != view.me or claim.timeline <= view.stored.history.timeline:
-        return 0
-    seen = {end and end.timeline, *(member.timeline for member in view.stored.members)}
-    return claim.timeline if claim.timeline in seen else 0
-
-
-def _written(view: View, timeline: int) -> Lsn:
-    """How far the last leader's WAL is known to have gone: by the store, and by what standbys have of this timeline."""
-    peers = (view.peers or ()) if unverified(view) else ()
-    standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
-    unrecorded = _unrecorded_timeline(view)
-    stored = Lsn(0) if unrecorded else view.stored.status.optime  # until then it is the former leader's
-    return max([stored, *(peer.position for peer in standbys if peer.timeline == (unrecorded or timeline))])
-
-
-def own_end(view: View) -> WalEnd | None:
-    """Where the WAL here ends, if the server is no primary, and that is known."""
-    server = view.server
-    if server.phase is Phase.STANDBY and server.timeline is not None and server.lsn is not None:
-        return WalEnd(server.timeline, server.lsn)
-    return None if server.phase is not Phase.DOWN or server.wal_end == UNKNOWN_END else server.wal_end
-
-
-def _why_too_old(view: View) -> str:
-    """The store or a standby knows of WAL from this member that is not here.
-
-    The last record may be written in part: a member with no more WAL than this one is no better.
-    """
-    end = own_end(view)
-    if view.server.phase is not Phase.DOWN or end is None or end.lsn >= (written := _written(view, end.timeline)):
-        return ""
-    if view.peers is not None and not any(peer.reachable and peer.lsn > end.lsn for peer in view.peers):
-        return ""
-    return f"its data is an older copy: the WAL ends at {lsns.show(end.lsn)}, and went to {lsns.show(written)} before"
+    if memory.giving_way:
+        return "it did not come up in time"
+    if not own_data.overtaken(view):
+        return None
+    return f"it {own_data.verdict(view).evidence}" if own_data.stale(view) else "it lacks WAL of the last primary"

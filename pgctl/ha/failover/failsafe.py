@@ -7,7 +7,7 @@ cannot be reached, the same promise is asked of every party that could take the 
 
 * Who may take the key. With `failsafe_mode` on, a member that a non-empty `/failsafe` does not name does not take the lead,
   and the key is taken on the revision of `/failsafe` and `/config` that this was judged by. So at any instant the members
-  that may take the key are those that `/failsafe` names at that instant. There is one exception (`excluded`): there was no
+  that may take the key are those that `/failsafe` names at that instant. The one exception (`topology_void`): there was no
   leader for a ttl, and all that it names answer, none of them a primary and none bound by a promise. The holder of a lead
   that rests on promises is named itself and would say so; without the store no other member can become one.
 * Who is asked. The holder of the lead alone writes `/failsafe`, each time on the revision that it has read, and once in each
@@ -37,8 +37,6 @@ is bound is no candidate for a switchover, so that no leader stops for one that 
 The members are asked only once renewals have failed for a third of the ttl: a store that fails for a second binds no
 member. From then on they are asked once in a loop_wait, as the request brings them the positions of the slots.
 """
-
-from collections.abc import Mapping
 
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import wanted as wanted_slots
@@ -106,28 +104,21 @@ def renewal_expected(view: View) -> bool:
     return session < nearly_out + view.settings.ttl / 4
 
 
-def named_members(view: View) -> Mapping[str, str]:
-    """The members in `/failsafe`, if it counts: they have to answer in a race, too."""
-    return (view.stored.failsafe or {}) if view.stored.settings.failsafe_mode else {}
+def topology_void(view: View) -> bool:
+    """Whether no member can still be the leader without the DCS, so that one that `/failsafe` leaves out may take over.
 
-
-def left_out(view: View, name: str) -> bool:
-    """Whether `/failsafe` names only others. A leader without the store would not ask this member, so it must not take the
-    lead.
+    None is if every member that `/failsafe` names answers that it is not, with the last holder of the lock. After a ttl
+    without a leader that is enough: else a member that came back when the leader had gone could never take over.
     """
-    named = named_members(view)
-    return bool(named) and name not in named
-
-
-def excluded(view: View) -> bool:
-    """Whether `/failsafe` leaves this member out, and another member may still lead without the store.
-
-    None does if every member that `/failsafe` names answers that it does not lead, with the last holder of the key. After a
-    ttl without a leader that is enough: else a member that came back when the leader had gone could never lead.
-    """
-    waited = view.since(view.memory.leaderless_since) > view.settings.ttl
+    if view.since(view.memory.leaderless_since) <= view.settings.ttl:
+        return False
     harmless = {peer.name for peer in view.peers or () if peer.state and not peer.primary and not peer.failsafe}
-    return left_out(view, view.me) and not (waited and named_members(view).keys() <= harmless)
+    return view.stored.failsafe_members.keys() <= harmless
+
+
+def promised(view: View) -> bool:
+    """Whether this member, or another that answers, has promised a leader without the DCS not to take over."""
+    return promise_left(view) > 0 or any(peer.reachable and peer.failsafe for peer in view.peers or ())
 
 
 def promise_left(view: View) -> float:

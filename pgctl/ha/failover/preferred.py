@@ -5,10 +5,14 @@ on the leader that its stop would cut short, and it happens a few times a day at
 operator would; from there on it is a switchover like any other, with the same objections.
 """
 
+from pgctl.ha.failover import candidates
+from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import View
-from pgctl.model import sync
+from pgctl.model import election
+from pgctl.model.election import Blocker, Reason
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn, lag
-from pgctl.model.member import Member, State
+from pgctl.model.member import Member
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
 from pgctl.units import Instant, show_bytes, show_seconds
@@ -36,37 +40,33 @@ def successor(view: View) -> Member | None:
     return best
 
 
-def unfit(view: View, member: Member) -> str:
-    """Why that member could not take over at once; empty if it could."""
-    if member.state != State.RUNNING:
-        return f"is {member.state}"
-    senders = [each for each in view.server.senders if sync.is_shown_as(member.name, each.application_name)]
-    replayed = max((each.replay_lsn or Lsn(0) for each in senders if each.state == "streaming"), default=None)
-    if replayed is None:
-        return "does not stream from here"
-    behind = lag(view.server.lsn or Lsn(0), replayed)
-    if behind > MOST_BEHIND:
-        return f"is {show_bytes(behind)} behind"
-    listed = not view.stored.sync.active or view.stored.sync.is_standby(member.name)
-    return "" if listed or not view.settings.synchronous else "is not synchronous"
+def blocker(view: View, member: Member) -> Blocker | None:
+    """Why that member could not take over at once. Its key in the DCS must do: no member is asked in every cycle."""
+    switchover = candidates.election_for(view, FailoverRequest(view.me, member.name))
+    if found := election.blocker(switchover, election.stored_status(member)):
+        return found
+    senders = own_data.status(view).senders_to(member.name)
+    behind = lag(view.server.lsn or Lsn(0), max((each.replay_lsn or Lsn(0) for each in senders), default=Lsn(0)))
+    return Blocker(Reason.LAG, f"has {show_bytes(behind)} to replay") if behind > MOST_BEHIND else None
 
 
 def fit_since(view: View) -> tuple[str, Instant] | None:
     """The member that should lead instead of this one, and since when it has been fit; for the memory."""
     member = successor(view) if view.server.phase is Phase.PRIMARY else None
-    if member is None or unfit(view, member):
+    if member is None or blocker(view, member):
         return None
     last = view.memory.preferred_fit_since
     return last if last is not None and last[0] == member.name else (member.name, view.now)
 
 
-def hindrance(view: View) -> str:
-    """Why the lead does not return now, as far as the cluster shows; empty if it may."""
+def hindrance(view: View) -> str | None:
+    """Why there is no switchover to the preferred leader now, as far as the cluster shows; None if there may be one."""
     member, since = successor(view), view.memory.preferred_fit_since
     if member is None:
         return "no other member is preferred"
     if since is None:
-        return f"{member.name} {unfit(view, member)}"
+        found = blocker(view, member)
+        return f"{member.name} {found.text if found else 'has only just become eligible'}"
     waited, needed = view.now - since[1], FIT_FOR * view.settings.ttl
     if waited < needed:
         return f"{member.name} has been fit for {show_seconds(waited)}, of {show_seconds(needed)} to wait"
@@ -76,7 +76,7 @@ def hindrance(view: View) -> str:
         return f"the cluster could not go back to PostgreSQL {view.stored.upgrade.former} then"
     if _chosen(view):
         return f"an operator has chosen {view.me}"
-    return f"it was tried {MOST_A_DAY} times within a day" if _tries(view) >= MOST_A_DAY else ""
+    return f"it was tried {MOST_A_DAY} times within a day" if _tries(view) >= MOST_A_DAY else None
 
 
 def _chosen(view: View) -> bool:

@@ -19,6 +19,7 @@ That member reports nothing and may never return, so it has only a ttl.
 from datetime import UTC, datetime
 
 from pgctl.ha.failover import candidates, crash_recovery
+from pgctl.ha.replication import own_data
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import View
 from pgctl.model import health
@@ -43,11 +44,11 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     """The members to wait for."""
     if view.peers is None:
         return ()
-    if crash_recovery.older_copy(view):
+    if own_data.stale(view):
         may_have_more = _has_newer_data
-    elif candidates.voting(view) and _lacks_witness(view):
+    elif view.stored.synchronous and _lacks_witness(view):
         may_have_more = _silent_synchronous
-    elif candidates.voting(view) or view.leads:
+    elif view.stored.synchronous or view.leads:
         return ()
     else:
         may_have_more = _ahead
@@ -56,14 +57,14 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     return tuple(
         peer
         for peer in (*view.peers, *without_key)
-        if candidates.may_lead(view, peer) and may_have_more(view, peer) and _time_left(view, peer) > 0
+        if candidates.worth_waiting_for(view, peer) and may_have_more(view, peer) and _time_left(view, peer) > 0
     )
 
 
 def _lacks_witness(view: View) -> bool:
     """Whether the data here may be an older copy, and no member answers that was up to date when the store was last told."""
     known = max(view.stored.status.optime, 1)
-    return crash_recovery.unverified(view) and not any(peer.position >= known for peer in view.peers or ())
+    return own_data.unverified(view) and not any(peer.position >= known for peer in view.peers or ())
 
 
 def _silent_synchronous(view: View, peer: PeerStatus) -> bool:
@@ -74,7 +75,7 @@ def _silent_synchronous(view: View, peer: PeerStatus) -> bool:
     sync = view.stored.sync
     empty = {each.name for each in view.peers or () if each.role == Role.UNINITIALIZED}
     listed = sync.is_standby(peer.name) or (bool(sync.standbys) and empty.issuperset(sync.standbys))
-    return candidates.voting(view) and listed and not peer.position and peer.name not in empty
+    return view.stored.synchronous and listed and not peer.position and peer.name not in empty
 
 
 def _time_left(view: View, peer: PeerStatus) -> float:
@@ -84,7 +85,7 @@ def _time_left(view: View, peer: PeerStatus) -> float:
     here is stale.
     """
     limit = view.settings.primary_start_timeout
-    if peer.wal_end is None and not (candidates.voting(view) or crash_recovery.older_copy(view)):
+    if peer.wal_end is None and not (view.stored.synchronous or own_data.stale(view)):
         limit = min(limit, view.settings.ttl)
     return limit - view.since(view.memory.awaiting_since)
 
@@ -93,7 +94,7 @@ def _has_newer_data(view: View, peer: PeerStatus) -> bool:
     """Whether that member does not answer with a position, and has more WAL than the older copy here: as it says, as
     `/status` does, or as `/sync` does, which names it.
     """
-    end = crash_recovery.own_end(view)
+    end = own_data.wal_end(view)
     if peer.reachable or end is None:
         return False
     if peer.wal_end not in (None, UNKNOWN_END):
@@ -132,6 +133,6 @@ def describe(view: View) -> str:
         else f"{peer.name} has WAL up to {lsns.show(peer.wal_end.lsn)}"
         for peer in peers
     )
-    end = crash_recovery.own_end(view)
+    end = own_data.wal_end(view)
     own = lsns.show(end.lsn) if end is not None else "an unknown position"
     return f"{', '.join(ends)}; here it ends at {own}; the wait ends at {until:%H:%M:%S} UTC at the latest"

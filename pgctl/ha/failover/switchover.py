@@ -8,11 +8,10 @@ the other members would wait for a successor that cannot come. A failover accept
 Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean shutdown and its walsenders).
 """
 
-from pgctl.ha.failover import candidates
-from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover import candidates, successors
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View
-from pgctl.model.orders import replay
+from pgctl.model import election, replay
 from pgctl.model.peer_status import PeerStatus
 
 ANSWER_WITHIN = 2.0
@@ -33,12 +32,8 @@ def complete_successors(view: View) -> tuple[str, ...]:
     request, control = view.stored.failover_request, view.server.control
     if control is None:
         return ()
-    named = request.candidate if request is not None else None
-    able = [
-        peer
-        for peer in view.peers or ()
-        if named in (None, "", peer.name) and not failover_requests.barred(view, peer, request)
-    ]
+    names = successors.eligible(view, request, election.CATCHING_UP)
+    able = [peer for peer in view.peers or () if peer.name in names]
     back = request is not None and bool(request.restored_to)
     complete = [peer for peer in able if back or peer.lsn >= control.checkpoint_lsn]
     chosen = next((peer for peer in able if view.memory.handover and peer.name == view.memory.handover.target), None)

@@ -17,10 +17,9 @@ from pgctl.ha.types.jobs import (
     UpgradeData,
 )
 from pgctl.ha.types.view import View
-from pgctl.model import sync
+from pgctl.model import replay, sync
 from pgctl.model.cluster import Status
 from pgctl.model.member import Member, Role, State
-from pgctl.model.orders import replay
 from pgctl.model.server import Phase
 from pgctl.units import show_bytes
 

@@ -51,7 +51,7 @@ PAUSED = (
     rule(
         "paused.67",
         "this member is asked to lead: name it in `/sync`, and promote it",
-        [server.standby, cluster.synchronous, succession.asked_to_lead, succession.eligible],
+        [server.standby, cluster.synchronous, succession.asked_to_lead, succession.eligible_on_request],
         sync.prepare_and_promote,
     ),
     rule(

@@ -49,14 +49,14 @@ RACE = (
     rule(
         "race.40",
         "this member is asked to lead, and is fit: take the lead",
-        [succession.asked_to_lead, server.standby, succession.eligible],
+        [succession.asked_to_lead, server.standby, succession.eligible_on_request],
         lead.take_lead,
     ),
     rule(
         "race.50",
         "this member may not take the lead",
-        [server.standby, succession.barred],
-        lead.wait_barred,
+        [server.standby, ~succession.eligible],
+        lead.wait_ineligible,
     ),
     rule(
         "race.60",
@@ -79,14 +79,14 @@ RACE = (
     rule(
         "race.77",
         "the data here is an older copy, and a member that `/sync` does not name has more WAL: let it lead",
-        [succession.heir_unnamed],
-        lead.let_heirs_lead,
+        [succession.substitute_unlisted],
+        lead.let_substitutes_lead,
     ),
     rule(
         "race.80",
         "another member is ahead, or votes are missing: wait",
         [server.standby, succession.outvoted],
-        lead.wait_for_fitter,
+        lead.wait_for_rivals,
     ),
     rule(
         "race.85",

@@ -19,7 +19,7 @@ RESTING = (
     rule(
         "resting.40",
         "there is no leader, and this member is asked to: take the lead",
-        [server.leaderless, succession.asked_to_lead, server.standby, succession.eligible],
+        [server.leaderless, succession.asked_to_lead, server.standby, succession.eligible_on_request],
         lead.take_lead,
     ),
     rule(

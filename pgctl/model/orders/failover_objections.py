@@ -8,13 +8,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
+from pgctl.model import election
 from pgctl.model.cluster import Cluster
+from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import SyncMode
 from pgctl.model.values import json_values
-from pgctl.units import show_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +32,6 @@ class _Case:
     cluster: Cluster
     request: FailoverRequest
     now: datetime
-    statuses: Mapping[str, PeerStatus] | None
     failover: bool
     """Whether a failover was ordered. A failover that names a leader is still judged as a switchover."""
 
@@ -57,14 +57,6 @@ class _Case:
         leader = self.cluster.leader_name
         return tuple(member for member in self.cluster.members if member.name != leader and member.api_url)
 
-    @property
-    def candidates(self) -> tuple[Member, ...]:
-        """The members of `others` that may be promoted: the named one, else the synchronous ones, else all."""
-        if self.request.candidate:
-            return tuple(member for member in self.others if member.name == self.request.candidate)
-        sync = self.cluster.sync
-        return tuple(member for member in self.others if not self.plain_sync or sync.is_standby(member.name))
-
 
 def objections(
     cluster: Cluster,
@@ -73,30 +65,33 @@ def objections(
     now: datetime,
     statuses: Mapping[str, PeerStatus] | None = None,
     failover: bool | None = None,
+    final: bool = False,
 ) -> tuple[Objection, ...]:
     """All objections to `request`, the most basic first.
 
-    `now` has a time zone. `statuses` are the members' answers by name; a candidate without one is unreachable. If it is
-    None, the members were not asked and only the store counts. `failover` says whether a failover was ordered; if it is
-    None, the request decides.
+    `now` has a time zone. `statuses` are the members' answers by name; if it is None, they were not asked and only the DCS
+    counts. `failover` says whether a failover was requested; if it is None, the request decides. A leader waits a moment for
+    a candidate that is catching up, so that is an objection only if the answer is to be `final`.
     """
-    case = _Case(cluster, request, now, statuses, not request.switchover if failover is None else failover)
-    result = [*_at_any_time(case), *(() if case.scheduled else _at_once(case))]
-    if not result and not case.scheduled and not any(_unfit(case, member) == "" for member in case.candidates):
+    case = _Case(cluster, request, now, not request.switchover if failover is None else failover)
+    found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
+    return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
+
+
+def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Objection]:
+    ignoring = frozenset[Reason]()
+    if statuses is None:
+        statuses = {member.name: election.stored_status(member) for member in case.others}
+        ignoring = election.CATCHING_UP | {Reason.UNREACHABLE}
+    held, members = election.of_answers(case.cluster, statuses, case.request), election.candidates(case.cluster, statuses)
+    if not final and held.cluster.leader is None:
+        ignoring |= {Reason.PROMISED}  # the request stays open until the promise has ended
+    elif not final and not all(status.live for status in statuses.values()):  # Patroni's are, and it does not wait
+        ignoring |= election.CATCHING_UP
+    if not election.eligible(held, members, ignoring):
+        reasons = election.explain(held, members, ignoring) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
-        result.append(Objection(412, text, _reasons(case)))
-    return tuple(result)
-
-
-def unfit_members(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus]) -> Mapping[str, str]:
-    """For each member except the leader, why it could not take the lead now; "" if it could."""
-    case = _Case(cluster, FailoverRequest(cluster.leader_name or "the former leader"), now, statuses, failover=False)
-    able = {member.name for member in case.candidates}
-    return {
-        member.name: _unfit(case, member) or ("" if member.name in able else "is not synchronous")
-        for member in cluster.members
-        if member.name != cluster.leader_name
-    }
+        yield Objection(412, text, " ".join(f"{reason}." for reason in reasons))
 
 
 def _leader_is(case: _Case) -> str:
@@ -154,38 +149,3 @@ def _at_once(case: _Case) -> Iterator[Objection]:
         yield Objection(412, f"{impossible}: can not find sync_standby", _sync_are(case))
     if not case.others:
         yield Objection(412, f"{impossible}: cluster does not have members except leader", _leader_is(case))
-
-
-def _reasons(case: _Case) -> str:
-    """One sentence for each candidate."""
-    if case.request.candidate and case.request.candidate == case.cluster.leader_name:
-        return f"{case.request.candidate} is the leader already."
-    reasons = [f"{member.name} {_unfit(case, member)}." for member in case.candidates]
-    return " ".join(reasons) or f"{case.request.candidate or 'No candidate'} has published no address of its API."
-
-
-def _unfit(case: _Case, member: Member) -> str:
-    """Why a candidate is not healthy; empty if it is. Lag and timeline count only if the leader will check them too.
-
-    They also count only in a live answer. An older one is no reason to refuse, because the leader sees its standbys'
-    positions itself. Without a leader no member changes timeline, so any answer counts.
-    """
-    answer = case.statuses.get(member.name) if case.statuses is not None else None
-    if (answer.tags if answer else member.tags).nofailover:
-        return "has the tag nofailover"
-    if case.statuses is None:
-        return ""
-    if answer is None or not answer.reachable:
-        return f"does not answer ({answer.problem})" if answer and answer.problem else "does not answer"
-    if answer.watchdog_failed:
-        return "has no working watchdog, which it requires"
-    if not answer.live and case.cluster.leader_name:
-        return ""
-    behind = case.cluster.status.optime - answer.lsn if answer.lsn else 0
-    if case.request.switchover and behind > case.cluster.settings.maximum_lag_on_failover:
-        return f"is {show_bytes(behind)} behind, more than maximum_lag_on_failover"
-    timeline = case.cluster.history.timeline
-    settings = case.cluster.settings
-    if settings.check_timeline and settings.standby_cluster is None and (answer.timeline or 0) < timeline:
-        return f"is on timeline {answer.timeline}, and the cluster on {timeline}"
-    return ""

@@ -6,13 +6,14 @@ The waiting time is not a guess: the journal records how long writes were refuse
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from pgctl.model import election, replay
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
+from pgctl.model.election import Election, Reason
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.health import is_streaming
 from pgctl.model.member import Member
-from pgctl.model.orders import replay
 from pgctl.model.peer_status import PeerStatus
 from pgctl.units import show_bytes, show_seconds
 
@@ -91,17 +92,9 @@ def of_switchover(
 
 
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
-    """The time of the last switchover, unless the next leader must replay much WAL first.
-
-    Without a named candidate the cluster picks the member that needs the least time.
-    """
-    able = [
-        (replay.left(status.lsn, status.replayed), name)
-        for name, status in statuses.items()
-        if status.reachable and not status.tags.nofailover and name != cluster.leader_name
-        if request.candidate in (None, name)
-    ]
-    size, name = min(able, default=(0, ""))
+    """The time of the last switchover, unless the next leader must replay much WAL first."""
+    best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
+    size, name = replay.left(best.lsn, best.replayed), best.name
     if size < replay.STEP:
         return measured(cluster.journal, "switchover")
     return WritesWait(
@@ -158,23 +151,29 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     """What will happen, and the state of each possible new leader."""
     leader = cluster.leader_name
     first = f"{leader} will be stopped and become a standby; " if leader else "The cluster has no leader; "
-    candidates = (
-        [request.candidate]
-        if request.candidate
-        else [member.name for member in cluster.members if member.name != leader and not member.tags.nofailover]
-    )
-    new_leader = candidates[0] if len(candidates) == 1 else f"the most advanced of {', '.join(candidates)}"
+    ranked = _candidates(cluster, request, statuses)
+    names = [status.name for status in ranked] or [request.candidate or "a standby"]
+    new_leader = names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
     return (
         f"{first}{new_leader} will be promoted.",
         *poolers_wait(cluster),
         *_way_back_ends(cluster),
-        *(_describe_candidate(cluster, name, statuses.get(name)) for name in candidates),
+        *(_describe_candidate(cluster, status) for status in ranked),
     )
 
 
-def _describe_candidate(cluster: Cluster, name: str, status: PeerStatus | None) -> str:
-    if status is None or not status.reachable:
-        return f"  {name}: does not answer" + (f" ({status.problem})" if status and status.problem else "")
+def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
+    """The member that the request names, else those that could take over, best first. One that is away may return."""
+    held = election.of_answers(cluster, statuses, request)
+    ranked = election.ranked(held, election.candidates(cluster, statuses))
+    temporary = election.CATCHING_UP | {Reason.UNREACHABLE}
+    return tuple(each for each in ranked if request.candidate or election.blocker(held, each, temporary) is None)
+
+
+def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
+    name = status.name
+    if not status.reachable:
+        return f"  {name}: does not answer" + (f" ({status.problem})" if status.problem else "")
     lag = lsns.lag(cluster.status.optime, status.lsn)
     synchronous = ", synchronous" if cluster.sync.active and cluster.sync.is_standby(name) else ""
     return f"  {name}: {status.state}, {show_bytes(lag)} behind, timeline {status.timeline or 'unknown'}{synchronous}"
@@ -197,7 +196,8 @@ def of_reinit(cluster: Cluster, members: Sequence[Member], unready: Mapping[str,
     ready = [member for member in members if member.name not in unready]
     steps = [f"{member.name} is stopped, its data is deleted, and copied again." for member in ready]
     left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
-    able = [name for name in left if not _barred(cluster, name)]
+    stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
+    able = election.eligible(Election(cluster), stored, {Reason.NOT_SYNCHRONOUS})  # another standby becomes synchronous
     steps.append(f"Until then {', '.join(able) or 'no member'} could take over from {cluster.leader_name or 'a leader'}.")
     strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not left
     writes = WritesWait("until a copy streams, for no other standby can be synchronous" if strict else NO_WAIT)
@@ -205,8 +205,3 @@ def of_reinit(cluster: Cluster, members: Sequence[Member], unready: Mapping[str,
     if cluster.leader is None:
         problems = (*problems, "there is no leader, and there is nothing to copy from")
     return Forecast("reinitialization", tuple(steps), writes, f"what is in the data of {', '.join(names)} alone", problems)
-
-
-def _barred(cluster: Cluster, name: str) -> bool:
-    member = cluster.member(name)
-    return member is None or member.tags.nofailover or not is_streaming(member)

@@ -117,7 +117,13 @@ def test_status_of_a_primary() -> None:
         "tags": {"zone": "east"},
         "database_system_identifier": "7000000000000000001",
         "patroni": {"version": "4.1.0", "scope": "prod", "name": "a"},
-        "pgctl": {"version": "0.1.0", "looked_age_s": 0.0, "rule": "follow.90", "can_rewind": False},
+        "pgctl": {
+            "version": "0.1.0",
+            "looked_age_s": 0.0,
+            "rule": "follow.90",
+            "can_rewind": False,
+            "senders": [{"name": "b", "state": "streaming", "flush_lsn": None}],
+        },
     }
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 
 import pytest
 
+from pgctl.model import election
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed, interrupt
 
 
@@ -321,10 +322,24 @@ def test_a_dry_run_meets_the_objections_of_the_order(prod: FakeCluster) -> None:
 
 
 def test_a_dry_run_of_a_failover_says_what_could_be_lost(prod: FakeCluster) -> None:
-    prod.member("b", lag=3 * 1024 * 1024)
+    prod.member("b", lag=1024 * 1024)
     led = prod.run("failover", "--candidate", "b", "--dry-run")
-    assert "now 3 MB" in led.stdout, led.stdout
+    assert "now 1 MB" in led.stdout, led.stdout
+    prod.member("b", lag=3 * 1024 * 1024)
     prod.store.delete("leader", budget=BUDGET)
     lost = prod.run("failover", "--candidate", "b", "--dry-run")
     assert "could be lost: 3 MB" in lost.stdout, lost.stdout
     assert "refused already" in lost.stdout
+
+
+def test_a_dry_run_waits_as_the_leader_does_and_refuses_a_standby_that_stays_behind(prod: FakeCluster, monkeypatch) -> None:
+    prod.member("b", lag=30 * 1024 * 1024)
+    status, behind = prod.agent("b").answers["GET", "/patroni"]
+    prod.member("b")
+    answers = [{**each, "pgctl": {}} for each in (behind, behind, prod.agent("b").answers["GET", "/patroni"][1])]
+    prod.agent("b").answers["GET", "/patroni"] = lambda _: (status, answers.pop(0) if len(answers) > 1 else answers[0])
+    assert prod.run("switchover", "--candidate", "b", "--dry-run").exit_code == 0
+    answers[:] = [{**behind, "pgctl": {}}]
+    monkeypatch.setattr(election, "CATCH_UP_WITHIN", 0.0)
+    refused = prod.run("switchover", "--candidate", "b", "--dry-run")
+    assert refused.exit_code == 1 and "b is 30 MB behind" in refused.stderr, refused.stderr

@@ -46,7 +46,7 @@ def event(days_ago: float, by: str = preferred.ORDERED_BY, **fields: object) -> 
 
 
 def test_a_member_that_has_been_fit_for_long_may_have_the_lead_back() -> None:
-    assert preferred.hindrance(looked(leading())) == ""
+    assert preferred.hindrance(looked(leading())) is None
 
 
 SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncState("a", ("c",))}
@@ -55,9 +55,9 @@ SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncS
 @pytest.mark.parametrize(
     ("view", "why"),
     [
-        (leading(state=State.STARTING), "b is starting"),
-        (leading(walsender=sender(AT, "catchup")), "b does not stream from here"),
-        (leading(walsender=sender(AT - preferred.MOST_BEHIND - 1)), "b is 1.0 MB behind"),
+        (leading(state=State.STARTING), "b does not answer (its server is starting)"),
+        (leading(walsender=sender(AT, "catchup")), "b does not stream from the leader"),
+        (leading(walsender=replace(sender(AT - preferred.MOST_BEHIND - 1), flush_lsn=AT)), "b has 1.0 MB to replay"),
         (leading(**SYNCHRONOUS), "b is not synchronous"),
     ],
 )
@@ -72,16 +72,16 @@ def test_the_lead_does_not_return_again_and_again() -> None:
     """Within a day; orders that came to nothing count, too, and those of others do not."""
     tries = (event(0.9), event(0.5), event(0.1, what="unfulfilled"))
     assert preferred.hindrance(leading(*tries)) == "it was tried 3 times within a day"
-    assert preferred.hindrance(leading(event(1.1), *tries[1:])) == ""
-    assert preferred.hindrance(leading(event(0.5, by="alice"), *tries[1:])) == ""
+    assert preferred.hindrance(leading(event(1.1), *tries[1:])) is None
+    assert preferred.hindrance(leading(event(0.5, by="alice"), *tries[1:])) is None
 
 
 def test_whom_an_operator_has_chosen_by_name_keeps_the_lead() -> None:
     """A switchover without a candidate was not a choice."""
     chosen = event(0.5, by="alice", source="b", target="a", rule="race.40")
     assert preferred.hindrance(leading(chosen)) == "an operator has chosen a"
-    assert preferred.hindrance(leading(chosen._replace(rule="race.85"))) == ""
-    assert preferred.hindrance(leading(chosen, event(0.4, by="", what="failover", rule="race.85", target="a"))) == ""
+    assert preferred.hindrance(leading(chosen._replace(rule="race.85"))) is None
+    assert preferred.hindrance(leading(chosen, event(0.4, by="", what="failover", rule="race.85", target="a"))) is None
 
 
 def test_a_member_that_never_leads_is_not_preferred() -> None:

@@ -19,7 +19,7 @@ LATER = NOW + timedelta(hours=1)
 
 
 def answered(reachable=True, **fields):
-    return PeerStatus("b", reachable, **fields)
+    return PeerStatus("b", reachable, **{"lsn": Lsn(10_000_000), **fields})
 
 
 def member(name: str, *, nofailover: bool = False) -> Member:
@@ -55,7 +55,7 @@ def texts(cluster: Cluster, failover_request: FailoverRequest, failover: bool | 
         (SYNC, FailoverRequest("a", "b")),
         (SYNC, FailoverRequest("a")),
         (SYNC, FailoverRequest(None, "c")),  # a failover to an asynchronous member is allowed
-        (QUORUM, FailoverRequest("a", "c")),
+        (QUORUM, FailoverRequest("a", "b")),
         (LEADERLESS, FailoverRequest(None, "b")),
     ],
 )
@@ -119,6 +119,7 @@ def test_what_is_allowed(cluster: Cluster, failover_request: FailoverRequest) ->
             None,
             (412, "switchover is not possible: cluster does not have members except leader"),
         ),
+        (QUORUM, FailoverRequest("a", "c"), None, (412, "switchover is not possible: no good candidates have been found")),
         (THREE, FailoverRequest(None, "a"), None, (412, "failover is not possible: no good candidates have been found")),
         (
             THREE._replace(members=(member("a"), member("b", nofailover=True))),
@@ -155,7 +156,7 @@ def test_every_objection_is_listed() -> None:
     ],
 )
 def test_a_named_candidate_that_is_not_healthy_is_refused_with_the_reason(answer: PeerStatus | None, hint: str) -> None:
-    asked = {"c": answered()} | ({} if answer is None else {"b": answer})
+    asked = {"c": PeerStatus("c", True, lsn=THREE.status.optime)} | ({} if answer is None else {"b": answer})
     found = failover_objections.objections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=asked)
     assert [(objection.text, objection.hint) for objection in found] == [
         ("switchover is not possible: no good candidates have been found", hint)
@@ -178,11 +179,16 @@ def test_without_a_leader_the_timeline_of_an_earlier_look_counts() -> None:
     )
 
 
-def test_a_failover_may_lose_what_the_candidate_misses() -> None:
-    assert (
-        failover_objections.objections(THREE, FailoverRequest(None, "b"), now=NOW, statuses={"b": answered(lsn=Lsn(1))})
-        == ()
-    )
+def test_a_dry_run_objects_to_what_the_leader_would_wait_for_in_vain() -> None:
+    old = {"b": answered(live=False, lsn=Lsn(1))}
+    (found,) = failover_objections.objections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=old, final=True)
+    assert found.hint == "b is 9.5 MB behind, more than maximum_lag_on_failover."
+
+
+@pytest.mark.parametrize(("cluster", "leader"), [(LEADERLESS, {}), (THREE, {"a": PeerStatus("a", False)})])
+def test_a_failover_from_a_lost_leader_may_lose_what_the_candidate_misses(cluster: Cluster, leader: dict) -> None:
+    statuses = {"b": answered(lsn=Lsn(1)), **leader}
+    assert failover_objections.objections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=statuses, final=True) == ()
 
 
 def test_with_check_timeline_a_candidate_on_an_older_timeline_is_refused() -> None:

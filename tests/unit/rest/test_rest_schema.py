@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.model.lsn import Lsn
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNKNOWN_END, WalEnd
+from pgctl.model.server import UNKNOWN_END, WalEnd, WalSender
 from pgctl.rest import schema
 
 PRIMARY = {
@@ -125,3 +125,13 @@ def test_patroni_does_not_tell_it() -> None:
     assert read({"state": "starting", "role": "replica"}).wal_end == UNKNOWN_END
     assert read({"state": "start failed", "role": "replica"}).wal_end is None
     assert read(STANDBY | {"state": "starting"}).wal_end is None
+
+
+def test_what_the_election_needs_of_a_member_is_read_from_its_status() -> None:
+    sender = WalSender("", "b", None, "streaming", "", 0, flush_lsn=Lsn(7))
+    own = {**schema.write_senders([sender]), "withdrawn": "is on a foreign timeline"}
+    text = json.dumps({"dcs_last_seen": 1_700_000_000, "pgctl": own})
+    status = schema.read_status("a", text, "Tue, 14 Nov 2023 22:14:00 GMT")
+    assert (status.senders, status.withdrawn, status.dcs_unseen_for) == ((sender,), "is on a foreign timeline", 40)
+    assert schema.read_status("a", "{}").senders is None
+    assert schema.read_status("a", text, "yesterday").dcs_unseen_for == 0

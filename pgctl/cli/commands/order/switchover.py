@@ -84,6 +84,7 @@ def _order(
     switchover_orders.check_objections(cluster, request, statuses, context.local_time(), action)
     context.warn(*cautions(cluster, request))
     if dry_run:
+        switchover_orders.rehearse(context, cluster, request, action)
         return context.print_output(forecast.render(cluster.scope, of_switchover(cluster, request, statuses, action)))
     at = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
     if not force:

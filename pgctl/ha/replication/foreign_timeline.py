@@ -23,23 +23,23 @@ def keep_out(view: View) -> View:
     if not fault:
         return view
     hint = "if the cluster is to go on with it all the same, promote the server by hand (pg_ctl promote)"
-    said = view.memory._replace(needs_operator=f"{fault}; {hint}")
+    said = view.memory._replace(needs_operator=f"its data {fault}; {hint}")
     return replace(view, host=view.host.holding(fault), memory=said)
 
 
-def why(view: View) -> str:
-    """What is wrong with its timelines; empty if nothing is known to be."""
+def why(view: View) -> str | None:
+    """What is wrong with its timelines, as the end of a sentence; None if nothing is known to be."""
     known, server = upstreams.known_timelines(view), view.server
     led = view.cluster is None or view.cluster.leader is not None
     own = (each for each in view.memory.known_members if each.name == view.me and each.timeline in (None, server.timeline))
     streamed = any(each.replication_state == "streaming" for each in own)
     if known is None or led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
-        return ""
+        return None
     if (server.timeline or 0) > known.newest:
-        return f"its data is on timeline {server.timeline}, which this cluster never had"
+        return f"is on timeline {server.timeline}, which this cluster never had"
     if server.history is None or timelines.agree(server.history, known.line):
-        return ""
+        return None
     left = {switch.timeline: switch.lsn for switch in known.line.switches}
     other = next(switch for switch in server.history.switches if left.get(switch.timeline, switch.lsn) != switch.lsn)
     places = f"at {lsns.show(other.lsn)}, and the cluster at {lsns.show(left[other.timeline])}"
-    return f"its data left timeline {other.timeline} {places}"
+    return f"left timeline {other.timeline} {places}"

@@ -1,0 +1,123 @@
+"""Who could take over from this member, on a request or because its server fails. Pure.
+
+In synchronous mode only members that `/sync` names are eligible. In three cases this member names others there:
+
+* Its promotion hangs. A leader that was not promoted has every acknowledged commit, and has acknowledged none itself. So a
+  member with all of its WAL has them, too.
+* Its data is stale, as after a snapshot of its host was put back. What no other member has is lost already, so a member
+  with more WAL than is left here has more of the acknowledged commits.
+* A backup was restored here by hand, and the others that `/sync` names do not come up. A member that runs has newer data.
+
+In the last two cases members may have more or less of the acknowledged commits, so only the most advanced are named: whoever
+`/sync` names may take over at once.
+
+Invariant. Such a member is named in `/sync` only while the server here is no primary, and acknowledges nothing.
+"""
+
+from collections.abc import Collection, Mapping
+
+from pgctl.ha.failover import candidates
+from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.replication import divergence, own_data
+from pgctl.ha.types.view import View
+from pgctl.model import election
+from pgctl.model.election import Reason
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.server import Phase, WalEnd
+
+
+def eligible(view: View, request: FailoverRequest | None = None, ignoring: Collection[Reason] = ()) -> tuple[str, ...]:
+    """The members that could take over now, best first."""
+    return election.eligible(candidates.election_for(view, request), view.peers or (), {*ignoring, *_waived(view)})
+
+
+def explain(view: View, request: FailoverRequest | None = None) -> str:
+    """Why each member could not take over."""
+    reasons = election.explain(candidates.election_for(view, request), view.peers or (), _waived(view))
+    return "; ".join(reasons) or "there is no other candidate"
+
+
+def _waived(view: View) -> tuple[Reason, ...]:
+    """Stale data gives way even to a member that must first wait for its promise to this one to end."""
+    return (Reason.PROMISED,) if own_data.stale(view) else ()
+
+
+# --- on a request -----------------------------------------------------------------------------------------------------
+
+
+def chosen(view: View) -> str:
+    """The member that the open request names, else the best of those that could take over; empty if there is none."""
+    request = view.stored.failover_request
+    return (request.candidate if request else None) or next(iter(eligible(view, request)), "")
+
+
+def catching_up(view: View, request: FailoverRequest) -> bool:
+    """Whether no member is eligible yet, but one only needs a moment, as standbys do after a restart or a failover.
+
+    A request wakes them all, so their answers at the end of that moment are newer than the request. In a standby cluster
+    only the lock changes hands, and there is no wait.
+    """
+    seen = view.memory.request_seen
+    if seen is None or view.now - seen[1] > election.CATCH_UP_WITHIN or view.server.phase is not Phase.PRIMARY:
+        return False
+    return not eligible(view, request) and bool(eligible(view, request, election.CATCHING_UP))
+
+
+def refusal(view: View) -> str | None:
+    """Why this leader cannot do what is requested; None if it can, or if nothing is known against it yet."""
+    request = view.stored.failover_request
+    if request is None:
+        return None
+    if request.schedule_fault:
+        return f"its time cannot be read: {request.schedule_fault}"
+    if request.leader and request.leader != view.me:
+        return f"it names {request.leader} as leader, and {view.me} leads"
+    if request.candidate == view.me:
+        return f"{view.me} leads already"
+    at = request.scheduled_at
+    if at is not None and view.wall - at.timestamp() > 1.5 * view.settings.loop_wait:
+        return "its time has passed"
+    if request.candidate and view.stored.member(request.candidate) is None:
+        return f"the candidate {request.candidate} is not a member, or does not report"
+    if view.settings.pause and not request.candidate:
+        return "in pause it must name a candidate"
+    asked = view.peers is not None and failover_requests.wait_for(view) == 0
+    if asked and not eligible(view, request) and not catching_up(view, request):
+        return f"no candidate is eligible: {explain(view, request)}"
+    return None
+
+
+# --- members that `/sync` leaves out ------------------------------------------------------------------------------------
+
+
+def substitutes(view: View) -> tuple[str, ...]:
+    """The members that this one would name in `/sync`, because its data is stale or its promotion hangs."""
+    end = own_data.wal_end(view)
+    if end is None or not view.settings.synchronous or not view.stored.sync.leads(view.me):
+        return ()
+    ends = _eligible_but_for_sync(view)
+    if own_data.stale(view):
+        return _most_advanced({name: theirs for name, theirs in ends.items() if theirs > end})
+    if view.leads and _unpromoted(view):
+        return tuple(name for name, theirs in ends.items() if theirs.timeline == end.timeline and theirs.lsn >= end.lsn)
+    return ()
+
+
+def substitutes_for_backup(view: View) -> tuple[str, ...]:
+    """The same for a member with a restored backup."""
+    return _most_advanced(_eligible_but_for_sync(view))
+
+
+def _eligible_but_for_sync(view: View) -> dict[str, WalEnd]:
+    """With the ends of their WAL, which the callers compare with the data here instead of the last leader's position."""
+    ends = {peer.name: WalEnd(peer.timeline or 0, peer.lsn) for peer in view.peers or ()}
+    return {name: ends[name] for name in eligible(view, ignoring={Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG})}
+
+
+def _most_advanced(ends: Mapping[str, WalEnd]) -> tuple[str, ...]:
+    return tuple(name for name, end in ends.items() if end == max(ends.values()))
+
+
+def _unpromoted(view: View) -> bool:
+    control = view.server.control
+    return view.server.phase is Phase.STANDBY or (control is not None and not divergence.was_primary(control))

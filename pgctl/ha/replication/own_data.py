@@ -1,0 +1,137 @@
+"""The verdict on the data here. Pure.
+
+It begins with what every member could work out (`model.data_verdict`), and adds what only this one knows: its files, its
+upstream's timeline history, and whether it lacks WAL that it wrote as the primary.
+"""
+
+from pgctl.ha.derived import derived
+from pgctl.ha.replication import divergence, foreign_timeline, remote_primary
+from pgctl.ha.types.view import View
+from pgctl.model import data_verdict
+from pgctl.model import lsn as lsns
+from pgctl.model.data_verdict import DataState, Verdict
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Role
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
+
+
+@derived
+def verdict(view: View) -> Verdict:
+    """Worked out once for each view. While the DCS is unreachable, its last reading counts."""
+    found = data_verdict.judge(view.cluster or view.memory.cluster or view.stored, status(view))
+    if found.state is DataState.FOREIGN:
+        return found
+    if foreign := foreign_timeline.why(view):
+        return found._replace(state=DataState.DIVERGED, evidence=foreign)
+    if divergence.diverged(view):
+        return found._replace(state=DataState.DIVERGED, evidence="has WAL that its upstream's history lacks")
+    if found.state is DataState.RESTORED:
+        return found
+    if view.server.to_recover:
+        return found._replace(state=DataState.RESTORED, evidence=f"has a backup to recover to {view.server.to_recover}")
+    end = wal_end(view)
+    if end is not None and _promoted_last(view) and end < (written := _written(view, end)):
+        ends = f"its WAL ends at {lsns.show(end.lsn)} on timeline {end.timeline}"
+        before = f"and went to {lsns.show(written.lsn)} on timeline {written.timeline} before"
+        return found._replace(state=DataState.STALE, evidence=f"has stale data: {ends}, {before}")
+    if unverified(view):
+        return found._replace(state=DataState.UNKNOWN, evidence="was the last primary, and may have lost WAL since")
+    return found
+
+
+def status(view: View) -> PeerStatus:
+    """What this member reports of its server and its data."""
+    server = view.server
+    return PeerStatus(
+        view.me,
+        reachable=server.lsn is not None,
+        state=server.phase,
+        primary=server.phase is Phase.PRIMARY,
+        lsn=server.lsn or Lsn(0),
+        replayed=server.replay_lsn,
+        timeline=server.timeline,
+        tags=view.host.tags,
+        watchdog_failed=bool(view.host.watchdog_fault),
+        live=False,
+        identifier=server.system_identifier or "",
+        restored_to=server.restored_to,
+        senders=None if server.problem and not server.senders else server.senders,
+        problem="" if server.lsn is not None else "its WAL position is not known",
+    )
+
+
+def stale(view: View) -> bool:
+    """Whether this member was promoted last, and lacks WAL that it had then."""
+    return verdict(view).state is DataState.STALE and _promoted_last(view)
+
+
+def unverified(view: View) -> bool:
+    """Whether this member was promoted last, and its agent has not seen the server at work yet.
+
+    The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the DCS does
+    not show that for certain, as it is up to a loop_wait old. Only the other members know more.
+    """
+    at_work = view.memory.seen_primary or view.memory.streamed_at is not None
+    return not at_work and _promoted_last(view) and remote_primary.section(view) is None
+
+
+def needs_new_timeline(view: View) -> bool:
+    """Whether another member has WAL that this one wrote and lost, or may have it and was not heard.
+
+    On the same timeline that member would have other WAL at the same positions, and neither PostgreSQL nor pg_rewind looks
+    for that.
+    """
+    heard = {view.me, *(peer.name for peer in view.peers or () if peer.position)}
+    unheard = any(member.name not in heard and member.role != Role.UNINITIALIZED for member in view.stored.members)
+    crashed = view.server.control is not None and not view.server.control.cleanly_stopped
+    return stale(view) or (unverified(view) and crashed and unheard)
+
+
+def overtaken(view: View) -> bool:
+    """Whether the stopped server here lacks WAL of the last primary, and another member may have more of it.
+
+    The last record may be written in part: a member with no more WAL than this one is no better.
+    """
+    end = wal_end(view)
+    if view.server.phase is not Phase.DOWN or end is None or end.lsn >= _written(view, end).lsn:
+        return False
+    return view.peers is None or any(peer.reachable and peer.lsn > end.lsn for peer in view.peers)
+
+
+def wal_end(view: View) -> WalEnd | None:
+    """Where the WAL here ends, if the server is no primary, and that is known."""
+    server = view.server
+    if server.phase is Phase.STANDBY and server.timeline is not None and server.lsn is not None:
+        return WalEnd(server.timeline, server.lsn)
+    return None if server.phase is not Phase.DOWN or server.wal_end == UNKNOWN_END else server.wal_end
+
+
+def _promoted_last(view: View) -> bool:
+    cluster = view.stored
+    lines = cluster.history.lines
+    first = view.me if divergence.was_primary(view.server.control) else None  # before any promotion only one was a primary
+    recorded = lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader or first
+    return view.me == recorded or bool(_unrecorded_timeline(view))
+
+
+def _unrecorded_timeline(view: View) -> int:
+    """The timeline that this member has claimed and opened, if `/history` does not show it yet; otherwise 0.
+
+    A new primary accepts writes before its agent writes `/history` and `/status`.
+    """
+    claim, end = view.stored.timeline_claim, wal_end(view)
+    if claim.member != view.me or claim.timeline <= view.stored.history.timeline:
+        return 0
+    seen = {end and end.timeline, *(member.timeline for member in view.stored.members)}
+    return claim.timeline if claim.timeline in seen else 0
+
+
+def _written(view: View, own: WalEnd) -> WalEnd:
+    """How far the last primary's WAL is known to have gone: by the DCS, and by what standbys have of its timeline."""
+    peers = (view.peers or ()) if unverified(view) else ()
+    standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
+    unrecorded = _unrecorded_timeline(view)
+    stored = Lsn(0) if unrecorded else view.stored.status.optime  # until then it is the former leader's
+    lsn = max([stored, *(peer.position for peer in standbys if peer.timeline == (unrecorded or own.timeline))])
+    return WalEnd(max(own.timeline, view.stored.history.timeline, unrecorded), lsn)

@@ -1,0 +1,256 @@
+"""Which members may become the primary, and which of them goes first. Pure, over the DCS and what members publish.
+
+An automatic failover, a switchover, a dry run, `doctor` and the status page all ask `blocker` and `rank`, so they give the
+same answer.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from pgctl.model import data_verdict, health, replay
+from pgctl.model.cluster import Cluster
+from pgctl.model.data_verdict import DataState, Verdict
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Member, State
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.server import UNANSWERED
+from pgctl.model.settings import SyncMode
+from pgctl.units import show_bytes
+
+CATCH_UP_WITHIN = 8.0
+"""Seconds that a leader waits for a candidate that is catching up, before it refuses a request."""
+
+
+class Election(NamedTuple):
+    """The choice of the next leader: on `request`, or without one in an automatic failover."""
+
+    cluster: Cluster
+    request: FailoverRequest | None = None
+    leader: PeerStatus | None = None
+    """The status of the member that holds the leader lock."""
+    planned: bool = False
+    """The former leader has just stopped for a switchover, which must lose nothing."""
+    failsafe_void: bool = False
+    """No member can still be the leader in failsafe mode, so `/failsafe` keeps none out."""
+    former_leader: str | None = None
+
+
+class Reason(Enum):
+    """Why a member cannot become the primary."""
+
+    UNREACHABLE = auto()
+    WRONG_DATA = auto()
+    WITHDRAWN = auto()
+    NOFAILOVER = auto()
+    WATCHDOG = auto()
+    PARTITIONED = auto()
+    PROMISED = auto()
+    NOT_SYNCHRONOUS = auto()
+    NO_LOGIN = auto()
+    IS_PRIMARY = auto()
+    NOT_IN_FAILSAFE = auto()
+    STALE = auto()
+    LAG = auto()
+    TIMELINE = auto()
+    NOT_STREAMING = auto()
+
+
+CATCHING_UP = frozenset({Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING})
+"""What ends by itself while the primary runs, as after a restart or a burst of writes."""
+TEMPORARY = frozenset({Reason.UNREACHABLE, Reason.PROMISED, Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG})
+"""What may end while there is no leader: a member with no other blocker is worth waiting for."""
+
+
+class Blocker(NamedTuple):
+    """`text` follows the member's name in a sentence."""
+
+    reason: Reason
+    text: str
+
+
+def blocker(election: Election, member: PeerStatus, ignoring: Collection[Reason] = ()) -> Blocker | None:
+    """The first reason why that member cannot become the primary; None if it is eligible."""
+    data = data_verdict.judge(election.cluster, member, election.leader)
+    found = (*_of_member(election, member, data), *_of_replication(election, member, data))
+    return next((each for each in found if each.reason not in ignoring), None)
+
+
+def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
+    """The member with the highest rank goes first: by WAL, then by how soon it accepts writes, then by failover_priority."""
+    cluster = election.cluster
+    # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
+    timeline = (member.timeline or cluster.history.timeline) if cluster.synchronous else 0
+    wal = (timeline, data_verdict.received(member, election.leader))
+    replay_steps = replay.steps(member.lsn, member.replayed)
+    # The former leader lets the others go first after a switchover, so they must not wait for its priority.
+    priority = 0 if member.name == election.former_leader else member.tags.failover_priority
+    # A leader that stops on request sends the rest of its WAL to every candidate.
+    gets_all = election.request is not None and _is_led(election, member)
+    return (-replay_steps, *wal, priority) if gets_all else (*wal, -replay_steps, priority)
+
+
+def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:
+    """The members that the election is about, best first: the candidate of the request, or all but the leader."""
+    named = election.request.candidate if election.request else None
+    others = (member for member in members if member.name != election.cluster.leader_name)
+    by_name = sorted((member for member in others if not named or member.name == named), key=lambda member: member.name)
+    return tuple(sorted(by_name, key=lambda member: rank(election, member), reverse=True))
+
+
+def eligible(election: Election, members: Collection[PeerStatus], ignoring: Collection[Reason] = ()) -> tuple[str, ...]:
+    """The names of those that could take over now, best first."""
+    if Reason.NOT_SYNCHRONOUS not in ignoring and missing_quorum(election, members):
+        return ()
+    return tuple(member.name for member in ranked(election, members) if blocker(election, member, ignoring) is None)
+
+
+def explain(election: Election, members: Collection[PeerStatus], ignoring: Collection[Reason] = ()) -> tuple[str, ...]:
+    """A sentence for each member that could not take over, or one for all of them."""
+    if missing := missing_quorum(election, members):
+        return (missing.text,)
+    found = ((member.name, blocker(election, member, ignoring)) for member in ranked(election, members))
+    return tuple(f"{name} {each.text}" for name, each in found if each is not None)
+
+
+def missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
+    """With quorum commit, whether too few standbys answer to prove that one of them has every commit."""
+    sync = election.cluster.sync
+    if not election.cluster.synchronous or not sync.quorum or _accepts_losses(election):
+        return None
+    voters = sum(member.reachable and not member.primary and sync.is_standby(member.name) for member in members)
+    text = f"{voters} of the {sync.quorum + 1} quorum members needed answer"
+    return None if voters > sync.quorum else Blocker(Reason.NOT_SYNCHRONOUS, text)
+
+
+def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: FailoverRequest | None = None) -> Election:
+    """The election as the leader would hold it, for a caller that has asked the members."""
+    leader = statuses.get(cluster.leader_name or "")
+    if leader is not None and not leader.state and request is not None and not request.switchover:
+        cluster, leader = cluster._replace(leader=None), None  # its agent is gone, so the request outlasts its lease
+    # Whether `/failsafe` still binds depends on how long there has been no leader, which only the members know.
+    return Election(cluster, request, leader, failsafe_void=cluster.leader is None)
+
+
+def candidates(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
+    """The answers of all members except the leader. One that gave none is unreachable."""
+    others = (member.name for member in cluster.members if member.name != cluster.leader_name)
+    return tuple(statuses.get(name) or PeerStatus(name, False) for name in others)
+
+
+def blockers_now(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, Blocker | None]:
+    """For each member except the leader, why it could not take over if the leader failed now."""
+    election, members = of_answers(cluster, statuses), candidates(cluster, statuses)
+    return {member.name: blocker(election, member) or missing_quorum(election, members) for member in members}
+
+
+def stored_status(member: Member) -> PeerStatus:
+    """A member's status as far as its key in the DCS shows it, for callers that do not ask the member."""
+    return PeerStatus(
+        member.name,
+        reachable=member.state in (State.RUNNING, State.RESTORED),
+        role=member.role,
+        state=member.state,
+        primary=health.is_leading(member),
+        lsn=member.xlog_location or Lsn(0),
+        replayed=member.replay_lsn,
+        timeline=member.timeline,
+        tags=member.tags,
+        live=False,
+        problem=f"its server is {member.state}",
+    )
+
+
+def _of_member(election: Election, member: PeerStatus, data: Verdict) -> Iterator[Blocker]:
+    """What keeps a member out however much WAL it has."""
+    cluster, recovery_target = election.cluster, election.request.restored_to if election.request else ""
+    if not member.reachable:
+        yield Blocker(Reason.UNREACHABLE, f"does not answer ({member.problem})" if member.problem else "does not answer")
+    if recovery_target:
+        # Restored data carries the tag nofailover, which only prevents an automatic failover to it.
+        if member.restored_to != recovery_target:
+            yield Blocker(Reason.WRONG_DATA, f"does not have the data of {recovery_target}")
+    elif data.state in (DataState.FOREIGN, DataState.RESTORED):
+        yield Blocker(Reason.WRONG_DATA, data.evidence)
+    elif member.withdrawn:
+        yield Blocker(Reason.WITHDRAWN, member.withdrawn)
+    elif member.tags.nofailover:
+        yield Blocker(Reason.NOFAILOVER, "has the tag nofailover")
+    if member.watchdog_failed:
+        yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
+    if member.dcs_unseen_for > cluster.settings.ttl:
+        yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
+    if member.failsafe:
+        yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
+    if member.primary:
+        yield Blocker(Reason.IS_PRIMARY, "is not a standby")
+    if cluster.failsafe_members and member.name not in cluster.failsafe_members and not election.failsafe_void:
+        yield Blocker(
+            Reason.NOT_IN_FAILSAFE, "is not in the failsafe topology, so a leader without the DCS would not ask it"
+        )
+
+
+def _of_replication(election: Election, member: PeerStatus, data: Verdict) -> Iterator[Blocker]:
+    """What could lose commits, or keep the new primary from accepting them."""
+    cluster, settings, led = election.cluster, election.cluster.settings, _is_led(election, member)
+    if election.request is not None and election.request.restored_to:
+        return
+    if not _accepts_losses(election):
+        # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
+        if cluster.synchronous and not cluster.sync.lists(member.name) and (led or settings.synchronous_mode is SyncMode.ON):
+            yield Blocker(Reason.NOT_SYNCHRONOUS, "is not synchronous")
+        if led and settings.synchronous and settings.synchronous_mode_strict and _refuses_agent(cluster.member(member.name)):
+            yield Blocker(Reason.NO_LOGIN, "cannot be promoted with synchronous_mode_strict while its agent cannot log in")
+        if data.state is DataState.STALE:
+            yield Blocker(Reason.STALE, data.evidence)
+    allowed = _allowed_lag(election, member)
+    if allowed is not None and data.lag > allowed:
+        limit = "more than maximum_lag_on_failover" if allowed else "and no WAL may be lost"
+        yield Blocker(Reason.LAG, f"is {show_bytes(data.lag)} behind, {limit}")
+    # A manual failover may give up a whole timeline, if its only host is lost.
+    if data.on_old_timeline and (led or not _accepts_losses(election) or settings.check_timeline):
+        yield Blocker(Reason.TIMELINE, data.evidence)
+    unknown = member.reachable and member.timeline is None and settings.standby_cluster is None
+    if unknown and settings.check_timeline and election.request is None:
+        yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
+    if election.request is not None and election.request.switchover and election.leader and election.leader.primary:
+        yield from _of_streaming(cluster, election.leader, member)
+
+
+def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
+    """Bytes by which the member may be behind the leader's last known position; None: any number."""
+    cluster, request, sync = election.cluster, election.request, election.cluster.sync
+    if request is not None and _is_led(election, member):
+        return cluster.settings.maximum_lag_on_failover  # writes wait until it has the rest
+    if request is not None or election.planned:
+        return None if _accepts_losses(election) or cluster.settings.standby_cluster is not None else 0
+    # What a member with every synchronous commit lacks was never acknowledged.
+    complete = cluster.synchronous and (sync.leads(member.name) or (sync.quorum == 0 and sync.is_standby(member.name)))
+    return None if complete else cluster.settings.maximum_lag_on_failover
+
+
+def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
+    """A primary sends its last WAL only to the standbys that are connected while it stops."""
+    stored = cluster.member(member.name)
+    if member.state in (State.STOPPING, State.RESTARTING):
+        yield Blocker(Reason.NOT_STREAMING, f"is {member.state}")
+    if stored is not None and stored.tags.replicatefrom not in (None, leader.name):
+        return
+    connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
+    # If the primary cannot be asked, the standby's word does until the final positions are compared.
+    if not connected and not (leader.senders is None and health.is_streaming(stored)):
+        yield Blocker(Reason.NOT_STREAMING, "does not stream from the leader")
+
+
+def _is_led(election: Election, member: PeerStatus) -> bool:
+    """Whether another member holds the leader lock, and would release it for this one."""
+    return election.cluster.leader_name not in (None, member.name)
+
+
+def _accepts_losses(election: Election) -> bool:
+    return election.request is not None and not election.request.switchover
+
+
+def _refuses_agent(member: Member | None) -> bool:
+    return member is not None and any(problem.startswith(UNANSWERED) for problem in member.problems)

@@ -1,0 +1,131 @@
+"""Who may become the primary in each kind of election, and who goes first."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.model import data_verdict, election
+from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.data_verdict import DataState
+from pgctl.model.election import Election, Reason
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.history import History, HistoryLine
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Tags
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.server import WalSender
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.sync import SyncState
+
+END = Lsn(1000 * 2**20)
+FAR = Lsn(END - 30 * 2**20)
+LEADERLESS = Cluster(
+    "prod", initialize="7000000000000000001", status=Status(END), history=History((HistoryLine(1, Lsn(5), ""),), True)
+)
+LED = LEADERLESS._replace(leader=Leader("a", Revision(1)))
+SYNC = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncState("a", ("b",))}
+
+
+def member(name="b", **changes):
+    return replace(PeerStatus(name, True, lsn=END, timeline=2), **changes)
+
+
+def primary(**flushed):
+    senders = tuple(WalSender("", name, None, "streaming", "", 0, flush_lsn=at) for name, at in flushed.items())
+    return member("a", primary=True, senders=senders)
+
+
+ELECTIONS = {
+    "automatic": Election(LEADERLESS),
+    "switchover": Election(LED, FailoverRequest("a"), primary(b=Lsn(0))),
+    "after the stop": Election(LEADERLESS, FailoverRequest("a")),
+    "manual": Election(LEADERLESS, FailoverRequest(None, "b")),
+}
+
+
+def reason(held, status):
+    found = election.blocker(held, status)
+    return found and found.reason
+
+
+@pytest.mark.parametrize("held", ELECTIONS)
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, None),
+        ({"reachable": False}, Reason.UNREACHABLE),
+        ({"identifier": "7999999999999999999"}, Reason.WRONG_DATA),
+        ({"restored_to": "2030-01-01"}, Reason.WRONG_DATA),
+        ({"withdrawn": "is on a foreign timeline", "tags": Tags(nofailover=True)}, Reason.WITHDRAWN),
+        ({"tags": Tags(nofailover=True)}, Reason.NOFAILOVER),
+        ({"watchdog_failed": True}, Reason.WATCHDOG),
+        ({"dcs_unseen_for": 31}, Reason.PARTITIONED),
+        ({"failsafe": True}, Reason.PROMISED),
+        ({"primary": True}, Reason.IS_PRIMARY),
+    ],
+)
+def test_what_blocks_a_member_in_every_election(held, changes, expected):
+    assert reason(ELECTIONS[held], member(**changes)) is expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"lsn": END - 1}, [None, None, Reason.LAG, None]),
+        ({"lsn": FAR}, [Reason.LAG, Reason.LAG, Reason.LAG, None]),
+        ({"timeline": 1}, [Reason.TIMELINE, Reason.TIMELINE, Reason.TIMELINE, None]),
+    ],
+)
+def test_how_much_wal_may_be_missing_depends_on_the_election(changes, expected):
+    assert [reason(held, member(**changes)) for held in ELECTIONS.values()] == expected
+
+
+def test_only_a_manual_failover_may_promote_a_standby_that_is_not_synchronous():
+    found = [reason(held._replace(cluster=held.cluster._replace(**SYNC)), member("c")) for held in ELECTIONS.values()]
+    assert found == [Reason.NOT_SYNCHRONOUS, Reason.NOT_SYNCHRONOUS, Reason.NOT_SYNCHRONOUS, None]
+
+
+def test_what_a_synchronous_standby_lacks_was_never_acknowledged_unless_it_had_confirmed_it():
+    cluster = LEADERLESS._replace(**SYNC)
+    assert reason(Election(cluster), member(lsn=FAR)) is None
+    confirmed = cluster._replace(status=Status(END, {"b": END}))
+    assert data_verdict.judge(confirmed, member(lsn=FAR)).state is DataState.STALE
+    assert reason(Election(confirmed), member(lsn=FAR)) is Reason.STALE
+
+
+def test_a_switchover_goes_by_what_the_primary_knows_of_its_standby():
+    held = ELECTIONS["switchover"]
+    assert reason(held._replace(leader=primary(b=END)), member(lsn=FAR)) is None
+    assert reason(held._replace(leader=primary()), member()) is Reason.NOT_STREAMING
+
+
+def test_a_member_outside_the_failsafe_topology_waits_until_that_is_void():
+    held = Election(LEADERLESS._replace(settings=Settings(failsafe_mode=True), failsafe={"a": "http://a"}))
+    assert reason(held, member()) is Reason.NOT_IN_FAILSAFE
+    assert reason(held._replace(failsafe_void=True), member()) is None
+
+
+def test_point_in_time_recovery_needs_that_data_and_a_member_that_can_be_promoted():
+    held = Election(LED, FailoverRequest(None, "b", restored_to="2030-01-01"))
+    restored = member(restored_to="2030-01-01", tags=Tags().apart(), lsn=FAR, timeline=1)
+    assert reason(held, restored) is None
+    assert reason(held, member()) is Reason.WRONG_DATA
+    assert reason(held, replace(restored, watchdog_failed=True)) is Reason.WATCHDOG
+
+
+def test_the_most_wal_goes_first_unless_the_leader_will_send_the_rest():
+    members = (
+        member("b", replayed=Lsn(0)),
+        member("c", lsn=END - 1, replayed=END - 1),
+        member("d", lsn=END - 1, replayed=END - 1, tags=Tags(failover_priority=2)),
+    )
+    assert election.eligible(ELECTIONS["automatic"], members) == ("b", "d", "c")
+    assert election.eligible(Election(LED, FailoverRequest("a")), members) == ("d", "c", "b")
+
+
+def test_with_quorum_commit_nobody_is_eligible_while_too_few_voters_answer():
+    cluster = LED._replace(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b", "c"), 1))
+    held, members = Election(cluster, FailoverRequest("a")), (member(), member("c", reachable=False))
+    assert election.eligible(held, members) == ()
+    assert election.explain(held, members) == ("1 of the 2 quorum members needed answer",)
+    assert election.eligible(held, (member(), member("c"))) == ("b", "c")
