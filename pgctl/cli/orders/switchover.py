@@ -5,6 +5,7 @@ to the store itself. A request that got no answer is never sent again.
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -18,7 +19,7 @@ from pgctl.cli.orders.monitor import ClusterMonitor
 from pgctl.cli.output import times
 from pgctl.cli.views import explain as explain_view
 from pgctl.dcs.store import Rejected
-from pgctl.errors import ExitCode, PgctlError, RequestRefused
+from pgctl.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.model import election, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
@@ -76,7 +77,7 @@ def _last_demotion(cluster: Cluster) -> Event:
 
 _DOWN = (State.STOPPING, State.STOPPED)
 _FIRST_ANSWER = 0.1
-"""Seconds in which a refused connection, and most other refusals, are known."""
+"""Seconds between two checks whether a request has arrived."""
 _ANSWER_INTERVAL = 0.5
 """Seconds between two checks for the agent's answer."""
 _SILENCE = 1.0
@@ -218,9 +219,9 @@ def _send(
         key=lambda member: (member.name != preferred[0], member.name != preferred[1], member.name),
     )
     for member in members:
-        sent = _post(context, member_orders.request(member, "POST", path, body), timeout)
+        sent = _post(context, cluster, member_orders.request(member, "POST", path, body), timeout)
         if path == schema.SWITCHOVER and sent.result is not None and sent.result.status == 501:  # it knows only /failover
-            sent = _post(context, member_orders.request(member, "POST", schema.FAILOVER, body), timeout)
+            sent = _post(context, cluster, member_orders.request(member, "POST", schema.FAILOVER, body), timeout)
         if sent.result is None or sent.result.outcome is not RequestOutcome.UNREACHABLE:
             return sent
     if request.restored_to:
@@ -228,10 +229,18 @@ def _send(
     return _write(context, cluster, request)
 
 
-def _post(context: CommandContext, request: ApiCall, timeout: Seconds) -> SentRequest:
-    """Sends the request and waits only briefly for the answer, because the store shows the progress."""
+def _post(context: CommandContext, cluster: Cluster, request: ApiCall, timeout: Seconds) -> SentRequest:
+    """Sends the request, and waits until the agent has answered or has stored it in the DCS, which then shows the progress.
+
+    A program that ended sooner might never send it.
+    """
     sent = SentRequest(context.clock.now(), context.client.begin(request, budget=timeout))
-    sent.wait_for_result(Seconds(_FIRST_ANSWER))
+    deadline = context.deadline(timeout)
+    while sent.wait_for_result(Seconds(_FIRST_ANSWER)) is None and context.clock.now() < deadline:
+        with suppress(StoreUnreachable):  # the agent's answer will say so
+            now = context.read_cluster(cluster.scope)
+            if now.revision("failover") != cluster.revision("failover") or now.leader_name != cluster.leader_name:
+                break
     return sent
 
 

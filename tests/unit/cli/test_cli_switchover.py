@@ -169,6 +169,16 @@ def test_without_the_leaders_agent_any_other_is_told(prod: FakeCluster) -> None:
     assert prod.agent("b").changes() == [("POST", "/switchover", {"leader": "a", "candidate": "b"})]
 
 
+def test_no_wait_still_waits_until_the_request_has_arrived(prod: FakeCluster) -> None:
+    def refuse_late(_: object) -> tuple[int, str]:
+        time.sleep(0.3)
+        return 412, "no good candidates"
+
+    prod.agent("a").answers["POST", "/switchover"] = refuse_late
+    result = prod.run("switchover", "--force", "--no-wait")
+    assert result.exit_code == 1 and "no good candidates" in result.stdout + result.stderr
+
+
 def test_an_old_agent_knows_only_failover(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/switchover"] = (501, "Server does not support this operation")
     prod.agent("a").answers["POST", "/failover"] = (200, "")
