@@ -39,6 +39,7 @@ from pgctl.ha.types.effects import (
     Quit,
     ReadActivity,
     ReadCluster,
+    ReadJobOwnership,
     ReadServer,
     ReadUpstreamHistory,
     ReclaimLease,
@@ -173,6 +174,8 @@ class Driver:
                 return self._read_cluster()
             case ReadServer():
                 return self._read_server()
+            case ReadJobOwnership():
+                return services.jobs.owns
             case ShowView():
                 return services.published_state.set_view(request.view)
             case AskPeers():

@@ -23,6 +23,7 @@ from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
 from pgctl.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable, explained
 from pgctl.ha import decide
+from pgctl.ha.rules.tables import CORE
 from pgctl.postgresql.server import Server
 from pgctl.units import Seconds
 
@@ -82,7 +83,7 @@ def main(words: list[str] | None = None) -> int:
                 print(sample.sample(bin_dir=bin_dir), end="")
             return ExitCode.DONE
         if chosen.file == "rules":
-            decide.show(print)
+            decide.show(CORE, print)
             return ExitCode.DONE
         if chosen.validate_config:
             return validate(chosen.file, environment, listen_ports=not chosen.ignore_listen_port)

@@ -11,11 +11,13 @@ from typing import Any
 from pgctl.ha import decide, readings, update_memory
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import foreign_timeline
+from pgctl.ha.rules.tables import CORE, Rulebook
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import (
     Answer,
     EffectOutcome,
     ReadCluster,
+    ReadJobOwnership,
     ReadServer,
     Request,
     RunCallback,
@@ -47,10 +49,13 @@ class CycleResult:
     failure: Answer | None = None
 
 
-def cycle(start: View) -> Cycle:
+def cycle(start: View, rulebook: Rulebook = CORE) -> Cycle:
     """Runs one cycle to its end. `start` has what the agent knows before it reads anything."""
     cluster = yield ReadCluster()
     server: ServerState = yield ReadServer()
+    if start.running is not None and not start.busy:
+        # The job may have taken the server since this cycle began, and then a stopped server has not crashed.
+        start = replace(start, job=replace(start.running, taken=(yield ReadJobOwnership())))
     view = replace(
         start,
         host=start.host.reached_at(server.port).holding(server.restored_to),
@@ -64,7 +69,7 @@ def cycle(start: View) -> Cycle:
         if (question := needed(view)) is not None:
             history_read = view.upstream_history_read or field == "upstream_history"
             view = replace(view, upstream_history_read=history_read, **{field: (yield question)})
-    decision = decide.decide(view)
+    decision = decide.decide(view, rulebook)
     for done, effect in enumerate(decision.effects):
         answer: Answer = yield effect
         if isinstance(effect, WriteSync):

@@ -1,4 +1,4 @@
-"""View → Decision: the situation picks the table, the first row that holds gives the effects. Pure and total.
+"""View → Decision: the guards, then the table of the situation; the first row that holds gives the effects. Pure and total.
 
 Also prints the tables for people (`pgctl-agent rules`).
 """
@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from pgctl.ha.reporting import callbacks, own_events
-from pgctl.ha.rules.tables import TABLES
-from pgctl.ha.situation import situation
+from pgctl.ha.rules.job import INTERRUPTION
+from pgctl.ha.rules.tables import CORE, Rulebook
 from pgctl.ha.types import rule as rules
 from pgctl.ha.types.effects import (
     Answer,
@@ -36,10 +36,12 @@ SHOW_JOB = 0.1
 """Seconds after which the member key says what job is under way: with the next loop it could be ten."""
 
 
-def decide(view: View) -> Decision:
+def decide(view: View, rulebook: Rulebook = CORE) -> Decision:
     """The decision for a view whose memory is up to date (`update_memory`)."""
-    row, passed_over = rules.match(TABLES[situation(view)], view)
+    row, passed_over = rules.match(rulebook.rows_for(view), view)
     plan = row.then(view)
+    if view.running is not None and any(isinstance(effect, StartJob) for effect in plan.effects):
+        row, plan = INTERRUPTION, replace(INTERRUPTION.then(view), reason=f"{row.id} {row.sentence}")
     wait = view.settings.loop_wait if plan.wake_in is None else min(plan.wake_in, view.settings.loop_wait)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         wait = min(wait, LOOK_AFTER_CONF)
@@ -97,12 +99,13 @@ def _signed(effect: Request[Answer], rule: str, order: Order | None) -> Request[
     return replace(effect, job=replace(effect.job, rule=rule, order=number))
 
 
-def show(write: Callable[[str], object]) -> None:
+def show(rulebook: Rulebook, write: Callable[[str], object]) -> None:
     """Prints every table: id, sentence, the facts that must hold, the action."""
-    for name, rows in TABLES.items():
-        write(f"{name}: {name.meaning}")
+    tables = {f"{name}: {name.meaning}": rows for name, rows in rulebook.tables.items()}
+    for title, rows in {"guards: in every cycle, before all else": rulebook.guards, **tables}.items():
+        write(title)
         for row in rows:
-            write(f"  {row.id:<10} {row.sentence}")
+            write(f"  {', '.join(row.ids):<10} {row.sentence}")
             write(f"             when {conditions(row)} -> {row.then.__name__.replace('_', ' ')}")
 
 

@@ -8,11 +8,9 @@ its own.
 from enum import StrEnum
 from typing import Self
 
+from pgctl.ha.derived import derived
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
-from pgctl.ha.facts import recovery as recovery_facts
-from pgctl.ha.facts import server as server_facts
-from pgctl.ha.facts import upgrade as upgrade_facts
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
@@ -28,7 +26,7 @@ class Situation(StrEnum):
         member._value_, member.meaning = name, meaning
         return member
 
-    JOB = "job", "a job is under way, such as a start, a promotion or a copy"
+    JOB = "job", "a job owns the server, such as a start, a promotion or a clone"
     RESTORED = "restored", "the data is of an earlier moment, or is to be"
     CUT = "cut", "the store cannot be read"
     PAUSED = "paused", "the cluster is paused, and this member holds the lease"
@@ -37,7 +35,7 @@ class Situation(StrEnum):
     ALIEN = "alien", "the data is another cluster's"
     BACKUP = "backup", "a backup was restored here by hand, and no other member leads"
     EMPTY = "empty", "there is no data directory"
-    LAME = "lame", "this member holds the lease, and its server does not run, or may run on an older copy"
+    LAME = "lame", "this member holds the lease, and its server does not run"
     DOWN = "down", "the server does not run"
     UNRECORDED = "unrecorded", "there is no leader, and the store does not know the cluster"
     RACE = "race", "there is no leader"
@@ -46,25 +44,26 @@ class Situation(StrEnum):
     FOLLOW = "follow", "another member leads"
 
 
+@derived
 def situation(view: View) -> Situation:
     """Total: every view is exactly one of the sixteen."""
     cluster = view.cluster
-    if view.job is not None and not view.job.ended:
+    if view.busy:
         return Situation.JOB
-    if recovery_facts.apart(view):
+    if cluster_facts.detached(view):
         return Situation.RESTORED
     if cluster is None:
         return Situation.CUT
     leading = cluster.leader_name == view.me
-    if cluster.settings.pause and not upgrade_facts.halfway(view):
+    if cluster_facts.paused(view):
         return Situation.PAUSED if leading else Situation.RESTING
     if cluster_facts.foreign_data(view):
-        return Situation.UPGRADE if upgrade_facts.of_this_cluster(view) else Situation.ALIEN
+        return Situation.ALIEN if cluster_facts.alien_data(view) else Situation.UPGRADE
     if backup_facts.to_be_recovered(view):
         return Situation.BACKUP
     if view.server.phase is Phase.EMPTY:
         return Situation.EMPTY
-    if not view.server.running or server_facts.unverified_standby(view):
+    if not view.server.running:
         return Situation.LAME if leading else Situation.DOWN
     if cluster.leader is None:
         return Situation.RACE if cluster.known_identifier else Situation.UNRECORDED

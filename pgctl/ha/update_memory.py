@@ -18,6 +18,7 @@ from pgctl.ha.types.jobs import (
     Promote,
     Rebuild,
     Recover,
+    RecoverBeside,
     Restart,
     Rewind,
     StartPrimary,
@@ -122,7 +123,7 @@ def _of_job(view: View, ended: JobState, memory: Memory) -> Memory:
     job, memory = ended.job, memory._replace(conf=None)  # it has written the configuration that it was given
     if isinstance(job, CopySlots):
         return memory._replace(copy_slots_at=Instant(view.now + logical_slots.COPY_AGAIN_AFTER))
-    beside = isinstance(job, Recover) and job.beside
+    beside = isinstance(job, RecoverBeside)
     if not ended.ok and (beside or isinstance(job, (PrepareUpgrade, UpgradeData, *LIVE_UPGRADE))):
         return memory._replace(last_failure=ended.message)  # nothing keeps the server from starting as it was
     memory = memory._replace(sync_release_since=None)

@@ -139,6 +139,28 @@ class UpgradePlan(NamedTuple):
         first = self.way == LIVE and self.revocable and self.first == member and self.step != Step.ORDERED
         return first or (self.keeper != "" and self.keeper == member)
 
+    def knows(self, identifier: str | None, upgraded_from: str) -> bool:
+        """Whether such data is the cluster's, before or after an upgrade; perhaps one that was given up since."""
+        return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
+
+    def closes(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
+        """Whether that member's server, with such data, is closed to clients although it is out of recovery."""
+        if self.keeper == member and identifier == self.old:
+            return True
+        if not self.open or self.way != LIVE or self.first != member:
+            return False
+        if self.revocable:
+            return not self.fault and self.old != "" and upgraded_from == self.old
+        return identifier == self.new and leader == self.leader  # who is about to release the leader lock
+
+    def stops(self, member: str) -> bool:
+        """Whether that member stops its server to upgrade it in place."""
+        return self.open and self.way == IN_PLACE and self.leader == member and self.step != Step.ORDERED
+
+    def awaits_commit(self, identifier: str | None) -> bool:
+        """Whether such data was upgraded in place, and is about to become the cluster's."""
+        return self.open and self.way == IN_PLACE and self.step == Step.UPGRADING and self.new == identifier
+
     def keeps(self, slot: str) -> bool:
         """Whether a server of another version gets its changes through this slot."""
         return self.way == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)

@@ -3,14 +3,14 @@
 import importlib
 
 from pgctl.ha import decide
-from pgctl.ha.rules.tables import TABLES
-from pgctl.ha.situation import Situation
+from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types.rule import Rule
+from tests.rulebook import RULES
 
 GENERATED = "<!-- made by `make docs`; do not edit -->"
 INTRODUCTION = """
-Each agent looks at its server and at the store, and decides what to do. A member is in the first *situation* of this page
-that applies. In its table, the first rule whose conditions all hold decides.
+Each agent probes its server, reads the DCS, and decides what to do. The guards come first. Then a member is in the first
+*situation* of this page that applies. In each table, the first rule whose conditions all hold decides.
 
 `pgctl explain NAME` names the rule that a member followed, and why each rule before it did not apply. The rule's id is also
 in the log and in `GET /patroni`. `pgctl-agent rules` prints the same tables.
@@ -20,14 +20,18 @@ in the log and in `GET /patroni`. `pgctl-agent rules` prints the same tables.
 def page() -> str:
     """The text of the page."""
     lines = [GENERATED, "", "# The rules", *INTRODUCTION.split("\n")]
-    return "\n".join([*lines, *(line for name, rows in TABLES.items() for line in _situation(name, rows))])
+    lines += _section("guards", "Apply in every cycle.", RULES.guards)
+    for name, rows in RULES.tables.items():
+        lines += _section(name, f"Applies when {name.meaning}.", rows)
+    lines += ["## Retired ids", "", "| id | its case is now decided by |", "|---|---|"]
+    return "\n".join([*lines, *(f"| {old} | {new} |" for old, new in RETIRED.items()), ""])
 
 
-def _situation(name: Situation, rows: tuple[Rule, ...]) -> list[str]:
+def _section(name: str, applies: str, rows: tuple[Rule, ...]) -> list[str]:
     _, _, explanation = (importlib.import_module(f"pgctl.ha.rules.{name}").__doc__ or "").partition("\n\n")
-    table = [f"| {row.id} | {decide.conditions(row, '<br>')} | {_action(row)} |" for row in rows]
+    table = [f"| {'<br>'.join(row.ids)} | {decide.conditions(row, '<br>')} | {_action(row)} |" for row in rows]
     head = ["| rule | if all of this holds | then |", "|---|---|---|"]
-    return [f"## {name}", "", f"Applies when {name.meaning}.", "", explanation.strip(), "", *head, *table, ""]
+    return [f"## {name}", "", applies, "", explanation.strip(), "", *head, *table, ""]
 
 
 def _action(row: Rule) -> str:

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.ha.rules.tables import SENTENCES, TABLES
+from pgctl.ha.rules.tables import RETIRED
 from tests.docs import man_page, rule_pages, settings_page
+from tests.rulebook import RULES
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
@@ -27,7 +28,7 @@ def test_a_generated_page_is_current(name: str, request: pytest.FixtureRequest) 
 
 def test_pages_written_by_hand_name_rules_that_are_there() -> None:
     """`lead.30` in a page is a rule of that id."""
-    tables = "|".join(TABLES)
+    tables = "|".join(RULES.tables)
     pages = [page for page in DOCS.rglob("*.md") if rule_pages.GENERATED not in page.read_text()]
     named = {found for page in pages for found in re.findall(rf"`((?:{tables})\.\d+)`", page.read_text())}
-    assert "race.40" in named and named <= set(SENTENCES)
+    assert "race.40" in named and named <= {*RULES.by_id, *RETIRED}

@@ -3,7 +3,6 @@
 from pgctl.ha import decide, readings
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import divergence, remote_primary
-from pgctl.ha.rules.tables import FACTS, TABLES
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs as j
@@ -13,6 +12,7 @@ from pgctl.model.settings import SyncMode
 from pgctl.model.sync import parse_sync_names
 from tests.laws.together import Properties
 from tests.laws.views import views
+from tests.rulebook import RULES
 
 holds = Properties(views())
 
@@ -22,13 +22,13 @@ def test_every_property_below_holds() -> None:
 
 
 def jobs(view: View) -> list[j.Job]:
-    return [effect.job for effect in decide.decide(view).effects if isinstance(effect, e.StartJob)]
+    return [effect.job for effect in decide.decide(view, RULES).effects if isinstance(effect, e.StartJob)]
 
 
 @holds
 def deciding_is_total_and_repeatable(view: View) -> None:
     """Law 1: the same view, the same decision; and there always is one, which wakes again in time."""
-    first, second = decide.decide(view), decide.decide(view)
+    first, second = decide.decide(view, RULES), decide.decide(view, RULES)
     assert first == second
     assert view.now <= first.wake_at <= view.now + view.settings.loop_wait
     readings.peers(view)
@@ -39,13 +39,13 @@ def deciding_is_total_and_repeatable(view: View) -> None:
 @holds
 def at_most_one_job_and_none_beside_another(view: View) -> None:
     """At most one job at a time."""
-    assert len(jobs(view)) <= (0 if situation(view) is Situation.JOB else 1)
+    assert len(jobs(view)) <= (0 if view.running else 1)
 
 
 @holds
 def a_promotion_comes_with_the_lease(view: View) -> None:
     """Only in a cycle that takes the leader key, or that sees it there under its own name and holds it by its own clock."""
-    decision = decide.decide(view)
+    decision = decide.decide(view, RULES)
     for job in jobs(view):
         if isinstance(job, j.Promote | j.StartPrimary):
             takes = any(isinstance(effect, e.HoldLease) for effect in decision.effects)
@@ -69,7 +69,7 @@ def a_member_that_promised_not_to_lead_does_not_try(view: View) -> None:
     shut_out = named is not None and view.me not in named and not set(named) <= innocent
     bound = failsafe.promise_left(view) > 0 or shut_out
     if bound and view.server.phase is Phase.STANDBY:
-        assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view).effects)
+        assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view, RULES).effects)
 
 
 @holds
@@ -78,7 +78,7 @@ def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
     if not view.host.watchdog_fault:
         return
     if view.server.phase is Phase.STANDBY and remote_primary.section(view) is None:
-        assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view).effects)
+        assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view, RULES).effects)
         assert not any(isinstance(job, j.Promote) for job in jobs(view))
     if situation(view) is Situation.LEAD and view.server.phase is Phase.PRIMARY and view.lease.held:
         assert any(isinstance(job, j.Stop) for job in jobs(view)) or view.lease.failsafe
@@ -87,7 +87,7 @@ def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
 @holds
 def only_a_round_that_all_accepted_prolongs_the_lead(view: View) -> None:
     """Not past the lease that the store or the members have granted."""
-    for effect in decide.decide(view).effects:
+    for effect in decide.decide(view, RULES).effects:
         if isinstance(effect, e.ExtendLead):
             assert view.cluster is None and view.failsafe_answers is not None and not view.failsafe_answers.refused
             assert effect.deadline == view.failsafe_answers.sent + view.settings.ttl
@@ -96,7 +96,7 @@ def only_a_round_that_all_accepted_prolongs_the_lead(view: View) -> None:
 @holds
 def the_key_is_taken_before_the_server_becomes_writable(view: View) -> None:
     """Stopping after any effect is safe: the lease comes first, the job after it."""
-    kinds = [type(effect) for effect in decide.decide(view).effects]
+    kinds = [type(effect) for effect in decide.decide(view, RULES).effects]
     if e.HoldLease in kinds and e.StartJob in kinds:
         assert kinds.index(e.HoldLease) < kinds.index(e.StartJob)
 
@@ -104,7 +104,7 @@ def the_key_is_taken_before_the_server_becomes_writable(view: View) -> None:
 @holds
 def a_promotion_in_synchronous_mode_comes_after_its_claim(view: View) -> None:
     """`/sync` names this member before, or is written first; and it was listed, or an operator asked for it."""
-    effects = decide.decide(view).effects
+    effects = decide.decide(view, RULES).effects
     kinds = [type(effect) for effect in effects]
     cluster = view.cluster
     if cluster is None or not view.settings.synchronous or not any(isinstance(job, j.Promote) for job in jobs(view)):
@@ -128,7 +128,7 @@ def what_is_published_overlaps_with_what_is_in_force(view: View) -> None:
     if situation(view) not in (Situation.LEAD, Situation.PAUSED) or view.server.phase is not Phase.PRIMARY:
         return
     running = parse_sync_names(view.server.sync_names)
-    for effect in decide.decide(view).effects:
+    for effect in decide.decide(view, RULES).effects:
         if isinstance(effect, e.WriteSync) and effect.sync.standbys:
             voters = frozenset(name.lower() for name in effect.sync.standbys)
             names = frozenset(name.lower() for name in running.names)
@@ -140,7 +140,7 @@ def a_strict_primary_never_runs_without_names(view: View) -> None:
     """Neither a running one that is told others, nor one that is about to be."""
     if not view.settings.synchronous or not view.settings.synchronous_mode_strict or view.cluster is None:
         return
-    told = [effect.conf for effect in decide.decide(view).effects if isinstance(effect, e.WriteConf)]
+    told = [effect.conf for effect in decide.decide(view, RULES).effects if isinstance(effect, e.WriteConf)]
     told += [job.conf for job in jobs(view) if isinstance(job, j.StartPrimary)]
     for conf in told:
         if not conf.standby and view.server.sync_names == "" and not view.cluster.sync.active:
@@ -150,9 +150,9 @@ def a_strict_primary_never_runs_without_names(view: View) -> None:
 
 @holds
 def a_member_tagged_nofailover_never_stands(view: View) -> None:
-    """Except as a server that is the primary already."""
-    if view.host.tags.nofailover and view.server.phase is not Phase.PRIMARY:
-        assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view).effects)
+    """Except one that is the primary already, or is the leader in failsafe mode."""
+    if view.host.tags.nofailover and view.server.phase is not Phase.PRIMARY and not view.lease.failsafe:
+        assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view, RULES).effects)
 
 
 @holds
@@ -173,14 +173,14 @@ def pause_touches_nothing_without_an_order(view: View) -> None:
     back = view.server.phase is Phase.DOWN and view.server.control is not None and view.server.control.state == "shut down"
     if not ordered and not back:
         assert jobs(view) == []
-    assert not any(isinstance(effect, e.SetSlots) and effect.plan.drop for effect in decide.decide(view).effects)
+    assert not any(isinstance(effect, e.SetSlots) and effect.plan.drop for effect in decide.decide(view, RULES).effects)
 
 
 @holds
 def the_lead_is_given_up_only_by_a_server_that_cannot_write(view: View) -> None:
     """Stopped, or no primary; or another cluster's data, which was never this cluster's primary."""
-    released = any(isinstance(effect, e.ReleaseLease) for effect in decide.decide(view).effects)
-    alien = situation(view) is Situation.ALIEN or decide.decide(view).rule == "paused.05"
+    released = any(isinstance(effect, e.ReleaseLease) for effect in decide.decide(view, RULES).effects)
+    alien = situation(view) is Situation.ALIEN or decide.decide(view, RULES).rule == "paused.05"
     if released and not alien:
         assert view.server.phase is not Phase.PRIMARY
 
@@ -228,7 +228,7 @@ def a_wiped_store_turns_no_primary_into_a_standby(view: View) -> None:
 
 def test_ids_are_unique_numbered_and_the_last_row_always_matches() -> None:
     seen: set[str] = set()
-    for name, table in TABLES.items():
+    for name, table in RULES.tables.items():
         assert 1 <= len(table) <= 15, f"{name} has {len(table)} rows: it was two situations"
         assert table[-1].when == ()
         numbers = [int(row.id.removeprefix(f"{name}.")) for row in table]
@@ -240,8 +240,8 @@ def test_ids_are_unique_numbered_and_the_last_row_always_matches() -> None:
 @holds
 def every_fact_that_fails_is_explained(view: View) -> None:
     """Whatever the view: words, and none of them from the code, for each fact or its contrary, whichever does not hold."""
-    assert {name for _, name in decide.decide(view).passed_over} <= FACTS.keys()
-    for fact in FACTS.values():
+    assert {name for _, name in decide.decide(view, RULES).passed_over} <= RULES.facts.keys()
+    for fact in RULES.facts.values():
         failed = ~fact if fact(view) else fact
         assert not failed(view)
         explained = failed.why_not(view)

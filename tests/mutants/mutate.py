@@ -42,12 +42,12 @@ def main() -> int:
     mutants = [each for each in rules.every() if not options.rules or each.name.startswith(tuple(options.rules))]
     unseen, survivors = [], []
     for mutant in mutants:
-        scenarios = rules.noticing(mutant, given)
+        noticed = rules.noticed(mutant, given)
         broken = law(mutant, range(options.start, options.start + options.seeds))
-        sys.stdout.write(f"{mutant.name:<60} {scenarios:>3} scenarios  {broken}\n")
+        sys.stdout.write(f"{mutant.name:<60} {'a scenario' if noticed else '':<12}{broken}\n")
         sys.stdout.flush()
         unseen += [mutant.name] if options.seeds and not broken else []
-        survivors += [mutant.name] if not scenarios and not broken else []
+        survivors += [mutant.name] if not noticed and not broken else []
     sys.stdout.writelines(f"not noticed by the simulator: {name}\n" for name in unseen)
     sys.stdout.writelines(f"not noticed at all: {name}\n" for name in survivors)
     took = SystemClock().now() - began

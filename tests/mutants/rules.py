@@ -5,63 +5,71 @@ Whether a scenario notices is seen without deciding again: a view for which anot
 rows differ in id.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
+from unittest.mock import patch
 
-from pgctl.ha.rules.tables import TABLES
+from pgctl.ha.rules.tables import Rulebook, Table
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types import rule as rules
-from pgctl.ha.types.rule import Rule
 from pgctl.ha.types.view import View
+from tests import rulebook
 from tests.scenarios import play
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """`rows` take the place of the table for `place`; `name` says what was done, as `lead.80 without restart_ordered`."""
+    """`book` has the table for `place` changed, or the guards. `name` says how, as `lead.80 without restart_ordered`."""
 
     name: str
-    place: Situation
-    rows: tuple[Rule, ...]
+    place: Situation | None
+    book: Rulebook
 
 
 def every() -> Iterator[Mutant]:
-    """All mutants of all tables, in the order of the rows. The last row of a table matches all, and stays."""
-    for place, rows in TABLES.items():
-        for number, row in enumerate(rows[:-1]):
-            before, after = rows[:number], rows[number + 1 :]
-            yield Mutant(f"{row.id} gone", place, (*before, *after))
-            for index, fact in enumerate(row.when):
-                others = row.when[:index], row.when[index + 1 :]
-                without = replace(row, when=(*others[0], *others[1]))
-                unless = replace(row, when=(*others[0], ~fact, *others[1]))
-                yield Mutant(f"{row.id} without {fact.name}", place, (*before, without, *after))
-                yield Mutant(f"{row.id} unless {fact.name}", place, (*before, unless, *after))
+    """All mutants of the guards and of all tables. The last row of a table matches all, and stays."""
+    book = rulebook.RULES
+    yield from (Mutant(name, None, replace(book, guards=rows)) for name, rows in _changed(book.guards))
+    for place, table in book.tables.items():
+        for name, rows in _changed(table[:-1]):
+            yield Mutant(name, place, replace(book, tables={**book.tables, place: (*rows, table[-1])}))
 
 
-Views = Mapping[Situation, Sequence[tuple[View, str]]]
+def _changed(rows: Table) -> Iterator[tuple[str, Table]]:
+    for number, row in enumerate(rows):
+        before, after = rows[:number], rows[number + 1 :]
+        yield f"{row.id} gone", (*before, *after)
+        for index, fact in enumerate(row.when):
+            others = row.when[:index], row.when[index + 1 :]
+            without = replace(row, when=(*others[0], *others[1]))
+            unless = replace(row, when=(*others[0], ~fact, *others[1]))
+            yield f"{row.id} without {fact.name}", (*before, without, *after)
+            yield f"{row.id} unless {fact.name}", (*before, unless, *after)
+
+
+Views = Mapping[Situation | None, Sequence[tuple[View, str]]]
 
 
 def views() -> Views:
-    """The scenarios by situation, each with the rule that it gives."""
-    by_situation: dict[Situation, list[tuple[View, str]]] = {place: [] for place in TABLES}
-    for view, decision in play.every():
-        by_situation[situation(view)].append((view, decision.rule))
-    return by_situation
+    """The scenarios that reach each table, each with the row that holds."""
+    reaching: dict[Situation | None, list[tuple[View, str]]] = defaultdict(list)
+    for view, _ in play.every():
+        for place in {None, situation(view), Situation.JOB if view.running else None}:
+            reaching[place].append((view, _holds(rulebook.RULES, view)))
+    return reaching
 
 
-def noticing(mutant: Mutant, given: Views) -> int:
-    """How many scenarios give another rule with this table."""
-    return sum(rules.match(mutant.rows, view)[0].id != rule for view, rule in given[mutant.place])
+def noticed(mutant: Mutant, given: Views) -> bool:
+    """Whether a scenario gives another rule with this table."""
+    return any(_holds(mutant.book, view) != rule for view, rule in given[mutant.place])
 
 
-@contextmanager
-def planted(mutant: Mutant) -> Iterator[None]:
-    """While it lasts, everything decides by the changed table."""
-    whole = TABLES[mutant.place]
-    TABLES[mutant.place] = mutant.rows
-    try:
-        yield
-    finally:
-        TABLES[mutant.place] = whole
+def _holds(book: Rulebook, view: View) -> str:
+    return rules.match(book.rows_for(view), view)[0].id
+
+
+def planted(mutant: Mutant) -> AbstractContextManager[object]:
+    """While it lasts, the simulator decides by the changed table."""
+    return patch.object(rulebook, "RULES", mutant.book)

@@ -33,6 +33,7 @@ lease 20 [failsafe session 5]                  seconds left, and of the store's 
 request  leader a  candidate b  at +60  fault  [seen 3]     a switchover or failover
 request  candidate b  back                     the cluster goes back to the moment of its data
 job promote  [irrevocable]  |  job promote ended ok  |  job start ended failed
+job hand-over taken                            it ran beside the server, and has taken that over
 upgrade ordered|upgrading|upgraded|done|given-up  [by b]     the plan, whose leader is this member, or b
 upgrade ordered|published|following|upgraded  first b  [by a]  [fault]  [copies c,d]  [copied c]     a live one
         [keeper a  [follows|ended]  [returns]]      a is to keep the former version; it leads back there
@@ -98,7 +99,7 @@ JOBS: dict[str, jobs.Job] = {
     "rewind": jobs.Rewind(),
     "rebuild": jobs.Rebuild(),
     "recover": jobs.Recover(to=MOMENT),
-    "recover-beside": jobs.Recover(to=MOMENT, beside=True),
+    "recover-beside": jobs.RecoverBeside(to=MOMENT),
     "restart": jobs.Restart(),
     "restart-primary": jobs.Restart(conf=ServerConfig(standby=False)),
     "bootstrap": jobs.Bootstrap(),
@@ -571,6 +572,7 @@ def job(draft: Draft, words: Words) -> None:
         "it broke" if failed else "",
         words.flag("irrevocable"),
         not_begun=words.flag("unreached"),
+        taken=jobs.Owns.SERVER if words.flag("taken") or (ok and name == "hand-over") else jobs.Owns.NOTHING,
     )
 
 

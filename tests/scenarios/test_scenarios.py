@@ -6,13 +6,14 @@ from pathlib import Path
 import pytest
 
 from pgctl.ha import decide, readings
-from pgctl.ha.rules.tables import TABLES
+from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs
-from pgctl.ha.types.view import Decision
+from pgctl.ha.types.view import Decision, JobState
 from pgctl.model import lsn as lsns
 from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan
-from tests.scenarios import play
+from tests.rulebook import RULES
+from tests.scenarios import play, reader
 
 
 def show(decision: Decision) -> list[str]:
@@ -117,13 +118,35 @@ def test_no_rule_needs_the_answer_of_a_member_that_is_not_asked() -> None:
         asked = readings.peers(replace(view, peers=None))
         names = {name for name, _ in asked.members} | asked.optional if asked else set()
         heard = tuple(peer for peer in view.peers if peer.name in names) if asked else None
-        assert decide.decide(replace(view, peers=heard)).rule == decision.rule, (decision.rule, decision.reason)
+        assert decide.decide(replace(view, peers=heard), RULES).rule == decision.rule, (decision.rule, decision.reason)
 
 
 def test_every_rule_has_a_scenario() -> None:
     text = "\n".join(path.read_text() for path in play.FILES)
-    missing = [row.id for table in TABLES.values() for row in table if f"=> {row.id}  " not in text]
+    missing = [id for id in RULES.by_id if f"=> {id}  " not in text]
     assert missing == []
+
+
+def test_a_retired_id_is_not_given_to_another_rule() -> None:
+    assert RULES.by_id.keys().isdisjoint(RETIRED) and RULES.by_id.keys() >= set(RETIRED.values())
+
+
+@pytest.mark.parametrize("owns", jobs.Owns)
+def test_a_new_kind_of_job_needs_no_rule_about_the_lease(owns: jobs.Owns) -> None:
+    """Whatever it owns, the lock is reclaimed after failsafe mode. If it owns nothing, the primary is looked after too."""
+
+    class Novel(jobs.Job, name="novel", owns=owns):
+        pass
+
+    def rule(*lines: str) -> str:
+        view = reader.read(["host a", "leader a leased", *lines])
+        return decide.decide(replace(view, job=JobState(Novel(), view.now)), RULES).rule
+
+    beside = owns is jobs.Owns.NOTHING
+    assert rule("server primary", "lease 20 failsafe") == "lead.10"
+    assert rule("server primary", "lease 20") == ("job.80" if beside else "job.90")
+    assert rule("server primary", "lease 2") == ("job.40" if beside else "job.90")
+    assert rule('server down control "in production"', "lease 20") == ("job.40" if beside else "job.90")
 
 
 def test_a_job_carries_the_number_of_the_request_that_it_fulfils() -> None:

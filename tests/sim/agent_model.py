@@ -22,6 +22,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Host, Lease, Order, View
 from pgctl.model import settings
 from pgctl.units import Instant
+from tests import rulebook
 from tests.sim.driver_model import DriverModel
 from tests.sim.failsafe_model import NONE_MADE
 from tests.sim.heartbeat_model import HeartbeatModel
@@ -158,7 +159,7 @@ class Agent:
             self.promise.load(Instant(self.now))
         start = View(Instant(self.now), self.node.clock.wall(), host, memory=self.memory, lease=lease, order=self.order,
                      job=self.jobs.look(), promise=self.promise.read(), logical=self.logical_slots.found())  # fmt: skip
-        self._step(start, cycle(start), None)
+        self._step(start, cycle(start, rulebook.RULES), None)
 
     def _see_to_watchdog(self) -> str:
         fault = leadership.check_watchdog(self.services, self.settings)

@@ -66,6 +66,8 @@ class DriverModel:
                 self._read(reply)
             case effects.ReadServer():
                 agent.later(pause, lambda: reply(self.look()))
+            case effects.ReadJobOwnership():
+                reply(agent.jobs.look().owns)
             case ShowView(view):
                 agent.shown = view
                 reply(None)

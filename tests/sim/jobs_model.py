@@ -208,7 +208,9 @@ class JobsModel:
         if not first.apart or first.phase is not Phase.PRIMARY:
             raise Failed("the new version does not follow")
         starts = first.starts
-        self._state = replace(self._state, cut_off=Instant(self._agent.now))
+        if self._cancelled:
+            raise Failed("called off")
+        self._state = replace(self._state, cut_off=Instant(self._agent.now), taken=jobs.Owns.SERVER)
         yield from self._stop(StopMode.FAST, within)
         self._follows(name, self._server)
         if first.starts != starts or first.phase is not Phase.PRIMARY or self._server.control != "shut down":

@@ -131,6 +131,7 @@ _BEFALLS: tuple[Story, ...] = (
 _RETURN = (Step(UPGRADE_LIVE), Step("restart agent", 1.0, 40.0, leader=False), Step(GO_BACK, after=30.0))
 OF_UPGRADE: tuple[Story, ...] = (
     *((Step(way), *befalls) for way in (UPGRADE, UPGRADE_LIVE) for befalls in _BEFALLS),
+    *((Step("slow jobs", 45.0), Step(UPGRADE), *befalls) for befalls in (*_BEFALLS, (Step("crash server", after=12.0),))),
     *((*_RETURN, *befalls) for befalls in _BEFALLS),
 )
 """What may befall a cluster while its leader's data become those of another major version."""

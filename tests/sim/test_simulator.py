@@ -7,8 +7,8 @@ import pytest
 from tests.sim.checkers import LAWS, Verdict
 from tests.sim.generators import LEADER, NAMES, Act, Plan
 from tests.sim.history import run
-from tests.sim.modes import LIVE, Mode
-from tests.sim.record import WritesEnded
+from tests.sim.modes import LIVE, UPGRADE, Mode
+from tests.sim.record import ActBegan, WritesBegan, WritesEnded
 from tests.sim.shrink import shorter
 
 ALIVE = 63
@@ -180,3 +180,24 @@ def test_a_store_that_is_away_for_a_moment_stops_no_leader(seed: int, at: float,
     """It went just as a short lease was renewed; the leader waited for that answer until there was no time for another."""
     outcome = run(seed, Plan(5.0, "", (Act(at, kind, LEADER, lasts),), Mode.FAILSAFE))
     assert not outcome.violations, shorter(outcome)
+
+
+def beside_a_job(mode: Mode, fault: Act) -> list[WritesBegan | WritesEnded]:
+    """What became of the primary's writes while the preparation of an upgrade took a minute."""
+    acts = (Act(5.0, "slow jobs", LEADER, 60.0), Act(6.0, UPGRADE, LEADER), fault)
+    outcome = run(1, Plan(15.0, "", acts, mode))
+    assert not outcome.violations, shorter(outcome)
+    (begun,) = (event.at for event in outcome.record.events if isinstance(event, ActBegan) and event.kind == fault.kind)
+    events = (event for event in outcome.record.events if isinstance(event, WritesBegan | WritesEnded))
+    return [event for event in events if begun <= event.at < begun + 40]
+
+
+@pytest.mark.sim
+def test_a_primary_that_dies_beside_a_long_job_is_started_again() -> None:
+    events = beside_a_job(Mode.UPGRADE, Act(15.0, "crash server", LEADER))
+    assert [event.how for event in events] == ["crashed", "started"]
+
+
+@pytest.mark.sim
+def test_an_outage_of_the_dcs_beside_a_long_job_stops_no_primary() -> None:
+    assert beside_a_job(Mode.FAILSAFE, Act(15.0, "cut store from all", LEADER, 12.0)) == []

@@ -8,7 +8,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import candidates, recovering
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import member_key
-from pgctl.ha.rules.tables import FACTS, SENTENCES
+from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.jobs import Recover
 from pgctl.ha.types.view import Decision, View
 from pgctl.model import events
@@ -235,7 +235,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
 def _passed_over(view: View, decision: Decision) -> list[dict[str, str]]:
     """The rules that were tried before, and why each did not hold."""
     return [
-        {"rule": rule, "sentence": SENTENCES.get(rule, ""), "failed": fact, "because": FACTS[fact].why_not(view)}
+        {"rule": rule, "sentence": CORE.by_id[rule].sentence, "failed": fact, "because": CORE.facts[fact].why_not(view)}
         for rule, fact in decision.passed_over
     ]
 

@@ -14,7 +14,7 @@ from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.config.sections import BootstrapSection
 from pgctl.errors import NotBegun, PgctlError, ServerError
-from pgctl.ha.types.jobs import Job
+from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.server_config import StopMode
 from pgctl.units import Instant, Seconds, show_seconds
@@ -58,6 +58,10 @@ class Jobs:
     def running(self) -> JobState | None:
         state = self._state
         return state if state is not None and not state.ended else None
+
+    @property
+    def owns(self) -> Owns:
+        return self._state.owns if self._state is not None else Owns.NOTHING
 
     def reconfigure(self, bootstrap: BootstrapSection | None) -> None:
         """Sets how the next job creates a cluster."""

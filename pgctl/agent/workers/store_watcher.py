@@ -15,7 +15,7 @@ from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.errors import StoreUnreachable
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.types.jobs import Job
+from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import Decision, View
 from pgctl.model.cluster import Revision
 from pgctl.units import Seconds
@@ -53,7 +53,7 @@ def awaited_changes(
     """The changes to wait for after a cycle. `job` runs now; `waiting_for_members`: a command waits for member keys."""
     members = view.cluster.members if view.cluster else view.memory.known_members
     known = frozenset(member.name for member in members)
-    busy = job is not None and not job.makes_writable
+    busy = job is not None and job.owns is not Owns.NOTHING and not job.makes_writable
     member_keys = (decision.wake_on_members or waiting_for_members) and not busy
     return AwaitedChanges(since, known, member_keys, busy, view.host.name, failover_requests.handover_near(view))
 

@@ -5,14 +5,14 @@ from dataclasses import replace
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import upkeep
+from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import creation as creation_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.effects import DeleteInitialize, Quit, StartJob, WriteInitialize
-from pgctl.ha.types.jobs import Bootstrap, Stop
+from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
-from pgctl.model.server_config import StopMode
 
 
 def bootstrap(view: View) -> Plan:
@@ -68,16 +68,5 @@ def await_record(view: View) -> Plan:
     return Plan((written,), wake_in=0.0, reason=why)
 
 
-def stop_alien(view: View) -> Plan:
-    """A server that takes writes needs a fence, and this one has no lease: shuts it down."""
-    stop = Stop(mode=StopMode.FAST, timeout=view.settings.stop_timeout)
-    return lead_actions.start(view, stop, _foreign(view), keep_fence=True)
-
-
 def quit_alien(view: View) -> Plan:
-    return Plan((Quit(f"this data directory belongs to another cluster: {_foreign(view)}"),))
-
-
-def _foreign(view: View) -> str:
-    known = view.stored.known_identifier
-    return f"its system identifier is {view.server.system_identifier}, the cluster's {known}"
+    return Plan((Quit(f"this data directory belongs to another cluster: {cluster_facts.show_identifiers(view)}"),))

@@ -260,6 +260,13 @@ def cancel(view: View) -> Plan:
     return upkeep.add(upkeep.quiet(view), CancelJob("the lease is lost"))
 
 
+def interrupt(view: View) -> Plan:
+    """Failsafe mode continues meanwhile. The end of the job starts the next cycle."""
+    agreed = view.failsafe_answers is not None and not view.failsafe_answers.refused
+    extended = failsafe.extend_lead(view) if agreed else ()
+    return Plan((*extended, CancelJob("the server needs the agent"), *upkeep.publish(view)), wake_in=SOON)
+
+
 def cancel_bootstrap(view: View) -> Plan:
     """The cluster exists: this member hung for long, or the store had lost everything. The new server here has no fence."""
     return upkeep.add(upkeep.quiet(view), CancelJob("this cluster exists already"))

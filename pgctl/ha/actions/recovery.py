@@ -7,7 +7,7 @@ from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import timeline_claim, upkeep
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.effects import StartJob
-from pgctl.ha.types.jobs import Recover, StartStandby
+from pgctl.ha.types.jobs import Recover, RecoverBeside, StartStandby
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import RecoverOrder, View
 from pgctl.model.orders import backups
@@ -33,9 +33,13 @@ def recover_beside(view: View) -> Plan:
     """The server goes on leading until the data is there."""
     order, own = view.order, view.stored.member(view.me)
     assert isinstance(order, RecoverOrder)
-    job = Recover(to=order.to, line=backups.present_line(view.stored), timeline=timeline_claim.free_timeline(view),
-                  leader=upstreams.upstream_of(view, own, slot=False) if own else None,
-                  conf=upstreams.primary_conf(view), beside=True)  # fmt: skip
+    job = RecoverBeside(
+        to=order.to,
+        line=backups.present_line(view.stored),
+        timeline=timeline_claim.free_timeline(view),
+        leader=upstreams.upstream_of(view, own, slot=False) if own else None,
+        conf=upstreams.primary_conf(view),
+    )
     claim = timeline_claim.claim(view, job.timeline)
     return upkeep.add(upkeep.leading(view), *claim, StartJob(job), reason=f"to {order.to.isoformat()}")
 

@@ -82,11 +82,6 @@ def others_unready_at(view: View) -> Instant | None:
     return view.memory.others_unready_at or (view.memory.leaderless_since if others else None)
 
 
-@fact(
-    "the recovery has no target and has not begun, and other members run",
-    "no other member goes before the restored data",
-    lambda view: str(view.server.to_recover or ""),
-)
 def others_first(view: View) -> bool:
     """This member took the lead before the restore. The others may have all WAL of the data that was here then."""
     return not _has_target(view) and not view.server.unfinished and bool(_members_first(view))

@@ -11,6 +11,11 @@ from pgctl.ha.types.view import ReinitOrder, RestartOrder, View
 from pgctl.model.server import Phase
 
 
+@fact("a job owns the server", "no job owns the server")
+def busy(view: View) -> bool:
+    return view.busy
+
+
 @fact("a promotion can still be called off", "no promotion can be called off")
 def promotion_revocable(view: View) -> bool:
     return view.job is not None and isinstance(view.job.job, Promote) and not view.job.irrevocable

@@ -132,11 +132,6 @@ def server_down(view: View) -> bool:
     return view.server.phase is Phase.DOWN
 
 
-@fact("the data directory cannot be used", "nothing is known to be wrong with the data directory")
-def data_unusable(view: View) -> bool:
-    return view.server.phase is Phase.UNREADABLE
-
-
 @fact("the primary was shut down cleanly", "the server was not shut down cleanly as a primary", show_control)
 def cleanly_stopped(view: View) -> bool:
     control = view.server.control
@@ -301,9 +296,9 @@ def about_to_stop(view: View) -> bool:
 
 @fact("the standby here may be an older copy of the last primary", "the server is not a standby that may be an older copy")
 def unverified_standby(view: View) -> bool:
-    """Only under an earlier agent's key. A leader compares its data with the others' only while its server is down."""
+    """Only under an earlier agent's lock."""
     starts = view.server.phase is Phase.STARTING and view.server.standby_signal
-    return (standby(view) or starts) and lease_unconfirmed(view) and own_data.unverified(view)
+    return (standby(view) or starts) and not view.server.to_recover and lease_unconfirmed(view) and own_data.unverified(view)
 
 
 @fact("the data has diverged from its upstream's", "the data is not known to have diverged", show_divergence)

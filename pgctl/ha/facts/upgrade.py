@@ -3,7 +3,7 @@
 from pgctl.ha import live_upgrades, upgrades, way_back
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.types.jobs import CopyUpgrade, HandOverUpgrade, PrepareUpgrade, PublishUpgrade, UnpublishUpgrade
+from pgctl.ha.types.jobs import CopyUpgrade, HandOverUpgrade
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
 from pgctl.model import health
@@ -16,21 +16,6 @@ def show_plan(view: View) -> str:
     if not found.to:
         return "none was ever ordered"
     return f"that to PostgreSQL {found.to} is {found.step}" + (f": {found.fault}" if found.fault else "")
-
-
-def of_this_cluster(view: View) -> bool:
-    """Whether data with another system identifier belong to this cluster, before or after an upgrade.
-
-    A live upgrade that was given up may have made them, and a later plan no longer names this member.
-    """
-    found, server = view.stored.upgrade, view.server
-    return server.system_identifier in (found.old, found.new) or (found.old != "" and server.upgraded_from == found.old)
-
-
-def halfway(view: View) -> bool:
-    """Whether this leader's server is down for its upgrade. A pause must not leave it down."""
-    found = upgrades.open_plan(view)
-    return found.leader == view.me and found.step != Step.ORDERED and not view.server.running
 
 
 @fact("an upgrade in place can still be given up", "no upgrade can be given up", show_plan)
@@ -49,23 +34,13 @@ def leader_serves(view: View) -> bool:
     return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
 
 
-@fact("another major version is being prepared beside the server", "no upgrade is being prepared")
-def preparing_upgrade(view: View) -> bool:
-    job = view.job
-    beside = (
-        job is not None and job.cut_off is None and isinstance(job.job, PublishUpgrade | UnpublishUpgrade | HandOverUpgrade)
-    )
-    return beside or (job is not None and isinstance(job.job, PrepareUpgrade))
-
-
 @fact(
     "the data here are upgraded, but not yet the cluster's",
     "the data here are not those of an upgrade under way",
     show_plan,
 )
 def upgraded_here(view: View) -> bool:
-    found = upgrades.open_plan(view)
-    return found.step == Step.UPGRADING and found.new == view.server.system_identifier
+    return view.stored.upgrade.awaits_commit(view.server.system_identifier)
 
 
 # --- a live upgrade, and the way back from one ------------------------------------------------------------------------

@@ -17,7 +17,7 @@ begins that again; so it is given up only for a member that could take writes at
 """
 
 from pgctl.ha.replication import own_data, remote_primary
-from pgctl.ha.types.jobs import HandOverUpgrade, Rebuild, Restart, Rewind, Stop, UpgradeData
+from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
@@ -50,9 +50,8 @@ def update(view: View, memory: Memory) -> Memory:
         return memory._replace(
             primary_up=up, server_down_since=None, giving_way=memory.giving_way and phase is not Phase.PRIMARY
         )
-    deliberate = view.job is not None and isinstance(
-        view.job.job, Stop | Restart | Rewind | Rebuild | UpgradeData | HandOverUpgrade
-    )
+    job = view.job
+    deliberate = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
     crashes = tuple(at for at in memory.crashes if view.now - at <= SPAN)
     if memory.primary_up and not deliberate and not unpromoted:
         crashes = (*crashes, view.now)

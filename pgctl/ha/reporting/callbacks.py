@@ -10,7 +10,7 @@ key is given up, and `ReleaseLease` gives the script a moment to end: two member
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.effects import Answer, ReleaseLease, Request, RunCallback
-from pgctl.ha.types.jobs import CopySlots, Rebuild, Recover, Restart, Rewind, Stop, UpgradeData
+from pgctl.ha.types.jobs import CopySlots, Owns, Restart, Stop
 from pgctl.ha.types.memory import Memory, Told
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
@@ -42,7 +42,7 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
     if not gone or told.server_run is None:
         return (), memory
     job = view.job.job if view.job is not None else None
-    if isinstance(job, Stop | Rebuild | Recover | Rewind | UpgradeData):
+    if isinstance(job, Stop) or (view.job is not None and view.job.owns is Owns.DATA):
         role = DEMOTED if isinstance(job, Stop) and job.handover else told.role
         return (RunCallback("on_stop", role),), memory._replace(told=Told(role))
     if told.role in (PRIMARY, STANDBY_LEADER) and (gives_up or server_facts.lease_nearly_out(view)):

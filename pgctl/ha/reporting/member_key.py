@@ -6,13 +6,9 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import (
-    Bootstrap,
-    Clone,
     Job,
+    Owns,
     Promote,
-    Rebuild,
-    Recover,
-    Rewind,
     Stop,
     UpgradeData,
 )
@@ -39,7 +35,7 @@ def running_job(view: View) -> Job | None:
 def problem(view: View) -> str:
     """What is wrong with the server. Empty while a job makes the data directory, or pg_upgrade uses the server."""
     job = running_job(view)
-    making = isinstance(job, Bootstrap | Clone | Rebuild | Recover | Rewind) and not view.server.running
+    making = view.running is not None and view.running.owns is Owns.DATA and not view.server.running
     return "" if making or isinstance(job, UpgradeData) else view.server.problem
 
 

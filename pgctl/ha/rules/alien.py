@@ -5,22 +5,9 @@ away. Correct the configuration. If you do not need the data, remove the directo
 leader.
 """
 
-from pgctl.ha.actions import bootstrap, lead
-from pgctl.ha.facts import server
+from pgctl.ha.actions import bootstrap
 from pgctl.ha.types.rule import rule
 
 ALIEN = (
-    rule(
-        "alien.05",
-        "the data is another cluster's, and the server takes writes: shut it down",
-        [server.primary],
-        bootstrap.stop_alien,
-    ),
-    rule(
-        "alien.10",
-        "the data is another cluster's, and this member holds the lease: give up the lead",
-        [server.has_leader_key],
-        lead.release,
-    ),
     rule("alien.90", "the data is another cluster's: end the agent, and leave the data alone", [], bootstrap.quit_alien),
 )

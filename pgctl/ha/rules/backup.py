@@ -26,13 +26,6 @@ BACKUP = (
         backup.take_lead_to_recover,
     ),
     rule(
-        "backup.15",
-        "the leader key is from before the restore, and other members may have newer data: let them lead",
-        [server.lease_unconfirmed, server.server_down, backup_facts.others_first],
-        lead.release,
-    ),
-    common.take_over_key("backup.20"),
-    rule(
         "backup.25",
         "the backup cannot be recovered to the end of its WAL, and another member can take over: give up the lead",
         [server.has_leader_key, backup_facts.recovery_hopeless, succession.successor_available],

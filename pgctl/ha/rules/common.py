@@ -9,11 +9,6 @@ def wait_after_failure(id: str) -> Rule:
     return rule(id, "the last attempt just failed: wait", [server.failed_recently], lead.wait_for_retry)
 
 
-def take_over_key(id: str) -> Rule:
-    sentence = "the leader key names this member, but not its present lease: take it over"
-    return rule(id, sentence, [server.lease_unconfirmed], lead.reclaim)
-
-
 def release_from_commits(id: str) -> Rule:
     sentence = "commits wait for this standby, which must stop: ask the leader to release it first"
     return rule(id, sentence, [server.about_to_stop, server.needed_for_commits], sync.request_sync_release)

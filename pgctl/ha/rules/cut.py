@@ -6,14 +6,7 @@ No member is promoted. A primary shuts down before its lease ends, as another me
 
 from pgctl.ha.actions import failsafe, lead, pause
 from pgctl.ha.facts import backup, cluster, jobs, server
-from pgctl.ha.types.rule import fact, rule
-from pgctl.ha.types.view import View
-
-
-@fact("the cluster was paused when the store was last read", "the cluster was not paused when the store was last read")
-def paused_when_last_read(view: View) -> bool:
-    return view.memory.settings.pause
-
+from pgctl.ha.types.rule import rule
 
 CUT = (
     rule(
@@ -26,7 +19,7 @@ CUT = (
         "cut.07",
         "a restart is ordered in a pause, and the standby serves no clients: start it again",
         [
-            paused_when_last_read,
+            cluster.paused,
             jobs.restart_ordered,
             jobs.serves_nobody,
             ~jobs.was_primary,
@@ -38,13 +31,13 @@ CUT = (
     rule(
         "cut.08",
         "the order cannot be carried out in a pause without the store: say why",
-        [paused_when_last_read, jobs.order_impossible],
+        [cluster.paused, jobs.order_impossible],
         pause.refuse_order,
     ),
     rule(
         "cut.10",
         "the cluster was paused when the store was last read: leave everything as it is",
-        [paused_when_last_read],
+        [cluster.paused],
         lead.wait_soon,
     ),
     rule(
@@ -64,12 +57,6 @@ CUT = (
         "failsafe mode allows this member to lead, and its server is down: start it",
         [server.members_agree, server.server_down, ~cluster.foreign_data],
         failsafe.lead_on_and_start,
-    ),
-    rule(
-        "cut.20",
-        "the lease of this primary is about to end: shut the server down",
-        [server.primary, server.lease_nearly_out],
-        lead.stop_fast,
     ),
     rule(
         "cut.30",

@@ -11,12 +11,6 @@ from pgctl.ha.types.rule import rule
 
 EMPTY = (
     rule(
-        "empty.10",
-        "the data directory is gone, and this member holds the lease: give up the lead",
-        [server.has_leader_key],
-        lead.release,
-    ),
-    rule(
         "empty.15",
         "this member failed to create the cluster: let any member try again",
         [server.leaderless, creation.bootstrap_failed],

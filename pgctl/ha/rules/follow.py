@@ -16,12 +16,6 @@ FOLLOW = (
         [upgrade.about_to_lead_new_version],
         lead.wait_soon,
     ),
-    rule(
-        "follow.10",
-        "another member leads, and the server here is a primary: stop it at once",
-        [server.primary],
-        lead.stop_now,
-    ),
     rule("follow.15", "the server does not answer: stop it", [server.unresponsive], lead.stop_now),
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),

@@ -2,17 +2,21 @@
 
 The agent begins nothing else until the job ends. It interrupts a job if the lease that it needs is lost, if it delays a
 failover, and for `pgctl reinit --force`. `pgctl explain` shows how far the job is.
+
+A job that runs beside the server, such as the preparation of an upgrade, gets these rules too, except the last. If none
+applies, the member's situation decides as it would without the job. If its rule needs a job of its own, the one under way is
+interrupted first (`job.40`).
 """
 
 from pgctl.ha.actions import failsafe, lead, live_upgrade, switchover
-from pgctl.ha.facts import creation, jobs, recovery, server, succession, upgrade
+from pgctl.ha.facts import creation, jobs, server, succession, upgrade
 from pgctl.ha.types.rule import rule
 
 JOB = (
     rule(
         "job.05",
         "failsafe mode allows this member to lead: let the job go on",
-        [server.members_agree],
+        [server.members_agree, jobs.busy],
         failsafe.lead_on_and_wait,
     ),
     rule(
@@ -76,21 +80,18 @@ JOB = (
     ),
     rule(
         "job.80",
-        "a new major version is being prepared beside the primary: go on leading",
-        [upgrade.preparing_upgrade, server.has_leader_key, server.primary],
-        lead.lead,
-    ),
-    rule(
-        "job.85",
-        "the data of an earlier moment is being restored beside the primary: go on leading",
-        [recovery.restoring_beside, server.has_leader_key, server.primary],
+        "a job runs beside the primary: continue as the leader",
+        [~jobs.busy, server.has_leader_key, server.primary, ~server.watchdog_failed],
         lead.lead,
     ),
     rule(
         "job.87",
-        "the new major version is being copied beside the standby: go on following",
-        [upgrade.copying_new_version, server.another_leads],
+        "a job runs beside the standby: continue to follow the leader",
+        [~jobs.busy, server.another_leads, server.standby],
         lead.follow,
     ),
     rule("job.90", "a job is under way: let it finish", [], lead.go_on),
 )
+
+INTERRUPTION = rule("job.40", "another rule needs to start a job: interrupt the one under way", [], lead.interrupt)
+"""In the place of a rule that would start a job while another one runs. That rule applies again afterwards."""

@@ -12,13 +12,6 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 LAME = (
-    rule(
-        "lame.03",
-        "the leader key is an earlier agent's, and the standby here may be an older copy: stop it, and ask the others",
-        [server.unverified_standby],
-        lead.stop_now,
-    ),
-    rule("lame.05", "the data directory cannot be used: give up the lead", [server.data_unusable], lead.release),
     common.hand_over("lame.10"),
     rule(
         "lame.12",
@@ -26,7 +19,6 @@ LAME = (
         [upgrade_facts.handed_over_to_new_version],
         live_upgrade.hand_over,
     ),
-    common.take_over_key("lame.15"),
     rule(
         "lame.17",
         "the required watchdog cannot be used: give up the lead",

@@ -11,18 +11,11 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 LEAD = (
-    common.take_over_key("lead.10"),
     rule(
         "lead.15",
         "the required watchdog cannot be used: step down",
         [server.watchdog_failed, server.up],
         lead.step_down,
-    ),
-    rule(
-        "lead.20",
-        "the lease could not be renewed, and is about to end: shut the primary down",
-        [server.primary, server.lease_nearly_out],
-        lead.stop_fast,
     ),
     rule(
         "lead.30",

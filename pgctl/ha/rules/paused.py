@@ -4,30 +4,18 @@ The agent leaves the server as it is, and no member takes over if it fails. It s
 orders: a restart, or a switchover to a named member.
 """
 
-from pgctl.ha.actions import lead, pause, standby_cluster, switchover, sync
+from pgctl.ha.actions import pause, standby_cluster, switchover, sync
 from pgctl.ha.facts import cluster, jobs, server, succession
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 PAUSED = (
-    rule(
-        "paused.05",
-        "the data is another cluster's: give up the lead",
-        [cluster.foreign_data],
-        pause.release,
-    ),
     common.hand_over("paused.10"),
     rule(
         "paused.15",
         "the switchover under way would lose data: cancel it",
         [succession.switchover_failed],
         pause.close_failover_request,
-    ),
-    rule(
-        "paused.20",
-        "the leader key names this member, but not its present lease: take it over",
-        [server.lease_unconfirmed, cluster.has_leader_role],
-        lead.reclaim,
     ),
     common.close_request("paused.50"),
     rule(

@@ -12,12 +12,6 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 RESTORED = (
-    rule(
-        "restored.10",
-        "the server takes writes, and this member does not lead: stop it at once",
-        [server.primary],
-        lead.stop_now,
-    ),
     common.release_from_commits("restored.20"),
     rule(
         "restored.30",

@@ -5,11 +5,9 @@ The cluster's other members follow this one. If the remote primary sends nothing
 
 from pgctl.ha.actions import data, lead, standby_cluster
 from pgctl.ha.facts import cluster, jobs, server, succession
-from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 STANDBY_LEAD = (
-    common.take_over_key("standby_lead.10"),
     rule(
         "standby_lead.20",
         "this is a standby cluster now, and its leader is a primary: shut it down",

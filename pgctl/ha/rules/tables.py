@@ -1,4 +1,8 @@
-"""All tables, in the order in which situations are tried."""
+"""The rulebook: the guards, and a table for each situation."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
 
 from pgctl.ha.rules.alien import ALIEN
 from pgctl.ha.rules.backup import BACKUP
@@ -6,7 +10,8 @@ from pgctl.ha.rules.cut import CUT
 from pgctl.ha.rules.down import DOWN
 from pgctl.ha.rules.empty import EMPTY
 from pgctl.ha.rules.follow import FOLLOW
-from pgctl.ha.rules.job import JOB
+from pgctl.ha.rules.guards import GUARDS
+from pgctl.ha.rules.job import INTERRUPTION, JOB
 from pgctl.ha.rules.lame import LAME
 from pgctl.ha.rules.lead import LEAD
 from pgctl.ha.rules.paused import PAUSED
@@ -16,17 +21,60 @@ from pgctl.ha.rules.restored import RESTORED
 from pgctl.ha.rules.standby_lead import STANDBY_LEAD
 from pgctl.ha.rules.unrecorded import UNRECORDED
 from pgctl.ha.rules.upgrade import UPGRADE
-from pgctl.ha.situation import Situation
-from pgctl.ha.types.rule import Rule
+from pgctl.ha.situation import Situation, situation
+from pgctl.ha.types.rule import Fact, Rule
+from pgctl.ha.types.view import View
+
+Table = tuple[Rule, ...]
+
+RETIRED = {"job.85": "job.80"}
+"""Ids that no rule has any more, and that none may get, with the rule that decides their case now."""
+
+
+@dataclass(frozen=True)
+class Rulebook:
+    """`tables` are in the order in which situations are tried."""
+
+    guards: Table
+    tables: Mapping[Situation, Table]
+
+    def rows_for(self, view: View) -> Table:
+        """The rules to try, in order. The last one always holds."""
+        where: Situation = situation(view)
+        return self._rows[where, view.running is not None]
+
+    @cached_property
+    def _rows(self) -> dict[tuple[Situation, bool], Table]:
+        """By situation, and by whether a job runs. One that owns nothing leaves the last word to the situation."""
+        beside = self.tables[Situation.JOB][:-1]
+        return {
+            (where, running): (
+                *(guard.within(where) for guard in self.guards),
+                *(beside if running and where is not Situation.JOB else ()),
+                *table,
+            )
+            for where, table in self.tables.items()
+            for running in (False, True)
+        }
+
+    @cached_property
+    def by_id(self) -> Mapping[str, Rule]:
+        rows = (*self.guards, INTERRUPTION, *(row for table in self.tables.values() for row in table))
+        return {id: row for row in rows for id in row.ids}
+
+    @cached_property
+    def facts(self) -> Mapping[str, Fact]:
+        """By name, as a decision lists them."""
+        return {fact.name: fact for row in self.by_id.values() for fact in row.when}
+
+
+def _situation_of(row: Rule) -> Situation:
+    """The id of a rule begins with the name of its situation."""
+    return Situation[row.id.partition(".")[0].upper()]
+
 
 _IN_ORDER = (
     JOB, RESTORED, CUT, PAUSED, RESTING, UPGRADE, ALIEN, BACKUP, EMPTY,
     LAME, DOWN, UNRECORDED, RACE, LEAD, STANDBY_LEAD, FOLLOW,
 )  # fmt: skip
-TABLES: dict[Situation, tuple[Rule, ...]] = {Situation[rows[0].id.partition(".")[0].upper()]: rows for rows in _IN_ORDER}
-"""By situation, with which the id of a rule begins."""
-
-SENTENCES = {row.id: row.sentence for rows in TABLES.values() for row in rows}
-
-FACTS = {fact.name: fact for rows in TABLES.values() for row in rows for fact in row.when}
-"""By name, as a decision lists them."""
+CORE = Rulebook(GUARDS, {_situation_of(rows[0]): rows for rows in _IN_ORDER})

@@ -28,34 +28,17 @@ UPGRADE = (
         way_back_actions.keep,
     ),
     rule(
-        "upgrade.10",
-        "the server takes writes with data of another version than the cluster's: stop it at once",
-        [server_facts.primary],
-        lead_actions.stop_now,
-    ),
-    rule(
         "upgrade.20",
         "the data here have been upgraded, and there is no leader: take the lead",
         [upgrade_facts.upgraded_here, server_facts.leaderless],
         lead_actions.take_leader_key,
     ),
-    rule(
-        "upgrade.30",
-        "the leader key names this member, but not its present lease: take it over",
-        [upgrade_facts.upgraded_here, server_facts.lease_unconfirmed],
-        lead_actions.reclaim,
-    ),
+    # With any other data of another version a guard has released the lock.
     rule(
         "upgrade.40",
         "this member leads, and its data have been upgraded: make them the cluster's",
-        [upgrade_facts.upgraded_here, server_facts.has_leader_key],
-        upgrade_actions.commit,
-    ),
-    rule(
-        "upgrade.50",
-        "the cluster has data of another version, and this member holds the lease: give up the lead",
         [server_facts.has_leader_key],
-        lead_actions.release,
+        upgrade_actions.commit,
     ),
     common.wait_after_failure("upgrade.60"),
     rule(

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Generic, TypeVar, dataclass_transform
 
-from pgctl.ha.types.jobs import Job
+from pgctl.ha.types.jobs import Job, Owns
 from pgctl.model.cluster import Cluster, Revision, Status
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
@@ -71,6 +71,10 @@ class ReadCluster(Request[Cluster | Unreadable]):
 
 class ReadServer(Request[ServerState]):
     """One look at the local server."""
+
+
+class ReadJobOwnership(Request[Owns]):
+    """What the last job that was started owns by now."""
 
 
 class AskPeers(Request[tuple[PeerStatus, ...]]):

@@ -5,6 +5,7 @@
 
 from dataclasses import dataclass
 from datetime import datetime
+from enum import IntEnum
 from typing import ClassVar, dataclass_transform
 
 from pgctl.model.lsn import Lsn
@@ -13,24 +14,33 @@ from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import TimelineHistory
 
 
+class Owns(IntEnum):
+    """What a job has to itself, each including the one before. The rules leave that alone."""
+
+    NOTHING = 0
+    SERVER = 1
+    DATA = 2
+
+
 @dataclass_transform(frozen_default=True, kw_only_default=True)
 @dataclass(frozen=True, kw_only=True)
 class Job:
     """`rule` is the rule that ordered it: the log names it beside what the job did.
 
-    Each kind of job is a frozen dataclass with a `name`, the `event` as which the journal tells of it, if it does, and the
-    `state` that the member key shows meanwhile, if it is another than the server's.
+    Each kind of job is a frozen dataclass with a `name`, what it `owns` at first, the `event` under which the event history
+    records it, if it does, and the `state` that the member key shows meanwhile, if it is another than the server's.
     """
 
     rule: str = ""
     order: int = 0
     """The number of the operator's request that it fulfils, if any."""
     name: ClassVar[str]
+    owns: ClassVar[Owns]
     event: ClassVar[str]
     state: ClassVar[State | None]
 
-    def __init_subclass__(cls, name: str, event: str = "", state: State | None = None) -> None:
-        cls.name, cls.event, cls.state = name, event, state
+    def __init_subclass__(cls, name: str, owns: Owns, event: str = "", state: State | None = None) -> None:
+        cls.name, cls.owns, cls.event, cls.state = name, owns, event, state
         dataclass(frozen=True, kw_only=True)(cls)
 
     @property
@@ -39,20 +49,20 @@ class Job:
         return isinstance(self, StartPrimary | Promote | RecoverBackup) or (isinstance(self, Restart) and self.primary)
 
 
-class Bootstrap(Job, name="bootstrap", event="bootstrap", state=State.INITIALIZING):
+class Bootstrap(Job, name="bootstrap", owns=Owns.DATA, event="bootstrap", state=State.INITIALIZING):
     """A new cluster from nothing: initdb or the configured method, roles, the operator's script; ends as a primary."""
 
     conf: ServerConfig = ServerConfig(standby=False)
 
 
-class Clone(Job, name="clone", event="clone", state=State.CREATING_REPLICA):
+class Clone(Job, name="clone", owns=Owns.DATA, event="clone", state=State.CREATING_REPLICA):
     """Fills an empty data directory from `source`, then starts as a standby with `conf`."""
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
 
 
-class Rebuild(Job, name="reinitialize", event="reinitialize", state=State.CREATING_REPLICA):
+class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", state=State.CREATING_REPLICA):
     """Stops the server, removes the data directory because `why`, and clones it again from `source`."""
 
     source: Upstream | None = None
@@ -68,14 +78,14 @@ class Rebuild(Job, name="reinitialize", event="reinitialize", state=State.CREATI
     """The data are the former version's, and all in them was carried over: they are kept until the upgrade is finished."""
 
 
-class Rewind(Job, name="rewind", event="rewind", state=State.STOPPED):
+class Rewind(Job, name="rewind", owns=Owns.DATA, event="rewind", state=State.STOPPED):
     """Stops the server if it runs, brings its data back to the fork point with `source`, starts it as a standby."""
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
 
 
-class Recover(Job, name="recover", event="recover"):
+class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
     """Replaces the data by that of the moment `to`, from the archive, and starts it as a standby that goes no further.
 
     `line` None: the backup is restored already, and only has to be recovered. `leader` is to archive what it has.
@@ -86,34 +96,36 @@ class Recover(Job, name="recover", event="recover"):
     """The timelines that led to today."""
     timeline: int = 0
     """The number that was claimed for the restored data."""
-    beside: bool = False
-    """For the leader of a cluster of one: the server goes on until the data is complete, and starts on it as a primary."""
     leader: Upstream | None = None
     conf: ServerConfig = ServerConfig()
 
 
-class RecoverBackup(Job, name="recover", event="recover"):
+class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event="recover"):
+    """For the leader of a cluster of one: the server runs until the data is complete, and then starts on it as a primary."""
+
+
+class RecoverBackup(Job, name="recover", owns=Owns.DATA, event="recover"):
     """Does the recovery that an operator configured for the backup here, on to `timeline`; then starts it as a primary."""
 
     timeline: int = 0
     conf: ServerConfig = ServerConfig(standby=False)
 
 
-class StartStandby(Job, name="start", event="start", state=State.STARTING):
+class StartStandby(Job, name="start", owns=Owns.SERVER, event="start", state=State.STARTING):
     """`archive_first`: the last WAL segment, of a primary that was stopped to follow another cluster."""
 
     conf: ServerConfig = ServerConfig()
     archive_first: bool = False
 
 
-class StartPrimary(Job, name="start", event="start", state=State.STARTING):
+class StartPrimary(Job, name="start", owns=Owns.SERVER, event="start", state=State.STARTING):
     """Starts a server that holds the lease, in place, within `timeout` seconds."""
 
     conf: ServerConfig = ServerConfig(standby=False)
     timeout: float = 300
 
 
-class Restart(Job, name="restart", event="restart", state=State.RESTARTING):
+class Restart(Job, name="restart", owns=Owns.SERVER, event="restart", state=State.RESTARTING):
     """Checkpoint, fast stop, start with `conf`. A primary keeps its lease meanwhile."""
 
     conf: ServerConfig = ServerConfig()
@@ -128,14 +140,14 @@ class Restart(Job, name="restart", event="restart", state=State.RESTARTING):
         return not self.conf.standby
 
 
-class CopySlots(Job, name="copy slots", state=State.RESTARTING):
+class CopySlots(Job, name="copy slots", owns=Owns.SERVER, state=State.RESTARTING):
     """Restarts a standby to give it logical slots of the leader, which it reads before the stop."""
 
     conf: ServerConfig = ServerConfig()
     timeout: float = 300
 
 
-class Stop(Job, name="stop", event="stop", state=State.STOPPING):
+class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPING):
     """Stops the server. `handover` marks the first half of a switchover.
 
     `timeout` counts from when nothing is written any more: a checkpoint before that has its own time.
@@ -151,13 +163,13 @@ class Stop(Job, name="stop", event="stop", state=State.STOPPING):
     timeout: float = 0
 
 
-class PrepareUpgrade(Job, name="prepare upgrade"):
+class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING):
     """Makes an empty data directory of the major version `to` beside the present one. The server goes on meanwhile."""
 
     to: int = 0
 
 
-class UpgradeData(Job, name="upgrade", event="upgrade", state=State.RESTARTING):
+class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=State.RESTARTING):
     """Checkpoint, stop, pg_upgrade to what was prepared. Starts nothing: the new data get no writes before they count.
 
     `timeline`: the number of the one on which the new version begins.
@@ -168,15 +180,15 @@ class UpgradeData(Job, name="upgrade", event="upgrade", state=State.RESTARTING):
     """Time for the stop, as in `Stop`."""
 
 
-class PublishUpgrade(Job, name="publish for upgrade"):
+class PublishUpgrade(Job, name="publish for upgrade", owns=Owns.NOTHING):
     """Keeps all changes from now on for a server of the new major version. The server goes on meanwhile."""
 
 
-class UnpublishUpgrade(Job, name="clear up after upgrade"):
+class UnpublishUpgrade(Job, name="clear up after upgrade", owns=Owns.NOTHING):
     """Removes what `PublishUpgrade` has set up."""
 
 
-class BuildUpgrade(Job, name="build upgrade"):
+class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA):
     """Stops the standby, which follows `source` with `conf`, and makes its data those of the major version `to`."""
 
     to: int = 0
@@ -184,7 +196,7 @@ class BuildUpgrade(Job, name="build upgrade"):
     conf: ServerConfig = ServerConfig()
 
 
-class FollowUpgrade(Job, name="follow for upgrade"):
+class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER):
     """Starts the server of the new version with `conf`, closed to clients, and has it follow `source`."""
 
     source: Upstream = Upstream("", "", 0)
@@ -195,7 +207,7 @@ class FollowUpgrade(Job, name="follow for upgrade"):
     """The number of the timeline that the former version begins first; 0: it stays on its own."""
 
 
-class HandOverUpgrade(Job, name="hand over for upgrade", event="demotion"):
+class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event="demotion"):
     """Compares with the server of the new version, `first`; then closes the server here, whose configuration is `conf`, lets
     the other get all, and stops.
     """
@@ -209,18 +221,18 @@ class HandOverUpgrade(Job, name="hand over for upgrade", event="demotion"):
     timeout: float = 30
 
 
-class CopyUpgrade(Job, name="copy upgrade"):
+class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING):
     """Copies the server of the major version `to` that follows, `source`, beside the data here. The server goes on."""
 
     to: int = 0
     source: Upstream = Upstream("", "", 0)
 
 
-class DropUpgradeCopy(Job, name="remove copy of upgrade"):
+class DropUpgradeCopy(Job, name="remove copy of upgrade", owns=Owns.NOTHING):
     """Removes such a copy, of an upgrade that was given up."""
 
 
-class ChangeOver(Job, name="change over"):
+class ChangeOver(Job, name="change over", owns=Owns.DATA):
     """Stops the standby, puts such a copy in the place of its data, and starts it with `conf`."""
 
     conf: ServerConfig = ServerConfig()
@@ -232,7 +244,7 @@ LIVE_UPGRADE = (
 """Jobs whose failure does not harm the data here."""
 
 
-class Promote(Job, name="promote", event="promotion"):
+class Promote(Job, name="promote", owns=Owns.SERVER, event="promotion"):
     """Promotes to the timeline that was claimed for it; 0: the next one that the server knows to be free."""
 
     timeline: int = 0

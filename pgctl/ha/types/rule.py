@@ -5,7 +5,7 @@ reused: they are in logs, in metrics and in the stored journal.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pgctl.ha.types.effects import Answer, Request
 from pgctl.ha.types.memory import Memory
@@ -67,14 +67,23 @@ class Plan:
 class Rule:
     """One row of a table: its sentence for people, the facts that must all hold, and the action."""
 
-    id: str
+    ids: tuple[str, ...]
+    """Only a guard has several: one for each situation in which its decision has a name of its own."""
     sentence: str
     when: tuple[Fact, ...]
     then: Callable[[View], Plan]
 
+    @property
+    def id(self) -> str:
+        return self.ids[0]
 
-def rule(id: str, sentence: str, when: list[Fact], then: Callable[[View], Plan]) -> Rule:
-    return Rule(id, sentence, tuple(when), then)
+    def within(self, situation: str) -> "Rule":
+        """The rule under its id for that situation."""
+        return replace(self, ids=(next((each for each in self.ids if each.startswith(f"{situation}.")), self.id),))
+
+
+def rule(ids: str, sentence: str, when: list[Fact], then: Callable[[View], Plan]) -> Rule:
+    return Rule(tuple(ids.split()), sentence, tuple(when), then)
 
 
 def match(table: tuple[Rule, ...], view: View) -> tuple[Rule, tuple[tuple[str, str], ...]]:

@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import ClassVar, NamedTuple
 
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
-from pgctl.ha.types.jobs import Clone, Job, Rebuild, Recover, Restart, Rewind
+from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Recover, Restart, Rewind
 from pgctl.ha.types.memory import Memory
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LostWal
@@ -64,6 +64,12 @@ class JobState:
     """What became of the poolers whose clients were to wait for this job, in words."""
     not_begun: bool = False
     """It failed before it touched the data: the server to copy or to rewind from did not answer, or refused."""
+    taken: Owns = Owns.NOTHING
+    """What it has taken over since it began."""
+
+    @property
+    def owns(self) -> Owns:
+        return max(self.job.owns, self.taken)
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +192,16 @@ class View:
     def leads(self) -> bool:
         """Whether the leader key names this member."""
         return self.stored.leader_name == self.me
+
+    @property
+    def running(self) -> JobState | None:
+        """The job that is under way."""
+        return self.job if self.job is not None and not self.job.ended else None
+
+    @property
+    def busy(self) -> bool:
+        """Whether a job has the server to itself."""
+        return self.running is not None and self.running.owns is not Owns.NOTHING
 
     @property
     def settings(self) -> Settings:

@@ -321,7 +321,8 @@ def test_clients_go_on_when_the_primary_does(runner: JobRunner) -> None:
 
 
 def test_there_is_a_function_for_every_kind_of_job() -> None:
-    assert {kind.__name__ for kind in TABLE} == {kind.__name__ for kind in Job.__subclasses__()}
+    kinds = (kind for base in Job.__subclasses__() for kind in (base, *base.__subclasses__()))
+    assert set(TABLE) == {kind for kind in kinds if kind.__module__.startswith("pgctl.")}
 
 
 def test_a_job_that_gets_no_thread_blocks_no_later_one(runner: JobRunner, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,6 @@ import pytest
 
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates
-from pgctl.ha.rules.tables import FACTS, TABLES
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Host, Lease, View
 from pgctl.model.cluster import Cluster, Leader, Revision
@@ -14,15 +13,16 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.units import Instant, Wall
+from tests.rulebook import RULES
 
 
 def test_a_name_is_one_fact() -> None:
     """A decision names the facts that it passed over, and `explain` looks them up."""
-    facts = [fact for rows in TABLES.values() for row in rows for fact in row.when]
+    facts = [fact for row in RULES.by_id.values() for fact in row.when]
     assert {fact.name: (fact.sentence, fact.contrary) for fact in facts} == {
-        name: (fact.sentence, fact.contrary) for name, fact in FACTS.items()
+        name: (fact.sentence, fact.contrary) for name, fact in RULES.facts.items()
     }
-    assert len({fact.sentence for fact in FACTS.values()}) == len(FACTS)
+    assert len({fact.sentence for fact in RULES.facts.values()}) == len(RULES.facts)
 
 
 def test_the_contrary_has_the_words_of_its_own_answer() -> None:
@@ -77,7 +77,7 @@ def test_the_values_at_hand(fact: str, said: str) -> None:
         lease=Lease(True, Instant(120)),
         memory=Memory(start_failures=2),
     )
-    assert FACTS[fact].why_not(view) == said
+    assert RULES.facts[fact].why_not(view) == said
 
 
 @pytest.mark.parametrize(("identifier", "fit"), [("", True), ("7720705254727724237", True), ("7720705254727724238", False)])
@@ -86,5 +86,5 @@ def test_who_has_data_of_another_version_can_neither_take_over_nor_be_waited_for
     peer = PeerStatus("b", True, lsn=Lsn(9), timeline=1, identifier=identifier)
     leads = Cluster("c", Leader(MemberName("a"), Revision(1)), initialize="7720705254727724237")
     view = View(Instant(9), Wall(9), Host(MemberName("a"), "", "", ""), ServerState(Phase.DOWN), leads, peers=(peer,))
-    assert FACTS["successor_available"](view) == fit
+    assert RULES.facts["successor_available"](view) == fit
     assert candidates.rivals(view) == (("b",) if fit else ())

@@ -5,7 +5,7 @@ from dataclasses import replace
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.errors import ServerError
-from pgctl.ha.types.jobs import Bootstrap, Clone, Rebuild, Recover, RecoverBackup, Rewind
+from pgctl.ha.types.jobs import Bootstrap, Clone, Owns, Rebuild, Recover, RecoverBackup, RecoverBeside, Rewind
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.model.timeline import TimelineHistory
@@ -46,8 +46,6 @@ def rewind(steps: Steps, job: Rewind) -> str:
 
 
 def recover(steps: Steps, job: Recover) -> str:
-    if job.beside and job.line is not None:
-        return _recover_beside(steps, job, job.line)
     if job.line is not None:
         _restore(steps, job, job.line)
     conf = replace(job.conf, standby=False)
@@ -63,14 +61,15 @@ def recover_backup(steps: Steps, job: RecoverBackup) -> None:
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
 
 
-def _recover_beside(steps: Steps, job: Recover, line: TimelineHistory) -> str:
+def recover_beside(steps: Steps, job: RecoverBeside) -> str:
     """Stops the primary only when the restored data is complete. An earlier failure changes nothing."""
     server = steps.server
     server.check_beside()
-    wanted = server.prepare_restore(job.to, line, job.leader)
+    wanted = server.prepare_restore(job.to, job.line or TimelineHistory(1), job.leader)
     steps.tell_state(State.RUNNING)
     server.restore_beside(wanted, job.conf, job.timeline)
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
+    steps.take(Owns.DATA)
     steps.tell_state(State.RESTARTING)
     with steps.clients_waiting():
         steps.shut_down(60.0)

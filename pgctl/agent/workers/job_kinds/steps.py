@@ -9,6 +9,7 @@ from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.clock import Clock
 from pgctl.config.sections import BootstrapSection
 from pgctl.errors import ServerError, StillEnding
+from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
@@ -43,6 +44,12 @@ class Steps:
 
     def after(self, seconds: float) -> Instant:
         return Instant(self.clock.now() + seconds)
+
+    def take(self, owns: Owns) -> None:
+        """For a job that ran beside the server: from now on the rules leave that alone. Raises ServerError if cancelled."""
+        if self.cancelled():
+            raise ServerError("the job was cancelled")
+        self.change(lambda state: replace(state, taken=owns))
 
     # --- progress -----------------------------------------------------------------------------------------------------
 

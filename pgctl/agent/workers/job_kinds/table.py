@@ -14,6 +14,7 @@ TABLE: Mapping[type[Job], Callable[[Steps, Any], str | None]] = {
     jobs.Rebuild: data.rebuild,
     jobs.Rewind: data.rewind,
     jobs.Recover: data.recover,
+    jobs.RecoverBeside: data.recover_beside,
     jobs.RecoverBackup: data.recover_backup,
     jobs.StartStandby: server.start_standby,
     jobs.StartPrimary: server.start_primary,

@@ -11,6 +11,7 @@ from pgctl.ha.types.jobs import (
     DropUpgradeCopy,
     FollowUpgrade,
     HandOverUpgrade,
+    Owns,
     PrepareUpgrade,
     PublishUpgrade,
     UnpublishUpgrade,
@@ -75,6 +76,7 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
         if job.keep_former:
             server.live_upgrade.prepare_way_back(job.first, steps.after(_PREPARE_WITHIN))
         server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
+        steps.take(Owns.SERVER)
         server.write_conf(replace(job.conf, closed=True), reload=False)
         try:
             with steps.clients_waiting():

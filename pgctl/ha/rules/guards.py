@@ -1,0 +1,117 @@
+"""What every cycle checks first, in any situation and during any job.
+
+A guard that touches the server, or judges its data, yields to a job that owns them; the fence then stops a primary whose
+lease ends. A job that owns nothing hides nothing: if the primary dies meanwhile, the situation is `lame`, and its rules
+restart or replace it.
+
+A guard reports under the id of the present situation, if it has one for it, and otherwise under its first.
+"""
+
+from pgctl.ha.actions import lead, upkeep
+from pgctl.ha.facts import backup, cluster, jobs, server
+from pgctl.ha.types.effects import HoldLease
+from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.rule import Plan, fact, rule
+from pgctl.ha.types.view import View
+from pgctl.model.server import Phase
+from pgctl.model.server_config import StopMode
+
+
+@fact("the server accepts writes", "the server does not accept writes", server.show_phase)
+def accepts_writes(view: View) -> bool:
+    """A server that follows another major version is out of recovery, but closed to clients."""
+    state, stored = view.server, view.stored
+    closed = stored.upgrade.closes(view.me, state.system_identifier, state.upgraded_from, stored.leader_name)
+    return server.primary(view) and not closed
+
+
+@fact("this member is known not to be the leader", "this member may be the leader", server.show_leader)
+def deposed(view: View) -> bool:
+    """In a pause an operator is in charge of the servers, but not of data at a recovery target."""
+    supervised = view.cluster is not None and not cluster.paused(view)
+    return cluster.detached(view) or (supervised and (server.another_leads(view) or cluster.foreign_data(view)))
+
+
+def stop_deposed(view: View) -> Plan:
+    """Without a checkpoint, as it must acknowledge nothing more. Another cluster's commits do no harm here."""
+    if not cluster.alien_data(view):
+        return lead.stop_now(view)
+    stop = Stop(mode=StopMode.FAST, timeout=view.settings.stop_timeout)
+    return lead.start(view, stop, cluster.show_identifiers(view), keep_fence=True)
+
+
+def _why_useless(view: View) -> str | None:
+    """Why the data here cannot serve the cluster."""
+    if cluster.foreign_data(view) and not view.stored.upgrade.awaits_commit(view.server.system_identifier):
+        return cluster.show_identifiers(view)
+    if cluster.paused(view):
+        return None
+    if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
+        return view.memory.last_failure or server.show_phase(view)
+    from_before = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
+    return (
+        "a backup was restored here, and others may have newer data" if from_before and backup.others_first(view) else None
+    )
+
+
+@fact("the data here cannot serve the cluster", "the data here can serve the cluster")
+def useless_data(view: View) -> bool:
+    return _why_useless(view) is not None
+
+
+def release_for_data(view: View) -> Plan:
+    return upkeep.add(lead.release(view), reason=_why_useless(view))
+
+
+@fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
+def lock_to_reclaim(view: View) -> bool:
+    """In a pause only a server with the leader's role keeps it."""
+    if view.busy:
+        # Failsafe mode has carried the job through an outage of the DCS. A job that has lost its lease is cancelled instead.
+        promised = view.lease.failsafe and view.lease.left(view.now) > 0
+        return promised and (view.leads or server.leaderless(view))
+    return server.lease_unconfirmed(view) and (not cluster.paused(view) or cluster.has_leader_role(view))
+
+
+def keep_lock(view: View) -> Plan:
+    """The lock may have expired during the outage. While the members' promises stand, no other can acquire it."""
+    if view.leads:
+        return lead.reclaim(view)
+    held = HoldLease(upkeep.guard(view), writable=server.primary(view))
+    return Plan((held,), view.memory._replace(fence_armed=None), wake_in=0.0)
+
+
+GUARDS = (
+    rule(
+        "follow.10 restored.10 upgrade.10 alien.05",
+        "the server accepts writes, and this member is not the leader: stop it",
+        [accepts_writes, deposed, ~jobs.busy],
+        stop_deposed,
+    ),
+    rule(
+        "lame.05 empty.10 alien.10 upgrade.50 paused.05 backup.15",
+        "this member holds the leader lock, and its data cannot serve the cluster: release the lock",
+        [server.has_leader_key, useless_data, ~jobs.busy],
+        release_for_data,
+    ),
+    # A leader compares its data with the others' only while its server is down.
+    rule(
+        "lame.03",
+        "the leader lock is an earlier agent's, and the standby here may have stale data: stop it, and ask the others",
+        [server.unverified_standby, ~cluster.paused, ~jobs.busy],
+        lead.stop_now,
+    ),
+    rule(
+        "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30",
+        "the leader lock is this member's, but not on its present lease: reclaim it",
+        [lock_to_reclaim],
+        keep_lock,
+    ),
+    # Without a leader the election comes first: a primary that acquires the lock need not stop.
+    rule(
+        "lead.20 cut.20",
+        "the lease could not be renewed, and is about to end: shut the primary down",
+        [accepts_writes, server.lease_nearly_out, ~server.members_agree, ~server.leaderless, ~cluster.paused, ~jobs.busy],
+        lead.stop_fast,
+    ),
+)
