@@ -10,9 +10,12 @@ from typing import Any
 
 from pgctl.ha import decide, readings, update_memory
 from pgctl.ha.failover import failsafe
+from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import foreign_timeline
+from pgctl.ha.reporting.callbacks import Told
 from pgctl.ha.rules.tables import CORE, Rulebook
 from pgctl.ha.sync import next_step
+from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.types.effects import (
     Answer,
     EffectOutcome,
@@ -82,14 +85,10 @@ def cycle(start: View, rulebook: Rulebook = CORE) -> Cycle:
 def _after_failure(view: View, decision: Decision, done: int) -> Decision:
     """The memory after an effect that failed: the next cycle compares everything again.
 
-    Two things stay: what may have been written into `/failsafe` and `/sync`, and what callbacks were told.
+    Some things must not be undone: a write of `/failsafe` or `/sync` may still arrive, and a callback has been started.
     """
     before, after = view.memory, decision.memory
-    tried = dict(before.failsafe_tried)
-    if after.failsafe is not before.failsafe:
-        tried |= after.failsafe or {}
     called = any(isinstance(effect, RunCallback) for effect in decision.effects[:done])
-    memory = before._replace(conf=None, fence_armed=None, failsafe_tried=tried,
-                             told=after.told if called else before.told,
-                             failsafe_at=after.failsafe_at, sync_written_upon=after.sync_written_upon)  # fmt: skip
-    return replace(decision, memory=memory)
+    topology = failsafe.after_failure(before.of(Topology), after.of(Topology))
+    memory = before.put(topology, after.of(OwnSyncWrites), (after if called else before).of(Told))
+    return replace(decision, memory=memory._replace(conf=None, fence_armed=None))

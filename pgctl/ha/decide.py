@@ -6,9 +6,11 @@ Also prints the tables for people (`pgctl-agent rules`).
 from collections.abc import Callable
 from dataclasses import replace
 
+from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.reporting import callbacks, own_events
 from pgctl.ha.rules.job import INTERRUPTION
 from pgctl.ha.rules.tables import CORE, Rulebook
+from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types import rule as rules
 from pgctl.ha.types.effects import (
     Answer,
@@ -50,7 +52,7 @@ def decide(view: View, rulebook: Rulebook = CORE) -> Decision:
     if any(isinstance(effect, StartJob) for effect in plan.effects):
         wait = min(wait, SHOW_JOB)
     memory = _noted(plan.memory or view.memory, plan.effects)
-    memory = own_events.begin(view, memory, row.id, plan.effects, plan.reason or row.sentence)
+    memory = memory.put(own_events.begin(view, row.id, plan.effects, plan.reason or row.sentence))
     called, memory = callbacks.changes(view, memory, plan.effects)
     return Decision(
         rule=row.id,
@@ -78,10 +80,10 @@ def _noted(memory: Memory, effects: tuple[Request[Answer], ...]) -> Memory:
             case PublishMember(member):
                 memory = memory._replace(published=member)
             case WriteFailsafe(members, revision):
-                memory = memory._replace(failsafe=members, failsafe_tried={}, failsafe_at=revision)
+                memory = memory.put(Topology(members, written_upon=revision))
             case NudgeStandbys():
-                evidence = memory.sync_evidence
-                memory = memory._replace(sync_evidence=evidence._replace(nudges=evidence.nudges + 1))
+                evidence = memory.of(SyncEvidence)
+                memory = memory.put(evidence._replace(nudges=evidence.nudges + 1))
     return memory
 
 

@@ -1,14 +1,18 @@
 """Which further readings this view needs. Fetches none."""
 
+from pgctl.ha import vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, former_leader, preferred, switchover
+from pgctl.ha.failover import candidates, crash_recovery, preferred, switchover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication.progress import Progress
+from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadUpstreamHistory
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import health
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role
@@ -22,11 +26,11 @@ def peers(view: View) -> AskPeers | None:
     """The members to ask for their status: all in a race, possible successors before a handover."""
     where = situation(view)
     if where is Situation.RACE and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover:
-        former = view.memory.former_leader
+        former = view.recall(Vacancy).former_leader
         last = view.stored.member(former) if former else None
         # What says nothing, or still says that it leads, may be gone: its silence is to cost nothing. Else it may recover.
         heard = last is not None and not health.is_leading(last)
-        silent = former is not None and not heard and not former_leader.may_take_writes(view)
+        silent = former is not None and not heard and not vacancy.may_take_writes(view)
         return AskPeers(candidates.electorate(view), frozenset({former} if former and silent else ()))
     stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
     ending = where is Situation.JOB and server_facts.has_leader_key(view) and server_facts.nearly_stopped(view)
@@ -38,7 +42,7 @@ def peers(view: View) -> AskPeers | None:
     request = view.stored.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None
-    failing = view.memory.start_failures >= 1 or server_facts.recovery_failed(view)
+    failing = view.recall(Retries).start_failures >= 1 or server_facts.recovery_failed(view)
     starting = where is Situation.LEAD and server_facts.starting_too_long(view)
     recovering = where is Situation.JOB and server_facts.has_leader_key(view) and job_facts.primary_start_overdue(view)
     promoting = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
@@ -64,7 +68,7 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     recovers = where is Situation.FOLLOW and _recovers_as_standby(view)
     end = view.server.wal_end
     elsewhere = divergence.was_primary(view.server.control) or (end is not None and end.timeline != leader.timeline)
-    stopped = where is Situation.DOWN and (elsewhere or view.memory.start_failures)
+    stopped = where is Situation.DOWN and (elsewhere or view.recall(Retries).start_failures)
     if replaced or restarted or recovers or stopped:
         return ReadUpstreamHistory(upstream)
     unfed = where is Situation.FOLLOW and view.server.phase is Phase.STANDBY and not _replays_stream(view, leader.timeline)
@@ -89,7 +93,7 @@ def missing_wal(view: View) -> FindMissingWal | None:
         return None
     if leader is not None and _recovers_as_standby(view):
         return FindMissingWal(leader, Lsn(0))
-    if leader is None or lsn is None or view.since(view.memory.stalled_since) < STALLED_FOR:
+    if leader is None or lsn is None or view.since(view.recall(Progress).stalled_since) < STALLED_FOR:
         return None
     return FindMissingWal(leader, lsn)
 
@@ -112,7 +116,9 @@ def activity(view: View) -> ReadActivity | None:
 def _remote_history(view: View, where: Situation) -> ReadUpstreamHistory | None:
     """The remote primary's history, for a standby cluster's leader in the same cases."""
     upstream = remote_primary.upstream(view)
-    stopped = where is Situation.LAME and (divergence.was_primary(view.server.control) or view.memory.start_failures)
+    stopped = where is Situation.LAME and (
+        divergence.was_primary(view.server.control) or view.recall(Retries).start_failures
+    )
     unfed = where is Situation.STANDBY_LEAD and (remote_primary.silent(view) or _recovers_as_standby(view))
     if upstream is None or not (stopped or unfed):
         return None

@@ -12,6 +12,8 @@ Only data on the latest timeline may lead. So the former version begins a later 
 own, and the leader hands over only then.
 """
 
+from typing import NamedTuple
+
 from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.server import Slot
@@ -47,22 +49,27 @@ def hindrance(view: View) -> str:
     return _too_much(view, found)
 
 
-def position(view: View) -> tuple[Lsn, Instant] | None:
-    """How much of this leader's WAL the former version has, and since when; for the memory."""
-    found = view.stored.upgrade
+class FormerVersion(NamedTuple):
+    """How much of this leader's WAL the former version has, and since when."""
+
+    lsn: Lsn = Lsn(0)
+    since: Instant | None = None
+
+
+def observe(view: View) -> FormerVersion:
+    found, last = view.stored.upgrade, view.recall(FormerVersion)
     if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
-        return None
+        return FormerVersion()
     reached = min((at for slot in _slots(view, found) if (at := slot.confirmed_flush_lsn)), default=None)
-    last = view.memory.former_version_at
-    return None if reached is None else last if last is not None and last[0] == reached else (reached, view.now)
+    return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
 
 
 def stands_still(view: View) -> bool:
     """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
-    found, last = view.stored.upgrade, view.memory.former_version_at
-    if last is None or view.now - last[1] < STILL_AFTER or (view.server.lsn or 0) <= last[0]:
+    last = view.recall(FormerVersion)
+    if view.since(last.since) < STILL_AFTER or (view.server.lsn or 0) <= last.lsn:
         return False
-    return any(not slot.active for slot in _slots(view, found))
+    return any(not slot.active for slot in _slots(view, view.stored.upgrade))
 
 
 def _slots(view: View, found: UpgradePlan) -> tuple[Slot, ...]:

@@ -2,7 +2,9 @@
 
 from pgctl.ha import decide, readings
 from pgctl.ha.failover import failsafe
+from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, remote_primary
+from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs as j
@@ -169,7 +171,7 @@ def pause_touches_nothing_without_an_order(view: View) -> None:
     cluster = view.cluster
     if situation(view) not in (Situation.PAUSED, Situation.RESTING) or cluster is None:
         return
-    ordered = view.order is not None or cluster.failover_request is not None or view.memory.handover is not None
+    ordered = view.order is not None or cluster.failover_request is not None or failover_requests.handing_over(view)
     back = view.server.phase is Phase.DOWN and view.server.control is not None and view.server.control.state == "shut down"
     if not ordered and not back:
         assert jobs(view) == []
@@ -192,7 +194,7 @@ def data_is_removed_only_where_it_is_allowed(view: View) -> None:
         if isinstance(job, j.Rebuild):
             assert job.why and job.rule
             assert view.cluster is not None and view.cluster.leader_name not in (None, view.me)
-            allowed = view.server.replace_unrewound if view.memory.rewind_failed else view.server.replace_diverged
+            allowed = view.server.replace_unrewound if view.recall(Retries).rewind_failures else view.server.replace_diverged
             proven = divergence.diverged(view) is True and not divergence.unproven(view)
             assert job.ordered or (allowed and ((proven and job.own_wal) or view.missing_wal))
 

@@ -6,10 +6,18 @@ from datetime import UTC, datetime
 from hypothesis import strategies as st
 
 from pgctl.ha import update_memory
+from pgctl.ha.facts.creation import Creation
+from pgctl.ha.failover.request import Handover
+from pgctl.ha.replication.progress import Progress
+from pgctl.ha.reporting.callbacks import Told
+from pgctl.ha.retries import Retries
+from pgctl.ha.sync.evidence import SyncEvidence
+from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects
 from pgctl.ha.types import jobs as j
-from pgctl.ha.types.memory import Handover, Memory, SyncEvidence, Told
+from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Host, JobState, Lease, Order, ReinitOrder, RestartOrder, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping, Promise
@@ -170,34 +178,45 @@ job_states = st.builds(
 orders: st.SearchStrategy[Order | None] = st.sampled_from(
     (None, None, RestartOrder(1), ReinitOrder(1), ReinitOrder(2, True))
 )
+
+
+def times(*seconds_ago):
+    return st.none() | st.sampled_from([Instant(NOW - seconds) for seconds in seconds_ago])
+
+
 memories = st.builds(
-    Memory()._replace,
-    leaderless_since=st.none() | st.sampled_from((NOW, NOW - 5, NOW - 100)).map(Instant),
-    former_leader=st.none() | names,
-    former_lease_until=st.none() | st.sampled_from((NOW - 1, NOW + 9)).map(Instant),
-    settings=settings,
-    start_failures=st.integers(0, 4),
-    last_failure=st.just("it broke"),
-    rewind_failed=st.booleans(),
-    rebuilds=st.integers(0, 4),
-    retry_at=st.sampled_from((0.0, NOW + 1)).map(Instant),
-    hung_since=st.none() | st.sampled_from((NOW - 2, NOW - 60)).map(Instant),
-    fence_armed=st.sampled_from((None, True, False)),
-    bootstrapping=st.booleans(),
-    bootstrap_lock_seen=st.none()
-    | st.sampled_from(((0, Instant(NOW - 5)), (0, Instant(NOW - 100)), (1, Instant(NOW - 100)))),
-    handover=st.none() | st.builds(Handover, names, st.none() | st.sampled_from((NOW, NOW - 5)).map(Instant)),
-    conf=st.none() | st.builds(ServerConfig, standby=st.booleans(), sync_names=st.none() | st.sampled_from(SYNC_NAMES)),
-    sync_evidence=st.builds(
+    Memory.put,
+    st.builds(
+        Memory()._replace,
+        settings=settings,
+        fence_armed=st.sampled_from((None, True, False)),
+        conf=st.none() | st.builds(ServerConfig, standby=st.booleans(), sync_names=st.none() | st.sampled_from(SYNC_NAMES)),
+    ),
+    st.builds(Vacancy()._replace, since=times(0, 5, 100), former_leader=st.none() | names, former_lease_until=times(1, -9)),
+    st.builds(
+        Retries(last_failure="it broke")._replace,
+        start_failures=st.integers(0, 4),
+        rewind_failures=st.integers(0, 1),
+        rebuilds=st.integers(0, 4),
+        retry_at=st.sampled_from((0.0, NOW + 1)).map(Instant),
+    ),
+    st.builds(Progress()._replace, hung_since=times(2, 60)),
+    st.builds(
+        Creation()._replace,
+        bootstrapping=st.booleans(),
+        bootstrap_lock_seen=st.sampled_from((None, (0, NOW - 5), (0, NOW - 100), (1, NOW - 100))),
+    ),
+    st.just(Handover()) | st.builds(Handover, names, times(0, 5)),
+    st.builds(
         SyncEvidence,
         server_run=st.sampled_from((None, (9, 1.0, "primary"), (9, 1.0, "standby"))),
         names=st.sampled_from(SYNC_NAMES),
         wal_mark=st.none() | lsns,
         proven=st.frozensets(names),
-        run_since=st.sampled_from((None, NOW - 1, NOW - 9)),
+        run_since=times(1, 9),
     ),
-    sync_release_since=st.none() | st.sampled_from((NOW - 2, NOW - 60)).map(Instant),
-    told=st.sampled_from((Told(), Told("primary", (9, 1.0)), Told("primary"), Told("replica", (9, 1.0)))),
+    st.builds(ReleaseRequest, times(2, 60)),
+    st.sampled_from((Told(), Told("primary", (9, 1.0)), Told("primary"), Told("replica", (9, 1.0)))),
 )
 line_histories = st.builds(
     lambda line, at: TimelineHistory(line, tuple(Switch(past, Lsn(at)) for past in range(1, line))), timelines, lsns

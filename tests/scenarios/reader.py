@@ -66,9 +66,22 @@ import shlex
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
+from pgctl.ha.facts.creation import Creation
+from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.failover.preferred import Preferred
+from pgctl.ha.failover.request import DueRequest, Handover
+from pgctl.ha.replication.progress import Progress
+from pgctl.ha.reporting.callbacks import Told
+from pgctl.ha.retries import Retries
+from pgctl.ha.slots.logical import CopiedSlots
+from pgctl.ha.sync.evidence import SyncEvidence
+from pgctl.ha.sync.next_step import OwnSyncWrites
+from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects, jobs
-from pgctl.ha.types.memory import Handover, Memory, SyncEvidence, Told
+from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Host, JobState, Lease, Order, RecoverOrder, ReinitOrder, RestartOrder, View
+from pgctl.ha.vacancy import Vacancy
+from pgctl.ha.way_back import FormerVersion
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
@@ -184,8 +197,8 @@ def read(lines: list[str]) -> View:
             READERS[name](draft, words)
             words.check(line)
     peers = tuple(draft.peers) if draft.peers is not None else None
-    if draft.cluster is not None and draft.memory.known_members == ():
-        draft.memory = draft.memory._replace(known_members=draft.cluster.members)
+    if draft.cluster is not None and draft.memory.of(Vacancy).known_members == ():
+        draft.memory = draft.memory.put(draft.memory.of(Vacancy)._replace(known_members=draft.cluster.members))
     host = draft.host.holding(draft.server.restored_to)
     view = View(NOW, WALL, host, draft.server, draft.cluster, "" if draft.cluster else "no answer", peers)
     return replace(
@@ -283,7 +296,7 @@ def sync(draft: Draft, words: Words) -> None:
     state = SyncState(listed[0], tuple(listed[1:]), words.number("votes") or 0) if listed else SyncState()
     draft.cluster = draft.cluster._replace(settings=settings, sync=state)
     if words.flag("old"):
-        draft.memory = draft.memory._replace(sync_written_upon=(draft.cluster.revision("sync"),))
+        draft.memory = draft.memory.put(OwnSyncWrites(upon=(draft.cluster.revision("sync"),)))
 
 
 def names(draft: Draft, words: Words) -> None:
@@ -298,9 +311,7 @@ def names(draft: Draft, words: Words) -> None:
     )
     if started := words.number("started"):
         evidence = evidence._replace(run_since=Instant(NOW - started))
-    draft.memory = draft.memory._replace(
-        conf=ServerConfig(standby=standby, sync_names=written, settings={}), sync_evidence=evidence
-    )
+    draft.memory = draft.memory._replace(conf=ServerConfig(standby=standby, sync_names=written, settings={})).put(evidence)
 
 
 def walsender(draft: Draft, words: Words) -> None:
@@ -392,7 +403,7 @@ def server(draft: Draft, words: Words) -> None:
         pending_restart=(PendingParameter("max_connections", "50", "150"),) if "starved" in words.words else (),
     )
     if hung is not None:
-        draft.memory = draft.memory._replace(hung_since=Instant(NOW - hung))
+        draft.memory = draft.memory.put(draft.memory.of(Progress)._replace(hung_since=Instant(NOW - hung)))
 
 
 def logical(words: Words) -> tuple[str | None, str | None]:
@@ -553,7 +564,7 @@ def request(draft: Draft, words: Words) -> None:
     fault = "not a time" if words.flag("fault") else ""
     seen = words.number("seen")
     if seen is not None:
-        draft.memory = draft.memory._replace(request_seen=(Revision(9), Instant(NOW - seen)))
+        draft.memory = draft.memory.put(DueRequest(Revision(9), Instant(NOW - seen)))
     back = MOMENT.isoformat() if words.flag("back") else ""
     wanted = FailoverRequest(words.value("leader") or None, words.value("candidate") or None, when, fault, restored_to=back)
     draft.cluster = draft.cluster._replace(
@@ -601,50 +612,45 @@ def upgrade(draft: Draft, words: Words) -> None:
     )
 
 
-def _handover(words: Words) -> Handover | None:
-    target, offered = words.value("handover"), words.number("offered")
-    return Handover(target, None if offered is None else Instant(NOW - offered)) if target else None
-
-
 def memory(draft: Draft, words: Words) -> None:
-    leaving = words.number("leaving")
-    since, retry = words.number("leaderless"), words.number("retry")
-    draft.memory = draft.memory._replace(
-        leaderless_since=Instant(NOW - since) if since is not None else None,
-        former_leader=words.value("former") or None,
-        former_lease_until=Instant(NOW + left) if (left := words.number("keys-lost")) is not None else None,
-        awaiting_since=Instant(NOW - at) if (at := words.number("awaiting")) is not None else None,
-        others_unready_at=Instant(NOW - at) if (at := words.number("unready")) is not None else None,
-        gave_up_at=Instant(NOW - at) if (at := words.number("gave-up")) is not None else None,
-        handover=_handover(words),
-        former_version_at=(Lsn(0x50), Instant(NOW - at)) if (at := words.number("unfollowed")) else None,
-        remote_silent_since=Instant(NOW - (words.number("unfed") or 0)) if "unfed" in words.words else None,
-        start_failures=words.number("failures") or 0,
-        server_down_since=Instant(NOW - away) if (away := words.number("away")) is not None else None,
-        crashes=tuple(Instant(NOW - 60 + at) for at in range(words.number("crashes") or 0)),
-        primary_up=words.flag("primary-up"),
-        seen_primary=words.flag("seen-primary") or "primary-up" in words.words,
-        giving_way=words.flag("yielding"),
-        last_failure="it broke" if words.flag("failed") or retry else "",
-        retry_at=Instant(NOW + (retry or 0)) if retry else Instant(0),
-        rewind_failed="rewind-failed" in words.words,
-        rewind_failed_at=NOW if words.flag("rewind-failed") else Instant(0),
-        rebuilds=words.number("rebuilds") or 0,
-        ready_slots=tuple(filter(None, words.value("ready").split(","))),
-        copy_slots_at=Instant(NOW + (words.number("copied") or -1)),
-        bootstrapping=words.flag("bootstrapping"),
-        bootstrap_lock_seen=(3, Instant(NOW - claimed)) if (claimed := words.number("claimed")) is not None else None,
-        preferred_fit_since=(words.value("fit"), Instant(NOW - (words.number("for") or 0)))
-        if "fit" in words.words
-        else None,
-        wal_grew_at=Instant(NOW - (words.number("grew") or 0)) if "grew" in words.words else None,
-        initialized_at=Instant(NOW - at) if (at := words.number("known")) is not None else None,
-        stalled_since=Instant(NOW - at) if (at := words.number("stands")) is not None else None,
-        sync_release_since=None if leaving is None else Instant(NOW - leaving),
-        fence_armed={"armed": True, "open": False, "": None}[words.value("fence")],
-        told=Told(words.value("told"), None if words.flag("stopped") else (7, 1.0) if words.flag("earlier") else (99, 1.0))
-        if "told" in words.words
-        else Told(),
+    def ago(name: str) -> Instant | None:
+        return None if (seconds := words.number(name)) is None else Instant(NOW - seconds)
+
+    def ahead(name: str) -> Instant | None:
+        return None if (seconds := words.number(name)) is None else Instant(NOW + seconds)
+
+    retry_at, rewind_failed, claimed = ahead("retry"), words.flag("rewind-failed"), ago("claimed")
+    told_of = None if words.flag("stopped") else (7, 1.0) if words.flag("earlier") else (99, 1.0)
+    draft.memory = draft.memory._replace(fence_armed={"armed": True, "open": False, "": None}[words.value("fence")]).put(
+        Vacancy(ago("leaderless"), words.value("former") or None, (), ahead("keys-lost"), ago("awaiting"), ago("unready")),
+        Downtime(
+            primary_up=words.flag("primary-up"),
+            since=ago("away"),
+            crashes=tuple(Instant(NOW - 60 + at) for at in range(words.number("crashes") or 0)),
+            giving_way=words.flag("yielding"),
+            gave_up_at=ago("gave-up"),
+        ),
+        Retries(
+            start_failures=words.number("failures") or 0,
+            last_failure="it broke" if words.flag("failed") or retry_at else "",
+            retry_at=retry_at or Instant(0),
+            rewind_failures=int(rewind_failed),
+            rewind_failed_at=NOW if rewind_failed else Instant(0),
+            rebuilds=words.number("rebuilds") or 0,
+        ),
+        draft.memory.of(Progress)._replace(
+            seen_primary=words.flag("seen-primary") or "primary-up" in words.words,
+            wal_grew_at=ago("grew"),
+            stalled_since=ago("stands"),
+            remote_silent_since=ago("unfed"),
+        ),
+        Handover(words.value("handover") or None, ago("offered")),
+        FormerVersion(Lsn(0x50), at) if (at := ago("unfollowed")) else FormerVersion(),
+        CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
+        Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),
+        Preferred(words.value("fit") or None, ago("for")),
+        ReleaseRequest(ago("leaving")),
+        Told(words.value("told"), told_of) if "told" in words.words else Told(),
     )
 
 

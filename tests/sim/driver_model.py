@@ -9,6 +9,7 @@ from typing import Any
 
 from pgctl.agent import leadership
 from pgctl.dcs.store import Applied, Rejected
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ShowView
@@ -193,7 +194,7 @@ class DriverModel:
     def _release(self, request: effects.ReleaseLease, reply: Reply) -> None:
         agent = self._agent
         server = self._node.server
-        handed = agent.memory.handover is not None and server.shut_down
+        handed = agent.memory.of(Handover).target is not None and server.shut_down
 
         def answered(answer: effects.Answer) -> None:
             if answer.outcome is not effects.EffectOutcome.REJECTED:

@@ -9,6 +9,7 @@ from datetime import datetime
 
 from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.ha.retries import Retries
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values.votes import largest
@@ -158,7 +159,7 @@ def _pgctl(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
                labels={"job": job}),
         *_archive(view.server),
         Sample("pgctl_start_failures", "Jobs that failed in a row",
-               decision.memory.start_failures if decision else 0),
+               decision.memory.of(Retries).start_failures if decision else 0),
         Sample("pgctl_store_readable", "1 if the store could be read lately",
                api_status.known_cluster(snapshot, now) is not None),
         *_etcd(snapshot),

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import election, events, health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
@@ -44,7 +45,7 @@ def all_statuses(snapshot: AgentSnapshot, heard: Heard, now: Instant) -> Statuse
 
 def last_leader(snapshot: AgentSnapshot) -> str:
     """The leader, or the last one if there is none."""
-    return (snapshot.cluster and snapshot.cluster.leader_name) or snapshot.view.memory.former_leader or ""
+    return (snapshot.cluster and snapshot.cluster.leader_name) or snapshot.view.memory.of(Vacancy).former_leader or ""
 
 
 def writes(snapshot: AgentSnapshot, heard: Heard, statuses: Statuses) -> Writes:

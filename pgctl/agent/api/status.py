@@ -8,9 +8,12 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import candidates, recovering
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import member_key
+from pgctl.ha.reporting.own_events import OwnEvents
+from pgctl.ha.retries import Retries
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.jobs import Recover
 from pgctl.ha.types.view import Decision, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member as member_document
@@ -198,7 +201,7 @@ def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
 def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
     """Why this member does what it does: the last rule, what made it hold, and what was passed over before it."""
     view, decision = snapshot.view, snapshot.decision
-    waited, data = view.memory.leaderless_since, own_data.verdict(snapshot.decided_view or view)
+    waited, data = view.recall(Vacancy).since, own_data.verdict(snapshot.decided_view or view)
     return {
         "name": view.me,
         "scope": snapshot.scope,
@@ -217,18 +220,18 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         "lease_left_s": round(snapshot.lease.left(now), 3),
         "failsafe": failsafe_active(snapshot, now),
         "leader": snapshot.cluster.leader_name if snapshot.cluster else None,
-        "former_leader": view.memory.former_leader,
+        "former_leader": view.recall(Vacancy).former_leader,
         "leaderless_s": None if waited is None else round(max(0.0, now - waited), 3),
         "cut": view.store_problem,
         "server": str(view.server.phase),
         "data": {"verdict": str(data.state), "evidence": data.evidence},
         "problem": member_key.problem(view),
-        "last_failure": decision.memory.last_failure if decision else "",
+        "last_failure": decision.memory.of(Retries).last_failure if decision else "",
         "timeline": view.server.timeline,
         "pause": view.settings.pause,
         "overrides": list(view.server.overrides),
         "problems": list(member_key.problems(view)),
-        "deeds": [events.to_mapping(event) for event in view.memory.recent_events],
+        "deeds": [events.to_mapping(event) for event in view.recall(OwnEvents).recent_events],
     }
 
 

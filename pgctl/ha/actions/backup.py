@@ -11,6 +11,7 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import RecoverBackup
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 
 
 def take_lead_to_recover(view: View) -> Plan:
@@ -33,5 +34,5 @@ def let_others_lead(view: View) -> Plan:
 
 
 def wait(view: View) -> Plan:
-    memory = view.memory._replace(others_unready_at=backup_facts.others_unready_at(view))
+    memory = view.memory.put(view.recall(Vacancy)._replace(others_unready_at=backup_facts.others_unready_at(view)))
     return replace(lead_actions.wait_soon(view), memory=memory, reason=str(view.server.to_recover))

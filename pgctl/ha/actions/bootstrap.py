@@ -8,9 +8,12 @@ from pgctl.ha.actions import upkeep
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import creation as creation_facts
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.facts.creation import Creation
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import DeleteInitialize, Quit, StartJob, WriteInitialize
 from pgctl.ha.types.jobs import Bootstrap
+from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 
@@ -23,14 +26,18 @@ def bootstrap(view: View) -> Plan:
     claim = WriteInitialize("", view.stored.revision("initialize"))
     conf = replace(upstreams.primary_conf(view), postgresql=_bootstrap_postgresql(view))
     job = StartJob(Bootstrap(conf=conf))
-    return Plan((claim, *upkeep.fence(view, armed=False), job), view.memory._replace(bootstrapping=True))
+    return Plan((claim, *upkeep.fence(view, armed=False), job), _bootstrapping(view, True))
 
 
 def copy_remote(view: View) -> Plan:
     """Takes `initialize`, then makes a standby cluster's first copy of the remote primary."""
     plan = data_actions.clone(view)
     claim = WriteInitialize("", view.stored.revision("initialize"))
-    return replace(plan, effects=(claim, *plan.effects), memory=view.memory._replace(bootstrapping=True))
+    return replace(plan, effects=(claim, *plan.effects), memory=_bootstrapping(view, True))
+
+
+def _bootstrapping(view: View, holds_lock: bool) -> Memory:
+    return view.memory.put(view.recall(Creation)._replace(bootstrapping=holds_lock))
 
 
 def _bootstrap_postgresql(view: View) -> dict[str, object]:
@@ -41,9 +48,7 @@ def _bootstrap_postgresql(view: View) -> dict[str, object]:
 def drop_bootstrap_lock(view: View) -> Plan:
     """After a bootstrap that failed, or whose member is gone: lets any member try again."""
     dropped = DeleteInitialize(view.stored.revision("initialize"))
-    return Plan(
-        (dropped,), view.memory._replace(bootstrapping=False), wake_in=lead_actions.SOON, reason=view.memory.last_failure
-    )
+    return Plan((dropped,), _bootstrapping(view, False), wake_in=lead_actions.SOON, reason=view.recall(Retries).last_failure)
 
 
 def wait_for_origin(view: View) -> Plan:

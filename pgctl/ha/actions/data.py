@@ -10,6 +10,7 @@ from pgctl.ha.actions import upkeep
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import divergence
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan
@@ -76,6 +77,6 @@ def _why_rebuild(view: View) -> str:
         cause = "a rewind with an earlier leader was cut short"
     elif divergence.unseen_by_rewind(view):
         cause = "pg_rewind does not see it, for both have timelines of the same number"
-    elif view.memory.rewind_failed or view.memory.rewinds:
-        cause = "pg_rewind failed" if view.memory.rewind_failed else "pg_rewind does not help"
+    elif view.recall(Retries).rewind_failures or view.recall(Retries).rewinds:
+        cause = "pg_rewind failed" if view.recall(Retries).rewind_failures else "pg_rewind does not help"
     return f"its data lies on another branch of history and {cause}"

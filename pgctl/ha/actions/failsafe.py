@@ -10,6 +10,7 @@ from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import upkeep
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.retries import Retries
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.rule import Plan
@@ -49,7 +50,10 @@ def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> upkeep
 
 def lead_on_and_wait(view: View) -> Plan:
     return replace(
-        upkeep.quiet(view), effects=failsafe.extend_lead(view), wake_in=lead_actions.SOON, reason=view.memory.last_failure
+        upkeep.quiet(view),
+        effects=failsafe.extend_lead(view),
+        wake_in=lead_actions.SOON,
+        reason=view.recall(Retries).last_failure,
     )
 
 

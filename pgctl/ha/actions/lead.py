@@ -11,8 +11,12 @@ from pgctl.ha.actions import sync as sync_actions
 from pgctl.ha.actions import timeline_claim, upkeep
 from pgctl.ha.failover import candidates, crash_recovery, failsafe, recovering, successors, switchover
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication.progress import Progress
+from pgctl.ha.retries import Retries
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
@@ -30,6 +34,7 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import RestartOrder, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
@@ -54,8 +59,8 @@ def wait_soon(view: View) -> Plan:
 
 
 def wait_for_retry(view: View) -> Plan:
-    left = max(0.05, view.memory.retry_at - view.now)
-    failure = view.memory.last_failure.partition("  hint: ")[0]  # which stands among the member's problems
+    left = max(0.05, view.recall(Retries).retry_at - view.now)
+    failure = view.recall(Retries).last_failure.partition("  hint: ")[0]  # which stands among the member's problems
     return replace(upkeep.quiet(view), wake_in=left, reason=f"{failure}; next try in {left:.1f}s")
 
 
@@ -68,7 +73,7 @@ def take_leader_key(view: View) -> Plan:
     This arms the fence; the next cycle compares again (`fence_armed` None). A handover that failed is over.
     """
     held = HoldLease(upkeep.guard(view), writable=view.server.phase is Phase.PRIMARY)
-    return Plan((held,), view.memory._replace(fence_armed=None, handover=None), wake_in=0.0)
+    return Plan((held,), view.memory._replace(fence_armed=None).put(Handover()), wake_in=0.0)
 
 
 def take_lead(view: View) -> Plan:
@@ -80,7 +85,7 @@ def take_lead(view: View) -> Plan:
     change = slot_changes.plan(view, leading=True)
     ahead = SlotPlan(create=change.create, notes=logical_slots.warning(view))
     arranged: upkeep.Effects = (SetSlots(ahead),) if ahead != SlotPlan() else ()
-    memory = view.memory._replace(fence_armed=None, handover=None, slots_seen=wanted_slots.retained(view).seen)
+    memory = view.memory._replace(fence_armed=None).put(Handover(), wanted_slots.retained(view))
     if view.settings.synchronous:
         return upkeep.add(sync_actions.take_lead_with_sync(view, HoldLease(upkeep.guard(view)), memory), *arranged)
     held = (HoldLease(upkeep.guard(view)), *upkeep.close_replaced_request(view))
@@ -112,7 +117,7 @@ def reclaim(view: View) -> Plan:
 def release(view: View) -> Plan:
     """Gives up the lead. The server is stopped, or never was a primary of this cluster."""
     effects = (ReleaseLease(view.stored.revision("leader")), *upkeep.fence(view, armed=False))
-    return Plan(effects, view.memory._replace(handover=None), wake_in=SOON, reason=view.memory.last_failure)
+    return Plan(effects, view.memory.put(Handover()), wake_in=SOON, reason=view.recall(Retries).last_failure)
 
 
 def close_failover_request(view: View) -> Plan:
@@ -177,11 +182,11 @@ def restart_in_place(view: View) -> Plan:
 
 def start_primary(view: View) -> Plan:
     """Starts the primary again, and closes the request of a switchover that failed: one outage is enough."""
-    failed = view.memory.handover is not None
+    failed = failover_requests.handing_over(view)
     closed = failover_requests.close(view, f"{switchover.why_failed(view)}, and starts again") if failed else ()
     guarded = (*upkeep.fence(view, armed=True), *next_step.rewrite_sync(view), *closed)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
-    return Plan((*guarded, StartJob(job)), view.memory._replace(handover=None))
+    return Plan((*guarded, StartJob(job)), view.memory.put(Handover()))
 
 
 def restart(view: View) -> Plan:
@@ -202,14 +207,14 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
 
 
 def wait_for_server(view: View) -> Plan:
-    standing = view.server.phase is Phase.STANDBY and view.now < view.memory.retry_at
+    standing = view.server.phase is Phase.STANDBY and view.now < view.recall(Retries).retry_at
     return wait_for_retry(view) if standing else wait_soon(view)
 
 
 def give_up_lead(view: View) -> Plan:
     """Gives up the lead, and does not take it again at once. If no member in `/sync` could take over, names others there."""
     plan = release(view)
-    memory = (plan.memory or view.memory)._replace(gave_up_at=view.now)
+    memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
     names = () if successors.eligible(view) else successors.substitutes(view)
     named = (name_successors(view, names),) if names else ()
     return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=crash_recovery.why_give_way(view) or "")
@@ -222,7 +227,7 @@ def name_successors(view: View, names: tuple[str, ...]) -> WriteSync:
 
 def let_substitutes_lead(view: View) -> Plan:
     """Names them in `/sync` once the server here has replayed all that it has."""
-    plan, replayed = follow_soon(view), view.since(view.memory.stalled_since) >= candidates.RIVAL_GRACE
+    plan, replayed = follow_soon(view), view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
     return upkeep.add(plan, name_successors(view, successors.substitutes(view))) if replayed else plan
 
 
@@ -240,11 +245,11 @@ def stop_stuck(view: View) -> Plan:
     """Stops the server immediately. One that is still starting has acknowledged nothing, so another member may lead."""
     plan = stop_now(view)
     if view.server.phase is Phase.STOPPING:
-        return replace(plan, reason=f"it has been stopping for {show_seconds(view.since(view.memory.hung_since))}")
+        return replace(plan, reason=f"it has been stopping for {show_seconds(view.since(view.recall(Progress).hung_since))}")
     if view.server.phase not in (Phase.STARTING, Phase.STANDBY):
         return plan
-    reason = crash_recovery.why_give_way(view) or view.memory.last_failure
-    return replace(plan, memory=view.memory._replace(giving_way=True), reason=reason)
+    reason = crash_recovery.why_give_way(view) or view.recall(Retries).last_failure
+    return replace(plan, memory=view.memory.put(view.recall(Downtime)._replace(giving_way=True)), reason=reason)
 
 
 def cancel_to_give_way(view: View) -> Plan:
@@ -288,8 +293,8 @@ def wait_for_rivals(view: View) -> Plan:
 
 
 def wait_for_recovering(view: View) -> Plan:
-    since = view.now if view.memory.awaiting_since is None else view.memory.awaiting_since
-    plan = upkeep.following(replace(view, memory=view.memory._replace(awaiting_since=since)))
+    since = view.began(view.recall(Vacancy).awaiting_since)
+    plan = upkeep.following(replace(view, memory=view.memory.put(view.recall(Vacancy)._replace(awaiting_since=since))))
     return replace(plan, reason=recovering.describe(view), wake_in=SOON)
 
 

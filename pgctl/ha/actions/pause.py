@@ -10,6 +10,7 @@ from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover import switchover
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseOrder, ReleaseLease
@@ -43,7 +44,7 @@ def start_again(view: View) -> Plan:
 
 
 def refuse_order(view: View) -> Plan:
-    why = job_facts.why_impossible(view)
+    why = job_facts.why_impossible(view) or ""
     plan = leave(view) if view.cluster is not None else lead_actions.wait_soon(view)
     return replace(upkeep.add(plan, RefuseOrder(why)), reason=why)
 
@@ -51,7 +52,7 @@ def refuse_order(view: View) -> Plan:
 def close_failover_request(view: View) -> Plan:
     """Outside a pause the server would be started again; here an operator who accepts the loss orders a failover."""
     why = switchover.why_failed(view)
-    return Plan(failover_requests.close(view, why), view.memory._replace(handover=None), wake_in=0.0, reason=why)
+    return Plan(failover_requests.close(view, why), view.memory.put(Handover()), wake_in=0.0, reason=why)
 
 
 def release(view: View) -> Plan:

@@ -9,9 +9,12 @@ from dataclasses import replace
 from pgctl.ha.actions import upkeep
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover import successors
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import callbacks, member_key
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import (
     HoldLease,
     ReleaseLease,
@@ -21,7 +24,6 @@ from pgctl.ha.types.effects import (
     WriteSync,
 )
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
-from pgctl.ha.types.memory import Handover
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 from pgctl.model.server_config import StopMode
@@ -78,7 +80,7 @@ def give_up(view: View) -> Plan:
     named = successors.chosen(view)
     status = WriteStatus(member_key.status(view))
     given = ReleaseLease(view.stored.revision("leader"))
-    return Plan((status, given), view.memory._replace(handover=Handover(named)), wake_in=0.0, reason=f"for {named}")
+    return Plan((status, given), view.memory.put(Handover(named)), wake_in=0.0, reason=f"for {named}")
 
 
 def close_failover_request(view: View) -> Plan:
@@ -92,7 +94,7 @@ def wait_for_server(view: View) -> Plan:
 
 def wait_for_remote(view: View) -> Plan:
     """No WAL arrives. The cluster stays up, and says since when, and why as far as is known."""
-    for_how_long, plan = view.since(view.memory.remote_silent_since), keep(view)
+    for_how_long, plan = view.since(view.recall(Progress).remote_silent_since), keep(view)
     plan = replace(plan, wake_in=1.0 if for_how_long < EAGER else plan.wake_in)
     return replace(plan, reason=f"{_address(view)}, for {show_seconds(for_how_long)}: {_why_unfed(view)}")
 
@@ -109,7 +111,7 @@ def _why_unfed(view: View) -> str:
     if history is None:
         return f"it does not answer{archive}"
     if divergence.diverged(view) is True:
-        cause = "pg_rewind failed and is tried again" if view.memory.rewind_failed else "pg_rewind cannot be used"
+        cause = "pg_rewind failed and is tried again" if view.recall(Retries).rewind_failures else "pg_rewind cannot be used"
         return f"the data here has diverged from it, and {cause}: switch over to another member, and reinitialize this one"
     return f"it answers, on timeline {history.timeline}, and does not stream: the server log says why{archive}"
 
@@ -128,7 +130,7 @@ def keep(view: View) -> Plan:
         *((WriteSync(SyncState(), view.stored.revision("sync")),) if view.stored.sync.active else ()),
         *reported,
     )
-    return Plan(effects, memory._replace(handover=None), wake_in=failover_requests.wait_for(view) or None)
+    return Plan(effects, memory.put(Handover()), wake_in=failover_requests.wait_for(view) or None)
 
 
 def _left_behind(view: View) -> upkeep.Effects:
@@ -144,9 +146,9 @@ def _left_behind(view: View) -> upkeep.Effects:
 
 def _taken_back(view: View) -> upkeep.Effects:
     """Closes a request for which this member gave up the lead, if no other member took it."""
-    if view.memory.handover is None:
+    if not failover_requests.handing_over(view):
         return ()
-    who = view.memory.handover.target or "no member"
+    who = view.recall(Handover).target or "no member"
     return failover_requests.close(view, f"{who} did not take over, and {view.me} leads again")
 
 

@@ -6,10 +6,10 @@ WAL.
 
 from pgctl.ha.actions import upkeep
 from pgctl.ha.failover import preferred, successors, switchover
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import OrderSwitchover, ReleaseLease, StartJob, WriteStatus
 from pgctl.ha.types.jobs import Stop
-from pgctl.ha.types.memory import Handover
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 from pgctl.model import lsn
@@ -33,7 +33,7 @@ def step_aside(view: View) -> Plan:
     effects = (*upkeep.arm_fence(view), *upkeep.history(view), StartJob(stop))
     # Without a candidate the successor is known only after the shutdown, so the journal names none here.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", back to {back}" if back else "")
-    return Plan(effects, view.memory._replace(handover=Handover(successors.chosen(view))), reason=reason)
+    return Plan(effects, view.memory.put(Handover(successors.chosen(view))), reason=reason)
 
 
 def return_lead(view: View) -> Plan:
@@ -55,10 +55,9 @@ def hand_over(view: View) -> Plan:
 
 def _offer(view: View) -> Plan:
     """Publishes where the WAL ends, unless `/status` has it already. That makes every member look again."""
-    final, handover = member_key.final_status(view), view.memory.handover or Handover("")
-    offered = handover.offered if handover.offered is not None else view.now
+    final, handover = member_key.final_status(view), view.recall(Handover)
     reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsn.show(final.optime)}"
-    memory = view.memory._replace(handover=Handover(handover.target, offered))
+    memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))
     known = view.cluster is not None and view.cluster.status.optime == final.optime
     said = () if known else (WriteStatus(final),)
     return Plan((*upkeep.arm_fence(view), *said), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)

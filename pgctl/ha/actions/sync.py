@@ -10,6 +10,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.sync import release as sync_release
+from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import HoldLease, SetSlots, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
@@ -43,7 +44,7 @@ def prepare_promotion(view: View) -> Plan:
     published = next_step.current_sync(view).published
     state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)
     wake_in = 1.0 if view.server.problem else AT_ONCE  # a refused login lasts until an operator acts
-    return Plan(_configured(view, next_step.names_for(view, state)), wake_in=wake_in, reason=obstacle)
+    return Plan(_configured(view, next_step.names_for(view, state)), wake_in=wake_in, reason=obstacle or "")
 
 
 def _promote(view: View) -> Plan:
@@ -65,8 +66,8 @@ def _configured(view: View, names: str) -> upkeep.Effects:
 
 def request_sync_release(view: View) -> Plan:
     """Asks the leader to let commits no longer wait for this standby. `/sync` shows when they do not."""
-    since = view.memory.sync_release_since if view.memory.sync_release_since is not None else view.now
+    since = view.began(view.recall(ReleaseRequest).since)
     timeout = sync_release.release_timeout(view.settings, backup=bool(view.server.to_recover))
     left = max(AT_ONCE, since + timeout - view.now)
-    plan = upkeep.quiet(replace(view, memory=view.memory._replace(sync_release_since=since)))
+    plan = upkeep.quiet(replace(view, memory=view.memory.put(ReleaseRequest(since=since))))
     return replace(plan, wake_in=left, reason=f"for at most {left:.0f} s")

@@ -11,8 +11,7 @@ made one after another; one that was delayed on its way is refused by the compar
 used is skipped by the next promotion (`postgresql.operations.promote`). Members that run Patroni ignore the key.
 """
 
-from pgctl.ha import live_upgrades, upgrades
-from pgctl.ha.failover import former_leader
+from pgctl.ha import live_upgrades, upgrades, vacancy
 from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, StartJob
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
@@ -22,7 +21,7 @@ from pgctl.model.history import TimelineClaim
 def claim_and_promote(view: View) -> tuple[Request[Answer], ...]:
     """Claims the next timeline, and promotes the server to it. Without a known timeline PostgreSQL chooses the number."""
     timeline = next_timeline(view)
-    job = Promote(timeline=timeline, former_lsn=former_leader.written_lsn(view))
+    job = Promote(timeline=timeline, former_lsn=vacancy.written_lsn(view))
     why = f"{view.me} took the lead with the data of the former version"
     return (*upgrades.give_up(view, why), *live_upgrades.give_up(view, why), *claim(view, timeline), StartJob(job))
 

@@ -7,6 +7,7 @@ from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import timeline_claim, upkeep
 from pgctl.ha.replication import divergence
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize
 from pgctl.ha.types.jobs import PrepareUpgrade, Rebuild, UpgradeData
 from pgctl.ha.types.rule import Plan
@@ -22,7 +23,7 @@ def give_up(view: View) -> Plan:
 
 def give_up_and_start(view: View) -> Plan:
     """The old version's data are whole, and nothing was written meanwhile. The next cycle starts the server."""
-    why = view.memory.last_failure or "the agent ended meanwhile"
+    why = view.recall(Retries).last_failure or "the agent ended meanwhile"
     return Plan(upgrades.give_up(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 

@@ -9,6 +9,7 @@ from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import succession as succession_facts
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import kept_settings, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.reporting import callbacks, event_journal, member_key
@@ -16,6 +17,7 @@ from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import next_step
+from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import (
     Answer,
     ClaimTimeline,
@@ -111,7 +113,7 @@ def report(view: View, role: str) -> tuple[Effects, Memory]:
     """The last effects of a leader's cycle: positions in `/status`, its own key, the first callback, and the journal."""
     status = member_key.status(view)
     written = () if status == view.stored.status else (WriteStatus(status),)
-    memory = view.memory._replace(slots_seen=wanted_slots.retained(view).seen)
+    memory = view.memory.put(wanted_slots.retained(view))
     journaled, memory = event_journal.update(view, memory)
     return (*written, *publish(view), *callbacks.first(view, role), *journaled), memory
 
@@ -141,7 +143,7 @@ def _standing(server: ServerState) -> tuple[object, ...]:
 def topology(view: View) -> Effects:
     """Writes `/failsafe` while the mode is on, and once in each lead in any case: see `failover.failsafe`."""
     wanted = failsafe.topology(view)
-    known = view.memory.failsafe is not None and view.stored.failsafe == wanted
+    known = view.recall(Topology).stored is not None and view.stored.failsafe == wanted
     return () if known or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.stored.revision("failsafe")),)
 
 
@@ -212,7 +214,7 @@ def close_replaced_request(view: View) -> Effects:
 
 def following(view: View) -> Plan:
     """For a running standby: disarms the fence, sets the upstream, and keeps the slots for the other members."""
-    memory = view.memory._replace(sync_release_since=None)
+    memory = view.memory.put(ReleaseRequest())
     view = replace(view, memory=memory)
     if view.server.phase is Phase.PRIMARY:
         return Plan(publish(view), memory)

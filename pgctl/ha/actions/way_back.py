@@ -7,6 +7,7 @@ from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import timeline_claim, upkeep
 from pgctl.ha.facts import upgrade as upgrade_facts
 from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.retries import Retries
 from pgctl.ha.slots import changes
 from pgctl.ha.slots.wanted import PHYSICAL
 from pgctl.ha.types.effects import SetSlots, StartJob
@@ -27,7 +28,9 @@ def keep(view: View) -> Plan:
     found, leader = view.stored.upgrade, upstreams.leader_upstream(view)
     if why := live_upgrades.failure(view):
         told = () if found.fault == why else (upgrades.write(view, found._replace(back_step="", fault=why)),)
-        later = replace(view, memory=view.memory._replace(retry_at=Instant(view.now + AGAIN_AFTER)))
+        later = replace(
+            view, memory=view.memory.put(view.recall(Retries)._replace(retry_at=Instant(view.now + AGAIN_AFTER)))
+        )
         return upkeep.add(upkeep.quiet(later), *told, reason=why, alarm=True)
     if live_upgrades.done(view, FollowUpgrade) and (found.back_step != Step.FOLLOWING or found.fault):
         return upkeep.add(upkeep.quiet(view), upgrades.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
@@ -35,7 +38,7 @@ def keep(view: View) -> Plan:
         return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return upkeep.add(upkeep.quiet(view), *_drop_slots(view))
-    if view.now < view.memory.retry_at:
+    if view.now < view.recall(Retries).retry_at:
         return upkeep.quiet(view)
     if leader is None or not upgrade_facts.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)

@@ -1,10 +1,13 @@
 """Facts about a backup that an operator restored into the data directory. `facts.server` says how to add one."""
 
+from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import crash_recovery, successors
 from pgctl.ha.replication import remote_primary
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncState
@@ -64,7 +67,7 @@ def _overdue(view: View) -> float:
     """Seconds since another member should have taken the lead: it has two ttl from when it could. One that `/sync` lists may
     still be booting.
     """
-    waited, turn, boot = view.since(view.memory.leaderless_since), 2 * view.settings.ttl, view.settings.primary_start_timeout
+    waited, turn, boot = vacancy.duration(view), 2 * view.settings.ttl, view.settings.primary_start_timeout
     last = others_unready_at(view)
     unready = 0.0 if last is None else min(waited - view.since(last), turn + boot)
     return waited - max(unready + turn, boot if _synchronous_members(view) else 0)
@@ -79,7 +82,7 @@ def others_unready_at(view: View) -> Instant | None:
     others = bool(_members_first(view))
     if recovers or (others and view.stored.known_identifier is None):
         return view.now
-    return view.memory.others_unready_at or (view.memory.leaderless_since if others else None)
+    return view.recall(Vacancy).others_unready_at or (view.recall(Vacancy).since if others else None)
 
 
 def others_first(view: View) -> bool:
@@ -115,4 +118,4 @@ def recovery_due(view: View) -> bool:
 )
 def recovery_hopeless(view: View) -> bool:
     """With a target an operator wants the cluster back at that moment, and corrects the settings."""
-    return not _has_target(view) and view.memory.start_failures >= crash_recovery.MAX_STARTS
+    return not _has_target(view) and view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS

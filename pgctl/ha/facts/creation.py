@@ -1,10 +1,13 @@
 """Facts about the creation of the cluster. `facts.server` says how to add one."""
 
+from typing import NamedTuple
+
+from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
 from pgctl.model.member import Member, Role, State
-from pgctl.units import show_seconds
+from pgctl.units import Instant, show_seconds
 
 BOOTSTRAP_STATES = (
     State.INITIALIZING,
@@ -16,6 +19,30 @@ BOOTSTRAP_STATES = (
 """What a member that creates the cluster reports meanwhile."""
 
 
+class Creation(NamedTuple):
+    initialized_at: Instant | None = None
+    """When the DCS last knew the cluster's system identifier."""
+    bootstrapping: bool = False
+    """This member holds `initialize`, and has not yet written an identifier into it."""
+    bootstrap_lock_seen: tuple[int, Instant] | None = None
+    """The revision of the empty `initialize`, by which a member creates this cluster, and when it was first seen."""
+
+
+def observe(view: View) -> Creation:
+    """If another member has taken `initialize` since this one did, this one stops."""
+    cluster, last = view.cluster, view.recall(Creation)
+    if cluster is None:
+        return last
+    if cluster.known_identifier is not None:
+        return Creation(view.now, last.bootstrapping and cluster.leader is None)
+    revision, seen = cluster.revision("initialize"), last.bootstrap_lock_seen
+    if cluster.initialize != "":
+        return last._replace(bootstrap_lock_seen=None)
+    if seen is not None and seen[0] == revision:
+        return last
+    return last._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=last.bootstrapping and seen is None)
+
+
 def _show_initialize(view: View) -> str:
     if view.cluster is None:
         return "the store cannot be read"
@@ -25,8 +52,8 @@ def _show_initialize(view: View) -> str:
     return "a member is creating it" if value == "" else f"its system identifier is {value}"
 
 
-def why_no_bootstrap(view: View) -> str:
-    """Why this member does not create the cluster; empty when it may."""
+def why_no_bootstrap(view: View) -> str | None:
+    """Why this member does not create the cluster; None if it may."""
     if view.host.bootstrap is None:
         return "its configuration has no bootstrap section"
     if view.host.tags.nofailover:
@@ -35,13 +62,13 @@ def why_no_bootstrap(view: View) -> str:
         return _show_members_with_data(view)
     left = _record_expected(view)
     return (
-        f"the store has lost this cluster, and a member may still record it: for {show_seconds(left)} more" if left else ""
+        f"the store has lost this cluster, and a member may still record it: for {show_seconds(left)} more" if left else None
     )
 
 
 def _record_expected(view: View) -> float:
     """Seconds in which a member whose host is down now may come up and record the cluster, which the store knew before."""
-    known = view.memory.initialized_at
+    known = view.recall(Creation).initialized_at
     return 0.0 if known is None else max(0.0, known + view.settings.primary_start_timeout + 2 * view.settings.ttl - view.now)
 
 
@@ -55,7 +82,7 @@ def _show_members_with_data(view: View) -> str:
 
 
 def _show_bootstrapping_members(view: View) -> str:
-    seen = view.memory.bootstrap_lock_seen
+    seen = view.recall(Creation).bootstrap_lock_seen
     if not bootstrap_under_way(view):
         return _show_initialize(view)
     members = _bootstrapping_members(view)
@@ -90,7 +117,7 @@ def data_elsewhere(view: View) -> bool:
 
 @fact("this member may create the cluster", "this member may not create the cluster", why_no_bootstrap)
 def may_bootstrap(view: View) -> bool:
-    return why_no_bootstrap(view) == ""
+    return why_no_bootstrap(view) is None
 
 
 @fact("a member has begun to create this cluster", "this cluster is not being created", _show_initialize)
@@ -100,7 +127,7 @@ def bootstrap_under_way(view: View) -> bool:
 
 @fact("this member began to create the cluster, and failed", "this member has not failed to create the cluster")
 def bootstrap_failed(view: View) -> bool:
-    return bootstrap_under_way(view) and view.memory.bootstrapping
+    return bootstrap_under_way(view) and view.recall(Creation).bootstrapping
 
 
 @fact(
@@ -110,7 +137,7 @@ def bootstrap_failed(view: View) -> bool:
 )
 def bootstrap_abandoned(view: View) -> bool:
     """`initialize` has no lease. It counts as abandoned when no member has worked on it for two ttl."""
-    since = view.memory.bootstrap_lock_seen
+    since = view.recall(Creation).bootstrap_lock_seen
     waited = since is not None and view.now - since[1] > 2 * view.settings.ttl
     return bootstrap_under_way(view) and waited and not _bootstrapping_members(view)
 
@@ -124,7 +151,7 @@ def _bootstrapping_members(view: View) -> list[Member]:
 
 @fact("no other member is creating this cluster", "another member may be creating this cluster", _show_bootstrapping_members)
 def free_to_bootstrap(view: View) -> bool:
-    return not bootstrap_under_way(view) or view.memory.bootstrapping or bootstrap_abandoned(view)
+    return not bootstrap_under_way(view) or view.recall(Creation).bootstrapping or bootstrap_abandoned(view)
 
 
 def identifier_lost(view: View) -> bool:
@@ -133,4 +160,4 @@ def identifier_lost(view: View) -> bool:
 
 
 def leaderless_for_long(view: View) -> bool:
-    return view.since(view.memory.leaderless_since) > 2 * view.settings.ttl
+    return vacancy.duration(view) > 2 * view.settings.ttl

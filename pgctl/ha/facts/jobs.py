@@ -76,26 +76,26 @@ def was_primary(view: View) -> bool:
     return divergence.was_primary(view.server.control) and not view.server.standby_signal
 
 
-def _why_in_doubt(view: View) -> str:
-    """Why a restart must not start the data here as it is; empty if it may."""
+def _why_in_doubt(view: View) -> str | None:
+    """Why a restart must not start the data here as it is; None if it may."""
     if backup_facts.to_be_recovered(view):
         return "a backup was restored here, and a restart would drop its recovery"
     leads_next = not server_facts.another_leads(view) and not cluster_facts.standby_cluster(view)
     if not (leads_next and server_facts.server_down(view) and was_primary(view)):
-        return ""
+        return None
     if own_data.stale(view):
         return "its data is an older copy, and lacks WAL that it wrote as the leader"
     silent = ", ".join(peer.name for peer in recovering.awaited(view)) if view.stored.synchronous else ""
-    return f"its data may be an older copy, and {silent} has not told how much WAL it has" if silent else ""
+    return f"its data may be an older copy, and {silent} has not told how much WAL it has" if silent else None
 
 
 @fact("the data here must not be started as it is", "nothing speaks against a start of the data here", _why_in_doubt)
 def data_in_doubt(view: View) -> bool:
-    return _why_in_doubt(view) != ""
+    return _why_in_doubt(view) is not None
 
 
-def why_impossible(view: View) -> str:
-    """Why an ordered restart or copy is not possible, and what to do instead; empty if waiting may help."""
+def why_impossible(view: View) -> str | None:
+    """Why an ordered restart or copy is not possible, and what to do instead; None if waiting may help."""
     if restart_ordered(view) and (doubt := _why_in_doubt(view)):
         return f"{doubt}; after `pgctl resume` the members find out which of them is to lead"
     if view.cluster is None:
@@ -104,24 +104,24 @@ def why_impossible(view: View) -> str:
     if isinstance(view.order, ReinitOrder) and not cluster_facts.leader_can_be_copied(view):
         return cluster_facts.leader_can_be_copied.why_not(view)
     if not isinstance(view.order, RestartOrder):
-        return ""
+        return None
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return f"there is no data that a server could start on; {reinit} makes a copy"
     if cluster_facts.foreign_data(view):
         return "the data is another cluster's"
     if cluster_facts.diverged_from_leader(view):
         return f"its data has diverged from the leader's; `pgctl resume` repairs it, {reinit} replaces it by a copy"
-    return ""
+    return None
 
 
-def _why_impossible_without_store(view: View) -> str:
+def _why_impossible_without_store(view: View) -> str | None:
     """Only the start of a primary is refused. Other orders are carried out now, or once the store is back."""
     would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
     if not isinstance(view.order, RestartOrder) or not would_lead or view.lease.left(view.now) > 0:
-        return ""
+        return None
     return "it would start as a primary, and the store, which knows whether another member leads, cannot be read"
 
 
 @fact("what is ordered cannot be done now", "nothing is ordered that could not be done")
 def order_impossible(view: View) -> bool:
-    return why_impossible(view) != ""
+    return why_impossible(view) is not None

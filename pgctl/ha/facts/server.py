@@ -8,11 +8,14 @@ function. The other subjects have files of their own here.
 from pgctl.ha.failover import crash_recovery
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, own_data
+from pgctl.ha.replication.progress import Progress
+from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import RecoverOrder, ReinitOrder, RestartOrder, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.data_verdict import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
@@ -59,12 +62,12 @@ def show_control(view: View) -> str:
 
 
 def show_start_failures(view: View) -> str:
-    failures = view.memory.start_failures
+    failures = view.recall(Retries).start_failures
     return f"it failed to start {failures} of {crash_recovery.MAX_STARTS} times" if failures else "no start has failed"
 
 
 def show_silence(view: View) -> str:
-    since = view.memory.hung_since
+    since = view.recall(Progress).hung_since
     return show_phase(view) if since is None else f"it has been silent for {show_seconds(view.now - since)} only"
 
 
@@ -77,25 +80,27 @@ def show_divergence(view: View) -> str:
 
 
 def _show_last_failure(view: View) -> str:
-    return view.memory.last_failure or "see the log"
+    return view.recall(Retries).last_failure or "see the log"
 
 
-def _why_no_rewind(view: View) -> str:
-    if view.memory.rewind_failed:
+def _why_no_rewind(view: View) -> str | None:
+    retries = view.recall(Retries)
+    if retries.rewind_failures:
         return f"it failed: {_show_last_failure(view)}"
-    if view.memory.rewinds >= MAX_REWINDS:
-        return f"it succeeded {view.memory.rewinds} times, and the data has still diverged"
-    return "" if view.server.can_rewind else "it is switched off, or the data has neither checksums nor wal_log_hints"
+    if retries.rewinds >= MAX_REWINDS:
+        return f"it succeeded {retries.rewinds} times, and the data has still diverged"
+    return None if view.server.can_rewind else "it is switched off, or the data has neither checksums nor wal_log_hints"
 
 
-def _why_no_rebuild(view: View) -> str:
-    if view.memory.rewind_failed and not view.server.replace_unrewound:
+def _why_no_rebuild(view: View) -> str | None:
+    retries = view.recall(Retries)
+    if retries.rewind_failures and not view.server.replace_unrewound:
         return "remove_data_directory_on_rewind_failure is off"
-    if not view.memory.rewind_failed and not view.server.replace_diverged:
+    if not retries.rewind_failures and not view.server.replace_diverged:
         return "remove_data_directory_on_diverged_timelines is off"
-    if view.memory.rebuilds < MAX_REBUILDS:
-        return ""
-    return f"that was tried in vain {view.memory.rebuilds} of {MAX_REBUILDS} times: {_show_last_failure(view)}"
+    if retries.rebuilds < MAX_REBUILDS:
+        return None
+    return f"that was tried in vain {retries.rebuilds} of {MAX_REBUILDS} times: {_show_last_failure(view)}"
 
 
 def _show_refusals(view: View) -> str:
@@ -156,7 +161,7 @@ def nearly_stopped(view: View) -> bool:
 def unresponsive(view: View) -> bool:
     """A server that is stopping takes no new session. After a smart shutdown by hand it may wait for an old one for ever."""
     limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else max(view.settings.retry_timeout, 5.0)
-    return view.since(view.memory.hung_since) > limit
+    return view.since(view.recall(Progress).hung_since) > limit
 
 
 @fact(
@@ -178,7 +183,7 @@ def slots_need_restart(view: View) -> bool:
 
 @fact("the last attempt just failed", "no attempt has just failed", why=_show_last_failure)
 def failed_recently(view: View) -> bool:
-    return view.now < view.memory.retry_at
+    return view.now < view.recall(Retries).retry_at
 
 
 @fact(
@@ -198,7 +203,7 @@ def recovery_failed(view: View) -> bool:
 
 def starting_too_long(view: View) -> bool:
     """The start's own time is up, or the server began to recover by itself and takes too long."""
-    return view.server.phase is Phase.STARTING and (view.memory.start_failures > 0 or recovery_failed(view))
+    return view.server.phase is Phase.STARTING and (view.recall(Retries).start_failures > 0 or recovery_failed(view))
 
 
 # --- the leader key and the lease -----------------------------------------------------------------------------------
@@ -221,7 +226,7 @@ def restorable(view: View) -> bool:
 
 @fact("another member leads", "no other member is known to lead", show_leader)
 def another_leads(view: View) -> bool:
-    return view.stored.leader_name not in (None, view.me)
+    return view.another_leads
 
 
 @fact(
@@ -317,19 +322,20 @@ def recovery_tells(view: View) -> bool:
 
 @fact("pg_rewind can be used", "pg_rewind cannot be used", _why_no_rewind)
 def rewindable(view: View) -> bool:
-    return _why_no_rewind(view) == ""
+    return _why_no_rewind(view) is None
 
 
 @fact("pg_rewind can be used, or tried again by now", "pg_rewind cannot be used now", _why_no_rewind)
 def rewind_due(view: View) -> bool:
     """Where nothing else helps, a failed rewind is tried again after longer and longer waits."""
-    wait = min(600.0, 10.0 * 2 ** max(0, view.memory.rewind_failures - 1))
-    return view.server.can_rewind and view.now - view.memory.rewind_failed_at > (wait if view.memory.rewind_failed else 0.0)
+    retries = view.recall(Retries)
+    wait = min(600.0, 10.0 * 2 ** (retries.rewind_failures - 1)) if retries.rewind_failures else 0.0
+    return view.server.can_rewind and view.now - retries.rewind_failed_at > wait
 
 
 @fact("the data may be replaced by a copy", "the data may not be replaced by a copy", _why_no_rebuild)
 def rebuild_allowed(view: View) -> bool:
-    return _why_no_rebuild(view) == ""
+    return _why_no_rebuild(view) is None
 
 
 # --- handing the lead over --------------------------------------------------------------------------------------------
@@ -339,7 +345,7 @@ def rebuild_allowed(view: View) -> bool:
 def handing_over(view: View) -> bool:
     """Not while the server is down for a moment within another job, such as a restart."""
     job = view.job
-    return view.memory.handover is not None and (job is None or job.ended or isinstance(job.job, Stop))
+    return failover_requests.handing_over(view) and (job is None or job.ended or isinstance(job.job, Stop))
 
 
 @fact(
@@ -348,7 +354,7 @@ def handing_over(view: View) -> bool:
     show_leader,
 )
 def handed_over_recently(view: View) -> bool:
-    since = view.memory.leaderless_since
+    since = view.recall(Vacancy).since
     return handing_over(view) and since is not None and view.now - since < failover_requests.GRACE
 
 

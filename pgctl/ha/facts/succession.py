@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
+from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import (
     candidates,
     crash_recovery,
     failsafe,
-    former_leader,
     preferred,
     recovering,
     successors,
@@ -19,6 +19,7 @@ from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.rule import Details, fact
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import replay
 from pgctl.model.election import Blocker
@@ -36,7 +37,7 @@ def _show_request(view: View) -> str:
     if left > 0:
         return f"the switchover that is requested is due in {show_seconds(left)}"
     what = f"the request is from {request.leader or 'the leader'} to {request.candidate or 'any fit member'}"
-    over = view.since(view.memory.leaderless_since) > failover_requests.GRACE
+    over = vacancy.duration(view) > failover_requests.GRACE
     return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if over else what
 
 
@@ -133,7 +134,7 @@ def asked_to_lead(view: View) -> bool:
 )
 def another_asked_to_lead(view: View) -> bool:
     request = view.stored.failover_request
-    since = view.memory.leaderless_since
+    since = view.recall(Vacancy).since
     if not failover_requests.due(view) or request is None or since is None or view.now - since > failover_requests.GRACE:
         return False
     if request.candidate and request.candidate != view.me:
@@ -165,7 +166,7 @@ def free_to_lead(view: View) -> bool:
     "the lease of the former leader has ended",
 )
 def former_leader_may_take_writes(view: View) -> bool:
-    return former_leader.may_take_writes(view)
+    return vacancy.may_take_writes(view)
 
 
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)

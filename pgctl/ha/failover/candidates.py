@@ -15,10 +15,13 @@ not acquire the lock in the first one. A position counts as a vote only if it wa
 
 from dataclasses import replace
 
+from pgctl.ha import vacancy
 from pgctl.ha.failover import crash_recovery, failsafe
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import data_verdict, election
 from pgctl.model.data_verdict import DataState
 from pgctl.model.election import Blocker, Election, Reason
@@ -42,7 +45,7 @@ BACKOFF_SILENCE = 1.5
 
 def electorate(view: View) -> tuple[tuple[str, str], ...]:
     """(name, api_url) of the other members to ask: of the last view with a leader, of this one, and of `/failsafe`."""
-    known = {member.name: member for member in view.memory.known_members}
+    known = {member.name: member for member in view.recall(Vacancy).known_members}
     known.update({member.name: member for member in view.stored.members})
     topology = view.stored.failsafe_members
     urls = dict(topology)
@@ -68,7 +71,7 @@ def _matters(view: View, member: Member) -> bool:
 
 def unaware_members(view: View) -> tuple[str, ...]:
     """Members that answered, but have not probed their server since the leader vanished; none after the grace."""
-    if view.since(view.memory.leaderless_since) > HEARING_GRACE:
+    if vacancy.duration(view) > HEARING_GRACE:
         return ()
     return tuple(peer.name for peer in view.peers or () if peer.reachable and not peer.up_to_date)
 
@@ -78,9 +81,9 @@ def unaware_members(view: View) -> tuple[str, ...]:
 
 def election_for(view: View, request: FailoverRequest | None = None) -> Election:
     """The election on that request, or the automatic one."""
-    stored, former = view.stored.failover_request, view.memory.former_leader
+    stored, former = view.stored.failover_request, view.recall(Vacancy).former_leader
     switchover = stored is not None and stored.switchover and failover_requests.wait_for(view) == 0
-    fresh = view.stored.leader is None and view.since(view.memory.leaderless_since) < 2 * failover_requests.GRACE
+    fresh = view.stored.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
     return Election(
         view.stored,
         request,
@@ -135,7 +138,7 @@ def backoff(view: View) -> float:
     Only arriving WAL counts, as the connection to a lost host stays open. So a dead primary costs only two probes. A request
     never waits.
     """
-    since, grew = view.memory.leaderless_since, view.memory.wal_grew_at
+    since, grew = view.recall(Vacancy).since, view.recall(Progress).wal_grew_at
     patience = view.settings.primary_race_backoff
     streams = view.server.replication_state == "streaming"
     requested = view.stored.failover_request is not None
@@ -157,7 +160,7 @@ def worth_waiting_for(view: View, peer: PeerStatus) -> bool:
 def rivals(view: View) -> tuple[str, ...]:
     """Members that answer, and go before this one."""
     cluster, current = view.stored, election_for(view)
-    if cluster.synchronous and view.since(view.memory.leaderless_since) > _rival_grace(view):
+    if cluster.synchronous and vacancy.duration(view) > _rival_grace(view):
         return ()
     own = election.rank(current, own_data.status(view))
     peers = (peer for peer in view.peers or () if peer.reachable and worth_waiting_for(view, peer))

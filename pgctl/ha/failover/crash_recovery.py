@@ -16,13 +16,15 @@ A promotion has the same time, but never less than QUICK seconds. It may have mu
 begins that again; so it is given up only for a member that could take writes at once.
 """
 
+from typing import NamedTuple
+
 from pgctl.ha.replication import own_data, remote_primary
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
-from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
 from pgctl.model.settings import Settings
-from pgctl.units import show_seconds
+from pgctl.units import Instant, show_seconds
 
 MAX_STARTS = 3
 CRASHES, SPAN = 3, 300.0
@@ -34,29 +36,38 @@ OTHERS_FIRST = 10.0
 AWAY = (Phase.DOWN, Phase.STARTING)
 
 
-def update(view: View, memory: Memory) -> Memory:
-    """The memory with the news of this look at the server: since when it is down, and when it crashed.
+class Downtime(NamedTuple):
+    """What has become of the leader's server."""
 
-    Only for the leader. A server that a job has stopped did not crash. No time runs in a pause, or before the first
-    promotion.
-    """
-    leading = view.lease.held or view.leads
-    if not leading or view.settings.pause:
-        return memory._replace(primary_up=False, server_down_since=None, crashes=(), giving_way=False)
-    phase = view.server.phase
+    primary_up: bool = False
+    """At the last probe it was a primary."""
+    since: Instant | None = None
+    """Since when it has not been."""
+    crashes: tuple[Instant, ...] = ()
+    """When it crashed, not long ago."""
+    giving_way: bool = False
+    """This member stopped it so that another member can take over."""
+    gave_up_at: Instant | None = None
+    """When this member released the leader lock because it did not come up; None once another member is the leader."""
+
+
+def observe(view: View) -> Downtime:
+    """A server that a job has stopped did not crash. No time runs in a pause, or before the first promotion."""
+    last, phase = view.recall(Downtime), view.server.phase
+    if view.another_leads:
+        last = last._replace(gave_up_at=None)
+    if not (view.lease.held or view.leads) or view.settings.pause:
+        return Downtime(gave_up_at=last.gave_up_at)
     unpromoted = phase is Phase.STANDBY and remote_primary.section(view) is None
     if phase not in AWAY and not unpromoted:
-        up = phase is Phase.PRIMARY or (memory.primary_up and phase in (Phase.HUNG, Phase.STOPPING))
-        return memory._replace(
-            primary_up=up, server_down_since=None, giving_way=memory.giving_way and phase is not Phase.PRIMARY
-        )
+        up = phase is Phase.PRIMARY or (last.primary_up and phase in (Phase.HUNG, Phase.STOPPING))
+        return last._replace(primary_up=up, since=None, giving_way=last.giving_way and phase is not Phase.PRIMARY)
     job = view.job
     deliberate = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
-    crashes = tuple(at for at in memory.crashes if view.now - at <= SPAN)
-    if memory.primary_up and not deliberate and not unpromoted:
+    crashes = tuple(at for at in last.crashes if view.now - at <= SPAN)
+    if last.primary_up and not deliberate and not unpromoted:
         crashes = (*crashes, view.now)
-    away = memory.server_down_since if memory.server_down_since is not None else view.now
-    return memory._replace(primary_up=False, server_down_since=away, crashes=crashes)
+    return last._replace(primary_up=False, since=view.began(last.since), crashes=crashes)
 
 
 def allowance(view: View) -> float:
@@ -71,32 +82,32 @@ def allowance(view: View) -> float:
 
 def overdue(view: View) -> bool:
     """Whether the server should be up by now."""
-    since = view.memory.server_down_since
+    since = view.recall(Downtime).since
     return since is not None and view.now - since >= allowance(view)
 
 
 def promotion_overdue(view: View) -> bool:
     """Whether this member leads, and its server should have been promoted by now, or cannot be."""
-    leads_standby = view.server.phase is Phase.STANDBY and view.memory.server_down_since is not None
-    return leads_standby and (overdue(view) or view.memory.start_failures >= MAX_STARTS)
+    leads_standby = view.server.phase is Phase.STANDBY and view.recall(Downtime).since is not None
+    return leads_standby and (overdue(view) or view.recall(Retries).start_failures >= MAX_STARTS)
 
 
 def lets_others_lead(view: View) -> bool:
     """Whether this member has just given up the lead. Others see the tag nofailover meanwhile, and do not wait for it."""
-    since = view.memory.gave_up_at
+    since = view.recall(Downtime).gave_up_at
     return since is not None and view.now - since < OTHERS_FIRST
 
 
 def why_give_way(view: View) -> str | None:
     """Why another member should be the leader, if one can; None while waiting is better."""
-    memory = view.memory
-    if memory.start_failures >= MAX_STARTS:
-        return f"it failed to start {memory.start_failures} times: {memory.last_failure}"
-    if len(memory.crashes) >= CRASHES:
-        return f"it crashed {len(memory.crashes)} times within {show_seconds(view.now - memory.crashes[0])}"
+    retries, crashes = view.recall(Retries), view.recall(Downtime).crashes
+    if retries.start_failures >= MAX_STARTS:
+        return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
+    if len(crashes) >= CRASHES:
+        return f"it crashed {len(crashes)} times within {show_seconds(view.now - crashes[0])}"
     if overdue(view):
         return f"it is not up within {show_seconds(allowance(view))}"
-    if memory.giving_way:
+    if view.recall(Downtime).giving_way:
         return "it did not come up in time"
     if not own_data.overtaken(view):
         return None

@@ -11,7 +11,7 @@ cannot be reached, the same promise is asked of every party that could take the 
   leader for a ttl, and all that it names answer, none of them a primary and none bound by a promise. The holder of a lead
   that rests on promises is named itself and would say so; without the store no other member can become one.
 * Who is asked. The holder of the lead alone writes `/failsafe`, each time on the revision that it has read, and once in each
-  lead in any case, which voids what a former leader may still have on its way. `Memory` holds the value that is in the store
+  lead in any case, which voids what a former leader may still have on its way. `Topology` holds the value in the DCS
   after that, and every value written since whose answer is not known, until the key has moved past it: all of them are
   asked. Before the first write is known to be in place no member is asked, and the lead ends with its lease.
 * What is promised. A member that accepts at t does not create or take over the leader key before t + ttl; the ttl is the
@@ -38,15 +38,51 @@ The members are asked only once renewals have failed for a third of the ttl: a s
 member. From then on they are asked once in a loop_wait, as the request brings them the positions of the slots.
 """
 
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+from pgctl.ha import vacancy
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.effects import AskMembers, ExtendLead
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model.cluster import Revision
 from pgctl.model.failsafe import Ping
 from pgctl.units import Instant
 
 DUE = 2 / 3
 """Of the ttl: with less than this left of the lease the members are asked."""
+
+
+class Topology(NamedTuple):
+    """What this leader has written into `/failsafe`."""
+
+    stored: Mapping[str, str] | None = None
+    """The value in the DCS, once this leader has written it."""
+    tried: Mapping[str, str] = MappingProxyType({})
+    """Members named by writes whose outcome is unknown: they may be in it, too."""
+    written_upon: Revision | None = None
+    """The revision that the last write was made upon."""
+
+
+def observe(view: View) -> Topology:
+    """A write without an answer may still arrive, until the key has changed since."""
+    cluster, last = view.cluster, view.recall(Topology)
+    if cluster is None or view.lease.failsafe:
+        return last
+    if not view.leads:
+        return Topology()
+    if last.written_upon is None or cluster.revision("failsafe") == last.written_upon:
+        return last
+    return last._replace(stored=cluster.failsafe or None, tried={})
+
+
+def after_failure(before: Topology, after: Topology) -> Topology:
+    """What is known when a cycle that wanted to go from `before` to `after` was cut short."""
+    tried = (after.stored or {}) if after.stored is not before.stored else {}
+    return Topology(before.stored, {**before.tried, **tried}, after.written_upon)
 
 
 def topology(view: View) -> dict[str, str]:
@@ -69,11 +105,11 @@ def usable(view: View) -> bool:
     """
     if remote_primary.section(view) is not None:
         return False
-    return view.settings.failsafe_mode and view.memory.failsafe is not None and view.me in _asked(view)
+    return view.settings.failsafe_mode and view.recall(Topology).stored is not None and view.me in _asked(view)
 
 
 def _asked(view: View) -> dict[str, str]:
-    return {**(view.memory.failsafe or {}), **view.memory.failsafe_tried}
+    return {**(view.recall(Topology).stored or {}), **view.recall(Topology).tried}
 
 
 def members_to_ask(view: View) -> AskMembers | None:
@@ -110,7 +146,7 @@ def topology_void(view: View) -> bool:
     None is if every member that `/failsafe` names answers that it is not, with the last holder of the lock. After a ttl
     without a leader that is enough: else a member that came back when the leader had gone could never take over.
     """
-    if view.since(view.memory.leaderless_since) <= view.settings.ttl:
+    if vacancy.duration(view) <= view.settings.ttl:
         return False
     harmless = {peer.name for peer in view.peers or () if peer.state and not peer.primary and not peer.failsafe}
     return view.stored.failsafe_members.keys() <= harmless
@@ -131,5 +167,5 @@ def promise_left(view: View) -> float:
 
 def gave_up(view: View) -> bool:
     """Whether the last leader answers that it no longer leads, not even without the store."""
-    former = next((peer for peer in view.peers or () if peer.name == view.memory.former_leader), None)
+    former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
     return former is not None and former.state != "" and not former.primary and not former.failsafe

@@ -5,6 +5,8 @@ on the leader that its stop would cut short, and it happens a few times a day at
 operator would; from there on it is a switchover like any other, with the same objections.
 """
 
+from typing import NamedTuple
+
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import View
@@ -29,6 +31,13 @@ _ON_REQUEST = "race.40"
 """The rule by which a member takes the lead that an order names."""
 
 
+class Preferred(NamedTuple):
+    """The member that should be the leader instead of this one, and since when it has been eligible."""
+
+    name: str | None = None
+    since: Instant | None = None
+
+
 def successor(view: View) -> Member | None:
     """The preferred member that should lead instead of this one; of several, the one with the highest failover_priority."""
     members = view.stored.members
@@ -50,24 +59,22 @@ def blocker(view: View, member: Member) -> Blocker | None:
     return Blocker(Reason.LAG, f"has {show_bytes(behind)} to replay") if behind > MOST_BEHIND else None
 
 
-def fit_since(view: View) -> tuple[str, Instant] | None:
-    """The member that should lead instead of this one, and since when it has been fit; for the memory."""
-    member = successor(view) if view.server.phase is Phase.PRIMARY else None
+def observe(view: View) -> Preferred:
+    member, last = successor(view) if view.server.phase is Phase.PRIMARY else None, view.recall(Preferred)
     if member is None or blocker(view, member):
-        return None
-    last = view.memory.preferred_fit_since
-    return last if last is not None and last[0] == member.name else (member.name, view.now)
+        return Preferred()
+    return last if last.name == member.name else Preferred(member.name, view.now)
 
 
 def hindrance(view: View) -> str | None:
     """Why there is no switchover to the preferred leader now, as far as the cluster shows; None if there may be one."""
-    member, since = successor(view), view.memory.preferred_fit_since
+    member, since = successor(view), view.recall(Preferred).since
     if member is None:
         return "no other member is preferred"
     if since is None:
         found = blocker(view, member)
         return f"{member.name} {found.text if found else 'has only just become eligible'}"
-    waited, needed = view.now - since[1], FIT_FOR * view.settings.ttl
+    waited, needed = view.now - since, FIT_FOR * view.settings.ttl
     if waited < needed:
         return f"{member.name} has been fit for {show_seconds(waited)}, of {show_seconds(needed)} to wait"
     if view.stored.failover_request is not None:

@@ -19,9 +19,13 @@ That member reports nothing and may never return, so it has only a ttl.
 from datetime import UTC, datetime
 
 from pgctl.ha.failover import candidates, crash_recovery
+from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.replication import own_data
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import health
 from pgctl.model import lsn as lsns
 from pgctl.model.member import Role, slot_name
@@ -31,10 +35,10 @@ from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
 
 def own_end(view: View) -> WalEnd | None:
     """How far the server here will get by its own WAL; None if it runs, failed to start, or must not lead then."""
-    server, memory, job = view.server, view.memory, view.job
+    server, job = view.server, view.job
     busy = job is not None and not job.ended and not isinstance(job.job, StartStandby | StartPrimary | Restart)
-    failed = memory.start_failures >= crash_recovery.MAX_STARTS or memory.gave_up_at is not None
-    unfit = failed or memory.handover is not None or server.restored_to
+    failed = view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS or view.recall(Downtime).gave_up_at is not None
+    unfit = failed or failover_requests.handing_over(view) or server.restored_to
     if server.phase not in (Phase.DOWN, Phase.STARTING) or busy or unfit:
         return None
     return server.wal_end or (UNKNOWN_END if server.control is None else None)
@@ -87,7 +91,7 @@ def _time_left(view: View, peer: PeerStatus) -> float:
     limit = view.settings.primary_start_timeout
     if peer.wal_end is None and not (view.stored.synchronous or own_data.stale(view)):
         limit = min(limit, view.settings.ttl)
-    return limit - view.since(view.memory.awaiting_since)
+    return limit - view.since(view.recall(Vacancy).awaiting_since)
 
 
 def _has_newer_data(view: View, peer: PeerStatus) -> bool:
@@ -111,13 +115,13 @@ def _ahead(view: View, peer: PeerStatus) -> bool:
     if peer.wal_end != UNKNOWN_END:
         return peer.wal_end.lsn > (view.server.lsn or 0)
     lines = view.stored.history.lines
-    last = view.memory.former_leader or (lines[-1].leader if lines else "")
+    last = view.recall(Vacancy).former_leader or (lines[-1].leader if lines else "")
     return last in ("", peer.name)
 
 
 def _starts(view: View, peer: PeerStatus) -> bool:
     """Whether the last leader's agent is probably about to start."""
-    if not peer.unserved or view.memory.former_leader is not None:
+    if not peer.unserved or view.recall(Vacancy).former_leader is not None:
         return False
     member, lines = view.stored.member(peer.name), view.stored.history.lines
     return lines[-1].leader == peer.name if lines else member is not None and health.is_leading(member)

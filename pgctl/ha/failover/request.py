@@ -1,10 +1,49 @@
 """A request for a switchover or failover in this view: whether it is due, and whether it is fulfilled. Pure."""
 
+from typing import NamedTuple
+
 from pgctl.ha.types.effects import CloseFailoverRequest
+from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import View
+from pgctl.units import Instant
 
 GRACE = 10.0
 """Seconds that the requested member has to take the lead, once there is no leader, before others may."""
+
+
+class DueRequest(NamedTuple):
+    """The revision of the open request, and when it was first found due: a moment more may make it possible."""
+
+    revision: int = 0
+    since: Instant | None = None
+
+
+class Handover(NamedTuple):
+    """The member for which this leader stops, empty for any; None while it does not hand over."""
+
+    target: str | None = None
+    offered: Instant | None = None
+    """Since when `/status` says where its WAL ends."""
+
+
+def observe(view: View) -> DueRequest:
+    last = view.recall(DueRequest)
+    if view.cluster is None:
+        return last
+    if view.cluster.failover_request is None or wait_for(view) > 0:
+        return DueRequest()
+    revision = view.cluster.revision("failover")
+    return last if last.since is not None and last.revision == revision else DueRequest(revision, view.now)
+
+
+def observe_handover(view: View) -> Handover:
+    """It is over when another member is the leader, or when the server could not be stopped for it."""
+    not_stopped = view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok
+    return Handover() if view.another_leads or not_stopped else view.recall(Handover)
+
+
+def handing_over(view: View) -> bool:
+    return view.recall(Handover).target is not None
 
 
 def close(view: View, reason: str = "") -> tuple[CloseFailoverRequest, ...]:
@@ -27,7 +66,7 @@ def due(view: View) -> bool:
 
 def handover_near(view: View) -> bool:
     """Whether another leader is to hand over within a loop: it will ask for this server's position."""
-    asked = view.stored.failover_request is not None and view.stored.leader_name not in (None, view.me)
+    asked = view.stored.failover_request is not None and view.another_leads
     return asked and wait_for(view) <= view.settings.loop_wait
 
 

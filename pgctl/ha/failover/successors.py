@@ -18,6 +18,7 @@ from collections.abc import Collection, Mapping
 
 from pgctl.ha.failover import candidates
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.view import View
 from pgctl.model import election
@@ -57,8 +58,8 @@ def catching_up(view: View, request: FailoverRequest) -> bool:
     A request wakes them all, so their answers at the end of that moment are newer than the request. In a standby cluster
     only the lock changes hands, and there is no wait.
     """
-    seen = view.memory.request_seen
-    if seen is None or view.now - seen[1] > election.CATCH_UP_WITHIN or view.server.phase is not Phase.PRIMARY:
+    since = view.recall(DueRequest).since
+    if since is None or view.now - since > election.CATCH_UP_WITHIN or view.server.phase is not Phase.PRIMARY:
         return False
     return not eligible(view, request) and bool(eligible(view, request, election.CATCHING_UP))
 

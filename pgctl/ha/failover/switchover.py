@@ -9,6 +9,7 @@ Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean 
 """
 
 from pgctl.ha.failover import candidates, successors
+from pgctl.ha.failover.request import Handover
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View
 from pgctl.model import election, replay
@@ -20,7 +21,7 @@ ANSWER_WITHIN = 2.0
 
 def members_to_ask(view: View) -> AskPeers:
     """All other members, or only the intended successor if there is one."""
-    members, target = candidates.electorate(view), view.memory.handover.target if view.memory.handover else ""
+    members, target = candidates.electorate(view), view.recall(Handover).target
     others = {name for name, _ in members if name != target}
     return AskPeers(members, frozenset(others) if target else frozenset())
 
@@ -36,7 +37,7 @@ def complete_successors(view: View) -> tuple[str, ...]:
     able = [peer for peer in view.peers or () if peer.name in names]
     back = request is not None and bool(request.restored_to)
     complete = [peer for peer in able if back or peer.lsn >= control.checkpoint_lsn]
-    chosen = next((peer for peer in able if view.memory.handover and peer.name == view.memory.handover.target), None)
+    chosen = next((peer for peer in able if peer.name == view.recall(Handover).target), None)
     if chosen is not None and chosen not in complete and not time_over(view):
         # Wait a moment for the chosen member, if the others have more to replay.
         complete = [peer for peer in complete if _to_replay(peer) <= _to_replay(chosen)]
@@ -53,7 +54,7 @@ def accepts_losses(view: View) -> bool:
 
 
 def time_over(view: View) -> bool:
-    return view.memory.handover is not None and view.since(view.memory.handover.offered) >= ANSWER_WITHIN
+    return view.since(view.recall(Handover).offered) >= ANSWER_WITHIN
 
 
 def successor_expected(view: View) -> bool:
@@ -70,4 +71,4 @@ def why_failed(view: View) -> str:
 
 
 def target(view: View) -> str:
-    return (view.memory.handover.target if view.memory.handover else "") or "its successor"
+    return view.recall(Handover).target or "its successor"

@@ -12,6 +12,7 @@ from dataclasses import replace
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
 from pgctl.model.server import Phase
@@ -31,7 +32,11 @@ def why(view: View) -> str | None:
     """What is wrong with its timelines, as the end of a sentence; None if nothing is known to be."""
     known, server = upstreams.known_timelines(view), view.server
     led = view.cluster is None or view.cluster.leader is not None
-    own = (each for each in view.memory.known_members if each.name == view.me and each.timeline in (None, server.timeline))
+    own = (
+        each
+        for each in view.recall(Vacancy).known_members
+        if each.name == view.me and each.timeline in (None, server.timeline)
+    )
     streamed = any(each.replication_state == "streaming" for each in own)
     if known is None or led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
         return None

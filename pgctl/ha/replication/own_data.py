@@ -6,6 +6,7 @@ upstream's timeline history, and whether it lacks WAL that it wrote as the prima
 
 from pgctl.ha.derived import derived
 from pgctl.ha.replication import divergence, foreign_timeline, remote_primary
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import View
 from pgctl.model import data_verdict
 from pgctl.model import lsn as lsns
@@ -72,7 +73,7 @@ def unverified(view: View) -> bool:
     The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the DCS does
     not show that for certain, as it is up to a loop_wait old. Only the other members know more.
     """
-    at_work = view.memory.seen_primary or view.memory.streamed_at is not None
+    at_work = view.recall(Progress).seen_primary or view.recall(Progress).streamed_at is not None
     return not at_work and _promoted_last(view) and remote_primary.section(view) is None
 
 

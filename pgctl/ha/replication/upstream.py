@@ -11,6 +11,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import addresses
 from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.server_config import KnownTimelines, ServerConfig, Upstream
@@ -96,7 +97,7 @@ def known_timelines(view: View) -> KnownTimelines | None:
     last = view.cluster or view.memory.cluster
     if last is None or last.upgrade.step == Step.UPGRADED:
         return None
-    members = (*last.members, *view.memory.known_members)
+    members = (*last.members, *view.recall(Vacancy).known_members)
     sent = [each for each in members if each.role in (Role.PRIMARY, Role.PROMOTED) or each.replication_state == "streaming"]
     newest = max((each.timeline or 0 for each in sent), default=0)
     if not last.history.known and newest != 1:

@@ -7,11 +7,13 @@ A callback is the first effect of its cycle, as addresses, poolers and clients w
 key is given up, and `ReleaseLease` gives the script a moment to end: two members never hold one address.
 """
 
+from typing import NamedTuple
+
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.effects import Answer, ReleaseLease, Request, RunCallback
 from pgctl.ha.types.jobs import CopySlots, Owns, Restart, Stop
-from pgctl.ha.types.memory import Memory, Told
+from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
 
@@ -20,39 +22,48 @@ Callbacks = tuple[RunCallback, ...]
 PRIMARY, REPLICA, STANDBY_LEADER, DEMOTED = "primary", "replica", "standby_leader", "demoted"
 
 
+class Told(NamedTuple):
+    """What callbacks last heard: the server's role, and which run of it had that; None once it has stopped."""
+
+    role: str = ""
+    server_run: tuple[int, float] | None = None
+    change_due: bool = False
+    """on_role_change is to follow, even if the role stays."""
+
+
 def first(view: View, role: str) -> Callbacks:
     """on_start, when a new agent has found the server running. The agent does not wait for it."""
-    return () if view.memory.told.role else (RunCallback("on_start", role),)
+    return () if view.recall(Told).role else (RunCallback("on_start", role),)
 
 
 def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) -> tuple[Callbacks, Memory]:
     """The callback to call before `effects`, at most one, and the memory of it."""
-    told = memory.told
+    told = memory.of(Told)
     if begun := next((effect for effect in effects if isinstance(effect, RunCallback)), None):  # of `first`
         # For a standby leader the next cycle calls on_role_change too.
-        return (), memory._replace(told=Told(begun.role, _run(view), change_due=begun.role == STANDBY_LEADER))
+        return (), memory.put(Told(begun.role, _run(view), change_due=begun.role == STANDBY_LEADER))
     gives_up = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, gives_up=gives_up)
     if not told.role and (view.cluster is not None or role != REPLICA):
         return (), memory  # see `first`, which needs the store
     if role:
         now = Told(role, _run(view))
-        return ((), memory) if now == told else ((RunCallback(_action(view, told, role), role),), memory._replace(told=now))
+        return ((), memory) if now == told else ((RunCallback(_action(view, told, role), role),), memory.put(now))
     gone = not view.server.running or (gives_up and server_facts.nearly_stopped(view))
     if not gone or told.server_run is None:
         return (), memory
     job = view.job.job if view.job is not None else None
     if isinstance(job, Stop) or (view.job is not None and view.job.owns is Owns.DATA):
         role = DEMOTED if isinstance(job, Stop) and job.handover else told.role
-        return (RunCallback("on_stop", role),), memory._replace(told=Told(role))
+        return (RunCallback("on_stop", role),), memory.put(Told(role))
     if told.role in (PRIMARY, STANDBY_LEADER) and (gives_up or server_facts.lease_nearly_out(view)):
-        return (RunCallback("on_role_change", DEMOTED),), memory._replace(told=Told(DEMOTED))
+        return (RunCallback("on_role_change", DEMOTED),), memory.put(Told(DEMOTED))
     return (), memory
 
 
 def at_exit(memory: Memory) -> Callbacks:
     """The callback to call when the agent has stopped the server to end."""
-    return (RunCallback("on_stop", memory.told.role),) if memory.told.server_run is not None else ()
+    return (RunCallback("on_stop", memory.of(Told).role),) if memory.of(Told).server_run is not None else ()
 
 
 def _role(view: View, *, gives_up: bool) -> str:

@@ -7,9 +7,11 @@ the primary knows when writes ended. Until it reports that, the event has the bo
 
 import hashlib
 from collections.abc import Container, Iterator, Mapping
+from typing import NamedTuple
 
 from pgctl.ha.derived import derived
 from pgctl.ha.reporting import own_events
+from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import WriteJournal
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
@@ -27,6 +29,12 @@ _UNHEARD = 60.0
 STOPS = frozenset({"demotion", "stop"})
 
 
+class JournaledConfig(NamedTuple):
+    """The settings that the event history knows, to say what changed."""
+
+    document: Mapping[str, object] | None = None
+
+
 def update(view: View, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
     """The write that brings the journal up to this view, if one is needed; and the memory of the settings in it."""
     cluster = view.stored
@@ -34,7 +42,7 @@ def update(view: View, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory
         return (), memory
     settings = digest(cluster.config)
     if cluster.journal.known and settings == cluster.journal.reported.config:
-        memory = memory._replace(journaled_config=cluster.config)
+        memory = memory.put(JournaledConfig(document=cluster.config))
     wanted = completed(view, cluster, settings)
     if wanted == cluster.journal:
         return (), memory
@@ -56,7 +64,7 @@ def completed(view: View, cluster: Cluster, settings: str) -> Journal:
 
 def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tuple[Event, ...]]]:
     """The events of every member that reports, and of this one, which may not have reported yet."""
-    yield view.me, view.memory.recent_events
+    yield view.me, view.recall(OwnEvents).recent_events
     for member in cluster.members:
         if member.name != view.me:
             yield member.name, member.recent_events
@@ -73,7 +81,7 @@ def _own_promotions(view: View, journaled: Container[tuple[str, str, str]]) -> l
 
     Events in the journal are left out: a standby cluster may return to a timeline on which this member led before.
     """
-    there = (event for event in reversed(view.memory.recent_events) if event.timeline == view.server.timeline)
+    there = (event for event in reversed(view.recall(OwnEvents).recent_events) if event.timeline == view.server.timeline)
     mine = [event for event in there if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in journaled]
     return sorted((event for event in mine if not event.failed), key=lambda event: event.what != "bootstrap")
 
@@ -139,7 +147,7 @@ def _config(view: View, cluster: Cluster, settings: str) -> list[Event]:
     """An event for changed settings; with their names, if this agent has seen the former ones."""
     if not cluster.journal.known or settings == cluster.journal.reported.config:
         return []
-    last = view.memory.journaled_config
+    last = view.recall(JournaledConfig).document
     names = events.changes(last, cluster.config or {}) if last is not None else ()
     return [Event(own_events.stamp(view), "settings", by=_ordered_by(view, cluster), why=", ".join(names)[:200])]
 

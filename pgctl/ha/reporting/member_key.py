@@ -2,9 +2,12 @@
 
 from pgctl.ha.replication import divergence, kept_settings, remote_primary
 from pgctl.ha.reporting import archive_state
+from pgctl.ha.reporting.own_events import OwnEvents
+from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import release as sync_release
+from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import (
     Job,
     Owns,
@@ -41,8 +44,8 @@ def problem(view: View) -> str:
 
 def problems(view: View) -> tuple[str, ...]:
     """What keeps the server here from its work, and which of its parameters it cannot use."""
-    idle = view.server.running and not view.memory.not_begun
-    failure = problem(view) if idle else view.memory.last_failure or problem(view)
+    idle = view.server.running and not view.recall(Retries).not_begun
+    failure = problem(view) if idle else view.recall(Retries).last_failure or problem(view)
     rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
     unfit = sync.name_fault(view.me) if view.settings.synchronous and not view.host.tags.nosync else ""
     name = f"its name {unfit}; to rename it, stop its agent, change `name`, and start it again" if unfit else ""
@@ -82,7 +85,7 @@ def state(view: View) -> State:
         return State.RESTORED
     if view.server.phase in _OF_PHASE:
         return _OF_PHASE[view.server.phase]
-    if view.memory.start_failures and view.server.phase is Phase.DOWN:
+    if view.recall(Retries).start_failures and view.server.phase is Phase.DOWN:
         return State.START_FAILED
     control = view.server.control
     killed = control is not None and control.state in ("in production", "in archive recovery")
@@ -128,14 +131,14 @@ def member(view: View) -> Member:
         receive_lsn=server.receive_lsn if standby else None,
         replay_lsn=server.replay_lsn if standby else None,
         replication_state=server.replication_state if standby and not server.restored_to else None,
-        tags=sync_release.release_tags(tags) if view.memory.sync_release_since is not None else tags,
+        tags=sync_release.release_tags(tags) if view.recall(ReleaseRequest).since is not None else tags,
         pending_restart=bool(server.pending_restart),
         pending_restart_reason=server.pending_restart,
         scheduled_restart=host.scheduled_restart,
         pause=view.settings.pause,
         checkpoint_pending=_checkpoint_pending(view),
         proxy_url=host.proxy_url,
-        recent_events=view.memory.recent_events,
+        recent_events=view.recall(OwnEvents).recent_events,
         overrides=server.overrides,
         problems=problems(view),
         warnings=host.warnings,

@@ -5,8 +5,10 @@ recorded once. A new agent continues with the events in its own key.
 """
 
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Request, StartJob
 from pgctl.ha.types.jobs import (
     Clone,
@@ -21,8 +23,8 @@ from pgctl.ha.types.jobs import (
     Stop,
     UpgradeData,
 )
-from pgctl.ha.types.memory import Memory, OpenEvent
 from pgctl.ha.types.view import JobState, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.events import MAX_RECENT_EVENTS, Event, Refused
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step
@@ -32,39 +34,63 @@ LONGEST = 300
 """Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
 
 
+class OpenEvent(NamedTuple):
+    """The event of the running job, its start, and the latest and earliest time at which writes can have ended."""
+
+    event: Event
+    begun_at: Instant
+    leaderless_since: Instant | None = None
+    streamed_at: Instant | None = None
+
+
+class OwnEvents(NamedTuple):
+    open_event: OpenEvent | None = None
+    recent_events: tuple[Event, ...] = ()
+    """What this member did last, for its member key, oldest first."""
+
+
+def observe(view: View) -> OwnEvents:
+    """A new agent continues with the events in its own key. A job that has ended adds its event."""
+    found, own = view.recall(OwnEvents), view.stored.member(view.me)
+    if own is not None and view.memory.published is None and not found.recent_events:
+        found = found._replace(recent_events=own.recent_events)
+    return found if view.ended is None else _finish(view, view.ended, found)
+
+
 def stamp(view: View, at: Instant | None = None) -> str:
     """UTC, ISO 8601, milliseconds: now, or `at` by the clock that the view was made with."""
     wall = view.wall - view.since(at)
     return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds")
 
 
-def begin(view: View, memory: Memory, rule: str, effects: tuple[Request[Answer], ...], why: str) -> Memory:
-    """The memory with the job that these effects begin, and with what they do at once."""
+def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str) -> OwnEvents:
+    """The events with the job that these effects begin, and with what they do at once."""
+    events, vacancy = view.recall(OwnEvents), view.recall(Vacancy)
     job = next((each.job for each in effects if isinstance(each, StartJob) and each.job.event), None)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest) and effect.reason), None)
     if closed is not None and not failover_requests.fulfilled(view):
         asked = closed.request
         unfulfilled = Event(stamp(view), "unfulfilled", view.me, target=asked.candidate or "", rule=rule, by=asked.by)
-        memory = _add(memory, unfulfilled._replace(why=closed.reason))
-    if isinstance(job, StartPrimary) and memory.open_event is not None and memory.open_event.event.what == "upgrade":
-        return memory  # which is over when the new version serves
+        events = _add(events, unfulfilled._replace(why=closed.reason))
+    if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == "upgrade":
+        return events  # which is over when the new version serves
     if job is not None:
         event = _event(view, job)._replace(rule=rule, why=why)
-        return memory._replace(open_event=OpenEvent(event, view.now, memory.leaderless_since, memory.streamed_at))
+        return events._replace(open_event=OpenEvent(event, view.now, vacancy.since, view.recall(Progress).streamed_at))
     if any(isinstance(effect, HoldLease) for effect in effects):
-        former = memory.former_leader or ""
+        former = vacancy.former_leader or ""
         taken = Event(stamp(view), "lead", view.me, former, view.me, view.server.timeline, rule, why=why)
-        return _add(memory, _of_upgrade(view, memory, taken))
-    return memory
+        return _add(events, _of_upgrade(view, taken))
+    return events
 
 
-def _of_upgrade(view: View, memory: Memory, taken: Event) -> Event:
+def _of_upgrade(view: View, taken: Event) -> Event:
     """The event of taking the lead, which after a live upgrade is that of the upgrade."""
     plan = view.stored.upgrade
     if (plan.way, plan.step, plan.first) != (LIVE, Step.UPGRADED, view.me):
         return taken
     why = f"{'back ' if plan.returns else ''}to PostgreSQL {plan.to}"
-    refused = Refused(round(view.since(memory.leaderless_since), 3), None)
+    refused = Refused(round(view.since(view.recall(Vacancy).since), 3), None)
     return taken._replace(what="upgrade", by=plan.by, why=why, refused=refused)
 
 
@@ -75,7 +101,7 @@ def _event(view: View, job: Job) -> Event:
     due = request is not None and failover_requests.due(view)
     match job:
         case Promote():
-            former = view.memory.former_leader or ""
+            former = view.recall(Vacancy).former_leader or ""
             moved = "failover" if former not in ("", view.me) else "promotion"
             if request is not None and due:
                 moved = "switchover" if request.switchover else "failover"
@@ -93,21 +119,21 @@ def _event(view: View, job: Job) -> Event:
     return event
 
 
-def finish(view: View, ended: JobState, memory: Memory) -> Memory:
-    """The memory with the event of the job that has just ended."""
-    open_event = memory.open_event
+def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
+    """The events with the event of the job that has just ended."""
+    open_event = events.open_event
     if open_event is None:
-        return memory
+        return events
     if isinstance(ended.job, UpgradeData) and ended.ok:
-        return memory._replace(open_event=open_event._replace(begun_at=ended.cut_off or open_event.begun_at))
+        return events._replace(open_event=open_event._replace(begun_at=ended.cut_off or open_event.begun_at))
     if isinstance(ended.job, HandOverUpgrade) and ended.cut_off is None:
-        return memory._replace(open_event=None)  # clients noticed nothing
+        return events._replace(open_event=None)  # clients noticed nothing
     event = open_event.event._replace(failed="" if ended.ok else ended.message[:LONGEST], timeline=view.server.timeline)
     stopped = isinstance(ended.job, Stop | HandOverUpgrade)
     at = ended.cut_off or open_event.begun_at if stopped else view.now
     event = event._replace(at=stamp(view, at), refused=_refused(view, ended, open_event), lost=ended.lost)
     event = event._replace(poolers=ended.poolers[:LONGEST])
-    return _add(memory._replace(open_event=None), event)
+    return _add(events._replace(open_event=None), event)
 
 
 def _refused(view: View, ended: JobState, open_event: OpenEvent) -> Refused | None:
@@ -124,18 +150,10 @@ def _refused(view: View, ended: JobState, open_event: OpenEvent) -> Refused | No
     return None
 
 
-def _add(memory: Memory, event: Event) -> Memory:
-    """The memory with `event` as the newest. A repeated failure changes nothing."""
-    last = memory.recent_events[-1] if memory.recent_events else None
+def _add(events: OwnEvents, event: Event) -> OwnEvents:
+    """The events with `event` as the newest. A repeated failure changes nothing."""
+    last = events.recent_events[-1] if events.recent_events else None
     again = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
     if again and (event.failed or event.what == "unfulfilled"):
-        return memory
-    return memory._replace(recent_events=(*memory.recent_events, event)[-MAX_RECENT_EVENTS:])
-
-
-def restore(view: View, memory: Memory) -> Memory:
-    """A fresh agent goes on from what its own key says."""
-    own = view.stored.member(view.me)
-    if own is None or memory.published is not None or memory.recent_events:
-        return memory
-    return memory._replace(recent_events=own.recent_events)
+        return events
+    return events._replace(recent_events=(*events.recent_events, event)[-MAX_RECENT_EVENTS:])

@@ -9,6 +9,7 @@ A guard reports under the id of the present situation, if it has one for it, and
 
 from pgctl.ha.actions import lead, upkeep
 from pgctl.ha.facts import backup, cluster, jobs, server
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, rule
@@ -47,7 +48,7 @@ def _why_useless(view: View) -> str | None:
     if cluster.paused(view):
         return None
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
-        return view.memory.last_failure or server.show_phase(view)
+        return view.recall(Retries).last_failure or server.show_phase(view)
     from_before = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
     return (
         "a backup was restored here, and others may have newer data" if from_before and backup.others_first(view) else None

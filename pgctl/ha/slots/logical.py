@@ -13,16 +13,19 @@ advances it until a synchronized one can take its place at once (`postgresql.slo
 When is a copied slot good? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
 leader's own slot, P that of the leader's physical slot through which this standby streams with feedback, S that of the
 copy. Rows from L on are there while the slot is; rows from P on while the standby is. Once L ≤ P ≤ S was seen, nothing
+from typing import NamedTuple
 from S on has been removed, and nothing will be. The copy also needs the snapshot at its restart_lsn: L is reported only
 once that is here, and a slot that advances saves its own.
 """
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.types.memory import Memory
+from pgctl.ha.types.jobs import CopySlots
 from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, State, slot_name
 from pgctl.model.server import Phase, Slot
@@ -36,9 +39,16 @@ from pgctl.model.server_config import (
     has_failover_slots,
     logical_slot_method,
 )
+from pgctl.units import Instant
 
 COPY_AGAIN_AFTER = 300.0
 """Seconds between two restarts to copy a slot, successful or not."""
+
+
+class CopiedSlots(NamedTuple):
+    ready_slots: tuple[str, ...] = ()
+    copy_slots_at: Instant = Instant(0)
+    """No restart for the sake of a logical slot before this."""
 
 
 def copy_method(view: View) -> LogicalSlotMethod:
@@ -97,7 +107,9 @@ def plan(view: View, leader: Upstream | None) -> LogicalPlan:
         (want[name], at) for name, slot in have.items() if name in want and (at := _goal(view, slot)) is not None
     )
     ask = tuple(
-        name for name in want if how is LogicalSlotMethod.COPIED and name in have and name not in view.memory.ready_slots
+        name
+        for name in want
+        if how is LogicalSlotMethod.COPIED and name in have and name not in view.recall(CopiedSlots).ready_slots
     )
     look, sort = _missing(view), _unsorted(view, want) if how is LogicalSlotMethod.SYNCHRONIZED else ()
     sync = tuple(name for name, slot in have.items() if name in want and _may_give_way(view, slot))
@@ -176,7 +188,7 @@ def ready(view: View, slot: Slot) -> bool:
     if slot.synced or slot.failover:  # the latter is from this server's time as the primary
         return True
     if logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED:
-        return slot.name in view.memory.ready_slots
+        return slot.name in view.recall(CopiedSlots).ready_slots
     position = view.stored.status.slots.get(slot.name)
     return position is not None and (slot.confirmed_flush_lsn or 0) <= position
 
@@ -209,20 +221,23 @@ def invalidated(view: View) -> tuple[str, ...]:
     )
 
 
-def update_ready(view: View, memory: Memory) -> Memory:
-    """The memory with the copied slots that are ready by the law above, and without those that are gone.
+def observe(view: View) -> CopiedSlots:
+    """The copied slots that are ready by the invariant above, without those that are gone.
 
     A new leader's catalogs are protected by other slots, so all are compared again.
     """
+    found = view.recall(CopiedSlots)
+    if view.ended is not None and isinstance(view.ended.job, CopySlots):
+        found = found._replace(copy_slots_at=Instant(view.now + COPY_AGAIN_AFTER))
     if view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
-        return memory
+        return found
     have = {slot.name: slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL}
     leader = view.stored.leader_name
-    kept = memory.ready_slots if leader in (None, view.memory.former_leader) else ()
+    kept = found.ready_slots if leader in (None, view.recall(Vacancy).former_leader) else ()
     xmins = dict(view.logical.xmins) if view.logical is not None else {}
     physical = xmins.get(feedback_slot(view))
     good = [name for name, slot in have.items() if name in kept or _protected(xmins.get(name), physical, slot.catalog_xmin)]
-    return memory._replace(ready_slots=tuple(sorted(good)))
+    return found._replace(ready_slots=tuple(sorted(good)))
 
 
 def _protected(leaders: int | None, feeding: int | None, own: int | None) -> bool:
@@ -246,7 +261,7 @@ def to_copy(view: View) -> tuple[str, ...]:
 def _missing(view: View) -> tuple[str, ...]:
     if view.server.phase is not Phase.STANDBY or copy_method(view) is not LogicalSlotMethod.COPIED:
         return ()
-    if view.now < view.memory.copy_slots_at or view.server.replication_state != "streaming":
+    if view.now < view.recall(CopiedSlots).copy_slots_at or view.server.replication_state != "streaming":
         return ()
     have = {slot.name for slot in view.server.slots}
     return tuple(name for name in wanted(view) if name not in have and name in view.stored.status.slots)

@@ -7,7 +7,7 @@ successors; what `ignore_slots` matches is never touched. `changes` has the step
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from pgctl.ha.derived import derived
 from pgctl.ha.types.view import View
@@ -22,15 +22,19 @@ from pgctl.units import Instant
 PHYSICAL, LOGICAL = "physical", "logical"
 
 
-@dataclass(frozen=True, slots=True)
-class Retained:
+class Retained(NamedTuple):
     """Member slots with the time when their member was last registered, oldest name first. `names` are those to keep."""
 
-    seen: tuple[tuple[str, Instant], ...]
+    seen: tuple[tuple[str, Instant], ...] = ()
 
     @property
     def names(self) -> tuple[str, ...]:
         return tuple(name for name, _ in self.seen)
+
+
+def observe(view: View) -> Retained:
+    """Only the leader keeps these times. For the others its word counts, in `/status`."""
+    return Retained() if view.another_leads else view.recall(Retained)
 
 
 def retained(view: View) -> Retained:
@@ -39,7 +43,7 @@ def retained(view: View) -> Retained:
     Without slots of a member that is to be forgotten, and without permanent ones, which are kept anyway.
     """
     present = {slot_name(member.name): view.now for member in streaming(view)}
-    before = dict(view.memory.slots_seen)
+    before = dict(view.recall(Retained).seen)
     inherited = {name: view.now for name in view.stored.status.retain_slots if name not in before}
     merged = {**inherited, **before, **present}
     keep = view.settings.member_slots_ttl

@@ -3,14 +3,15 @@
 Names compare without case here, and are spelt as their members spell them.
 """
 
-from pgctl.ha.sync import planner
+from pgctl.ha.sync import evidence, planner
+from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member, State
 from pgctl.model.server import WalSender
 from pgctl.model.settings import SyncMode
-from pgctl.model.sync import PLACEHOLDER, cut
+from pgctl.model.sync import PLACEHOLDER
 
 RETURN = 3.0
 """Seconds that synchronous standbys have to connect again after a start of the primary, before commits go on without them.
@@ -46,11 +47,11 @@ def goal(view: View, published: PublishedVoters) -> Goal:
 
 def returning(view: View, published: PublishedVoters) -> Names:
     """Published standbys that run, and still have time to connect to a primary that has just started."""
-    since = view.memory.sync_evidence.run_since
+    since = view.recall(SyncEvidence).run_since
     if since is None or view.now - since >= RETURN:
         return planner.NONE
     run = {member.name for member in view.stored.members if member.state == State.RUNNING and not member.tags.nosync}
-    return (published.voters & run) - streaming(view).keys()
+    return (published.voters & run) - evidence.streaming(view).keys()
 
 
 def never_empty(names: RequiredStandbys) -> RequiredStandbys:
@@ -77,7 +78,7 @@ def eligible(view: View) -> list[tuple[Member, WalSender]]:
     found = [
         (member, sender)
         for member in view.stored.members
-        if (sender := streaming(view).get(member.name)) is not None
+        if (sender := evidence.streaming(view).get(member.name)) is not None
         and member.name != view.me
         and member.state == State.RUNNING
         and not member.tags.nosync
@@ -97,32 +98,6 @@ def eligible(view: View) -> list[tuple[Member, WalSender]]:
         )
     )
     return found
-
-
-def streaming(view: View) -> dict[str, WalSender]:
-    """Member name → its most advanced walsender. A name under which several hosts stream is left out, as no single one of
-    them has what it confirms.
-    """
-    found: dict[str, list[WalSender]] = {}
-    for sender in view.server.senders:
-        if sender.state == "streaming":
-            found.setdefault(member_spelling(view, sender.application_name), []).append(sender)
-    return {
-        name: max(senders, key=lambda sender: sender.flush_lsn or 0)
-        for name, senders in found.items()
-        if len({sender.client_addr for sender in senders}) == 1
-    }
-
-
-def member_spelling(view: View, name: str) -> str:
-    """`name` as its member spells it, also if PostgreSQL has cut it; an unknown name stays as it is."""
-    members = [member.name for member in view.stored.members]
-    whole = (member for member in members if member.lower() == name.lower())
-    return next(whole, next((member for member in members if cut(member).lower() == name.lower()), name))
-
-
-def member_spellings(view: View, names: frozenset[str] | tuple[str, ...]) -> Names:
-    return frozenset(member_spelling(view, name) for name in names)
 
 
 def _position(view: View, sender: WalSender) -> Lsn | None:
@@ -160,7 +135,7 @@ def _cascades(view: View, member: Member) -> bool:
     seen: set[str] = set()
     source = member.tags.replicatefrom
     while source and source != view.me and source not in seen:
-        if source in streaming(view):
+        if source in evidence.streaming(view):
             return True
         seen.add(source)
         upstream = view.stored.member(source)

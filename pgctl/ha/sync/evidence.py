@@ -10,17 +10,37 @@ where nothing waited before, it must have been seen idle after the names were in
 Source: PostgreSQL 15, src/backend/replication/syncrep.c (SyncRepUpdateSyncStandbysDefined), postmaster/checkpointer.c.
 """
 
-from pgctl.ha.sync import candidates as sync_candidates
-from pgctl.ha.types.memory import SyncEvidence
+from typing import NamedTuple
+
+from pgctl.ha.sync.planner import Names
 from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn
-from pgctl.model.server import Phase
-from pgctl.model.sync import parse_sync_names
+from pgctl.model.server import Phase, WalSender
+from pgctl.model.sync import cut, parse_sync_names
+from pgctl.units import Instant
 
 
-def update(view: View) -> SyncEvidence:
+class SyncEvidence(NamedTuple):
+    """What is known of the `names` that a server runs with. `server_run` identifies one run of it.
+
+    `wal_mark` is the WAL position when all processes used the names. `proven` standbys have flushed past it since.
+    """
+
+    server_run: tuple[int, float, str] | None = None
+    names: str = ""
+    switched_on: bool = False
+    """Whether commits waited for names before these, so that PostgreSQL has switched the waiting on."""
+    wal_mark: Lsn | None = None
+    proven: frozenset[str] = frozenset()
+    nudges: int = 0
+    """How often standbys were made to answer under these names."""
+    run_since: Instant | None = None
+    """When this run of the server was first seen."""
+
+
+def observe(view: View) -> SyncEvidence:
     """The evidence with the news of this look."""
-    server, last = view.server, view.memory.sync_evidence
+    server, last = view.server, view.recall(SyncEvidence)
     if not view.settings.synchronous or server.phase not in (Phase.PRIMARY, Phase.STANDBY):
         return SyncEvidence()
     life = (server.postmaster.pid, server.postmaster.started, server.phase.value) if server.postmaster else None
@@ -39,12 +59,38 @@ def update(view: View) -> SyncEvidence:
 
 def _caught_up(view: View, mark: Lsn) -> frozenset[str]:
     """The listed members that stream past the mark; none while a walsender still uses other names."""
-    listed = sync_candidates.member_spellings(view, parse_sync_names(view.server.sync_names).names)
-    streaming = sync_candidates.streaming(view)
-    if any(sender.sync_priority > 0 and name not in listed for name, sender in streaming.items()):
+    listed = member_spellings(view, parse_sync_names(view.server.sync_names).names)
+    senders = streaming(view)
+    if any(sender.sync_priority > 0 and name not in listed for name, sender in senders.items()):
         return frozenset()
     return frozenset(
         name
-        for name, sender in streaming.items()
+        for name, sender in senders.items()
         if name in listed and sender.sync_priority > 0 and (sender.flush_lsn or 0) >= mark
     )
+
+
+def streaming(view: View) -> dict[str, WalSender]:
+    """Member name → its most advanced walsender. A name under which several hosts stream is left out, as no single one of
+    them has what it confirms.
+    """
+    found: dict[str, list[WalSender]] = {}
+    for sender in view.server.senders:
+        if sender.state == "streaming":
+            found.setdefault(member_spelling(view, sender.application_name), []).append(sender)
+    return {
+        name: max(senders, key=lambda sender: sender.flush_lsn or 0)
+        for name, senders in found.items()
+        if len({sender.client_addr for sender in senders}) == 1
+    }
+
+
+def member_spelling(view: View, name: str) -> str:
+    """`name` as its member spells it, also if PostgreSQL has cut it; an unknown name stays as it is."""
+    members = [member.name for member in view.stored.members]
+    whole = (member for member in members if member.lower() == name.lower())
+    return next(whole, next((member for member in members if cut(member).lower() == name.lower()), name))
+
+
+def member_spellings(view: View, names: frozenset[str] | tuple[str, ...]) -> Names:
+    return frozenset(member_spelling(view, name) for name in names)

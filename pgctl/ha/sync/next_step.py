@@ -15,7 +15,9 @@ it is old.
 from typing import NamedTuple
 
 from pgctl.ha.sync import candidates as sync_candidates
+from pgctl.ha.sync import evidence as sync_evidence
 from pgctl.ha.sync import planner
+from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import CurrentSync, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.effects import Answer, EffectOutcome, NudgeStandbys, WriteSync
 from pgctl.ha.types.memory import Memory
@@ -62,7 +64,7 @@ def choose(view: View) -> SyncStep:
     if parse_sync_names(written.sync_names) != parse_sync_names(running):
         reason = f"PostgreSQL has not taken up {written.sync_names or 'no names'!r} yet"
         return SyncStep(written.sync_names, None, True, reason, rewrite=True)
-    if revision in view.memory.sync_written_upon:
+    if revision in view.recall(OwnSyncWrites).upon:
         return SyncStep(
             written.sync_names, WriteSync(cluster.sync, revision), True, "the store may not show the last write yet"
         )
@@ -85,6 +87,12 @@ def _step(view: View, running: str, revision: Revision) -> SyncStep:
     return SyncStep(names, None, proof_due or names != running, reason, alarm, awaits=awaits)
 
 
+class OwnSyncWrites(NamedTuple):
+    """Revisions that the last own writes of `/sync` were made upon: a reading that still has one of them may be old."""
+
+    upon: tuple[Revision, ...] = ()
+
+
 def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
     """The memory with the revision that `/sync` was written upon, whatever the answer. The revision that a write made is
     valid.
@@ -92,9 +100,8 @@ def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
     Kubernetes keeps the revision when the same text is written again, so that revision would never be trusted.
     """
     made = answer.revision if answer.outcome is EffectOutcome.APPLIED else None
-    return memory._replace(
-        sync_written_upon=tuple(each for each in (*memory.sync_written_upon, upon)[-REMEMBERED_WRITES:] if each != made)
-    )
+    last = (*memory.of(OwnSyncWrites).upon, upon)[-REMEMBERED_WRITES:]
+    return memory.put(OwnSyncWrites(tuple(each for each in last if each != made)))
 
 
 def rewrite_sync(view: View) -> tuple[WriteSync, ...]:
@@ -110,7 +117,7 @@ def rewrite_sync(view: View) -> tuple[WriteSync, ...]:
 
 def nudge_standbys(view: View) -> tuple[NudgeStandbys, ...]:
     """After a change of names, lets PostgreSQL check the commits that wait by the old ones."""
-    evidence = view.memory.sync_evidence
+    evidence = view.recall(SyncEvidence)
     return (NudgeStandbys(),) if view.settings.synchronous and evidence.names and evidence.nudges < NUDGES else ()
 
 
@@ -127,10 +134,10 @@ def current_sync(view: View) -> CurrentSync:
     found = view.stored.sync
     running = parse_sync_names(running_names(view))
     return CurrentSync(
-        PublishedVoters(sync_candidates.member_spellings(view, found.standbys), found.quorum),
-        RequiredStandbys(sync_candidates.member_spellings(view, running.names), running.needed),
-        view.memory.sync_evidence.proven,
-        frozenset(sync_candidates.streaming(view)),
+        PublishedVoters(sync_evidence.member_spellings(view, found.standbys), found.quorum),
+        RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
+        view.recall(SyncEvidence).proven,
+        frozenset(sync_evidence.streaming(view)),
     )
 
 
@@ -141,7 +148,7 @@ def sync_names_text(view: View, wanted: RequiredStandbys) -> str:
 
 def names_for(view: View, state: SyncState) -> str:
     """The names that enforce `state`."""
-    voters = sync_candidates.member_spellings(view, state.standbys)
+    voters = sync_evidence.member_spellings(view, state.standbys)
     names = planner.required_for(PublishedVoters(voters, state.quorum))
     return sync_names_text(view, sync_candidates.never_empty(names) if view.settings.synchronous_mode_strict else names)
 

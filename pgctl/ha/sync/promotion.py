@@ -12,6 +12,7 @@ everything. A member that was not listed publishes none either: an operator chos
 
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import next_step, planner
+from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncState, parse_sync_names
@@ -48,14 +49,14 @@ def sync_state_enforced(view: View) -> bool:
         return False
     if parse_sync_names(written.sync_names) != parse_sync_names(view.server.sync_names):
         return False
-    waits = now.required.needed > 0 and view.memory.sync_evidence.wal_mark is not None
+    waits = now.required.needed > 0 and view.recall(SyncEvidence).wal_mark is not None
     return waits and planner.overlap(now.published, now.required)
 
 
-def enforcement_obstacle(view: View) -> str:
-    """Why PostgreSQL cannot be seen to wait for standbys soon; empty if it can."""
-    evidence = view.memory.sync_evidence
+def enforcement_obstacle(view: View) -> str | None:
+    """Why PostgreSQL cannot be seen to wait for standbys soon; None if it can."""
+    evidence = view.recall(SyncEvidence)
     if view.server.problem:
         return "PostgreSQL cannot be asked whether it waits for standbys"
     seen = view.server.phase is Phase.STANDBY and evidence.names != "" and evidence.wal_mark is None
-    return "a checkpoint keeps PostgreSQL from waiting for standbys" if seen and not view.server.checkpointer_idle else ""
+    return "a checkpoint keeps PostgreSQL from waiting for standbys" if seen and not view.server.checkpointer_idle else None

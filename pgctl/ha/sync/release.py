@@ -7,10 +7,24 @@ A standby whose data was replaced by a backup does the same before it starts, as
 waits for two ttl: by then the key of a leader that is gone has ended.
 """
 
+from typing import NamedTuple
+
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import State, Tags
 from pgctl.model.settings import Settings
+from pgctl.units import Instant
+
+
+class ReleaseRequest(NamedTuple):
+    """Since when this standby has asked that commits no longer wait for it, so that it can stop."""
+
+    since: Instant | None = None
+
+
+def observe(view: View) -> ReleaseRequest:
+    """The request ends with the job that it was made for."""
+    return ReleaseRequest() if view.ended is not None else view.recall(ReleaseRequest)
 
 
 def may_hold_up_commits(cluster: Cluster | None, settings: Settings, me: str) -> bool:
@@ -37,7 +51,7 @@ def release_timeout(settings: Settings, *, backup: bool = False) -> float:
 def release_needed(view: View) -> bool:
     """Whether commits may wait for this standby, and the leader still has time to release it."""
     timeout = release_timeout(view.settings, backup=bool(view.server.to_recover))
-    waited = view.since(view.memory.sync_release_since) > timeout
+    waited = view.since(view.recall(ReleaseRequest).since) > timeout
     return not waited and may_hold_up_commits(view.cluster, view.settings, view.me)
 
 

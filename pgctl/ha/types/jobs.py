@@ -38,9 +38,13 @@ class Job:
     owns: ClassVar[Owns]
     event: ClassVar[str]
     state: ClassVar[State | None]
+    backs_off: ClassVar[bool]
+    """Whether a failure counts against the server, and delays the next job."""
 
-    def __init_subclass__(cls, name: str, owns: Owns, event: str = "", state: State | None = None) -> None:
-        cls.name, cls.owns, cls.event, cls.state = name, owns, event, state
+    def __init_subclass__(
+        cls, name: str, owns: Owns, event: str = "", state: State | None = None, backs_off: bool = True
+    ) -> None:
+        cls.name, cls.owns, cls.event, cls.state, cls.backs_off = name, owns, event, state, backs_off
         dataclass(frozen=True, kw_only=True)(cls)
 
     @property
@@ -100,7 +104,7 @@ class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
     conf: ServerConfig = ServerConfig()
 
 
-class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event="recover"):
+class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event="recover", backs_off=False):
     """For the leader of a cluster of one: the server runs until the data is complete, and then starts on it as a primary."""
 
 
@@ -163,13 +167,13 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
     timeout: float = 0
 
 
-class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING):
+class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING, backs_off=False):
     """Makes an empty data directory of the major version `to` beside the present one. The server goes on meanwhile."""
 
     to: int = 0
 
 
-class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=State.RESTARTING):
+class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=State.RESTARTING, backs_off=False):
     """Checkpoint, stop, pg_upgrade to what was prepared. Starts nothing: the new data get no writes before they count.
 
     `timeline`: the number of the one on which the new version begins.
@@ -180,15 +184,15 @@ class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=St
     """Time for the stop, as in `Stop`."""
 
 
-class PublishUpgrade(Job, name="publish for upgrade", owns=Owns.NOTHING):
+class PublishUpgrade(Job, name="publish for upgrade", owns=Owns.NOTHING, backs_off=False):
     """Keeps all changes from now on for a server of the new major version. The server goes on meanwhile."""
 
 
-class UnpublishUpgrade(Job, name="clear up after upgrade", owns=Owns.NOTHING):
+class UnpublishUpgrade(Job, name="clear up after upgrade", owns=Owns.NOTHING, backs_off=False):
     """Removes what `PublishUpgrade` has set up."""
 
 
-class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA):
+class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
     """Stops the standby, which follows `source` with `conf`, and makes its data those of the major version `to`."""
 
     to: int = 0
@@ -196,7 +200,7 @@ class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA):
     conf: ServerConfig = ServerConfig()
 
 
-class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER):
+class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=False):
     """Starts the server of the new version with `conf`, closed to clients, and has it follow `source`."""
 
     source: Upstream = Upstream("", "", 0)
@@ -207,7 +211,7 @@ class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER):
     """The number of the timeline that the former version begins first; 0: it stays on its own."""
 
 
-class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event="demotion"):
+class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event="demotion", backs_off=False):
     """Compares with the server of the new version, `first`; then closes the server here, whose configuration is `conf`, lets
     the other get all, and stops.
     """
@@ -221,14 +225,14 @@ class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, even
     timeout: float = 30
 
 
-class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING):
+class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING, backs_off=False):
     """Copies the server of the major version `to` that follows, `source`, beside the data here. The server goes on."""
 
     to: int = 0
     source: Upstream = Upstream("", "", 0)
 
 
-class DropUpgradeCopy(Job, name="remove copy of upgrade", owns=Owns.NOTHING):
+class DropUpgradeCopy(Job, name="remove copy of upgrade", owns=Owns.NOTHING, backs_off=False):
     """Removes such a copy, of an upgrade that was given up."""
 
 
@@ -241,7 +245,6 @@ class ChangeOver(Job, name="change over", owns=Owns.DATA):
 LIVE_UPGRADE = (
     PublishUpgrade, UnpublishUpgrade, BuildUpgrade, FollowUpgrade, HandOverUpgrade, CopyUpgrade, DropUpgradeCopy,
 )  # fmt: skip
-"""Jobs whose failure does not harm the data here."""
 
 
 class Promote(Job, name="promote", owns=Owns.SERVER, event="promotion"):

@@ -11,8 +11,8 @@ from pgctl.ha.types.effects import Answer, Request
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 
-Details = Callable[[View], str]
-"""The values behind a fact, as the end of a sentence; empty if there is nothing to add."""
+Details = Callable[[View], str | None]
+"""The values behind a fact, as the end of a sentence; None if there is nothing to add."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from typing import ClassVar, NamedTuple
 
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
 from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Recover, Restart, Rewind
-from pgctl.ha.types.memory import Memory
+from pgctl.ha.types.memory import Memory, Part
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LostWal
 from pgctl.model.failsafe import Promise
@@ -194,9 +194,18 @@ class View:
         return self.stored.leader_name == self.me
 
     @property
+    def another_leads(self) -> bool:
+        return self.stored.leader_name not in (None, self.me)
+
+    @property
     def running(self) -> JobState | None:
         """The job that is under way."""
         return self.job if self.job is not None and not self.job.ended else None
+
+    @property
+    def ended(self) -> JobState | None:
+        """The job that has ended since the last cycle. Only this cycle sees it."""
+        return self.job if self.job is not None and self.job.ended else None
 
     @property
     def busy(self) -> bool:
@@ -212,6 +221,14 @@ class View:
     def margin(self) -> float:
         """The present lease's, or what the settings give."""
         return self.settings.margin if self.lease.margin is None else self.lease.margin
+
+    def recall(self, kind: type[Part]) -> Part:
+        """What is remembered of that subject."""
+        return self.memory.of(kind)
+
+    def began(self, at: Instant | None) -> Instant:
+        """When a condition began that holds now: `at` if it held before, else now."""
+        return self.now if at is None else at
 
     def since(self, at: Instant | None) -> float:
         """Seconds that have passed since then; 0 if there was no such moment."""

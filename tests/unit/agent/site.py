@@ -9,6 +9,7 @@ from pgctl.clock import SystemClock
 from pgctl.config.sections import RestSection
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.events import Event, Journal, Refused
 from pgctl.model.lsn import Lsn
@@ -46,13 +47,13 @@ class Agent:
         answers: Mapping[str, object] | None = None,
         ago: float = 0.0,
         problem: str = "",
-        **memory: object,
+        **vacancy: object,
     ) -> None:
         """A cycle, `ago` seconds ago. Without `answers` all other members answer, as the cluster has them."""
         if answers is None and cluster is not None:
             answers = {each.name: answer(each, cluster) for each in cluster.members if each.name != self.host.name}
         self.members.answers = dict(answers or {})
-        kept, now = Memory(**{"former_leader": "b", **memory}), CLOCK.now() - ago
+        kept, now = Memory().put(Vacancy(former_leader="b")._replace(**vacancy)), CLOCK.now() - ago
         view = View(
             Instant(now), Wall(CLOCK.wall() - ago), self.host, server or snapshots.standby(), cluster, problem, memory=kept
         )
@@ -173,7 +174,7 @@ def leaderless(agent: Agent) -> None:
     found = changed(found, "c", receive_lsn=Lsn(END - 3 * GB), replay_lsn=Lsn(END - 3 * GB))
     agent.sees(cluster("a", "b", "c", leader="b"), server=own_standby(), ago=95)
     server = own_standby(lsn=Lsn(END - 2 * GB), receive_lsn=Lsn(END - 2 * GB), replay_lsn=Lsn(END - 2 * GB))
-    agent.sees(found, "2 GB behind the last leader", server=server, leaderless_since=Instant(CLOCK.now() - 65))
+    agent.sees(found, "2 GB behind the last leader", server=server, since=Instant(CLOCK.now() - 65))
 
 
 def paused(agent: Agent) -> None:

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from pgctl.ha.reporting import callbacks
+from pgctl.ha.reporting.callbacks import Told
 from pgctl.ha.types.effects import RunCallback
-from pgctl.ha.types.memory import Told
 from tests.scenarios import reader
 
 STANDBY_LEADER = """
@@ -19,7 +19,7 @@ lease 27
 
 def test_a_standby_leader_is_told_as_a_change_of_role_after_its_start():
     view = reader.read(STANDBY_LEADER.strip().split("\n"))
-    view = replace(view, memory=view.memory._replace(told=Told()))
+    view = replace(view, memory=view.memory.put(Told()))
     told = []
     for _ in range(3):
         first = callbacks.first(view, "standby_leader")

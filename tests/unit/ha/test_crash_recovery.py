@@ -7,6 +7,7 @@ import pytest
 from pgctl.ha import update_memory
 from pgctl.ha.actions import switchover as switchover_actions
 from pgctl.ha.failover import crash_recovery
+from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Job, StartPrimary, Stop
 from pgctl.ha.types.memory import Memory
@@ -53,7 +54,7 @@ def test_a_third_crash_within_minutes_is_one_too_many() -> None:
         life.look(Phase.PRIMARY, 30)
         life.look(Phase.DOWN)
         view = life.look(Phase.DOWN)
-        assert len(view.memory.crashes) == count
+        assert len(view.recall(Downtime).crashes) == count
         assert str(crash_recovery.why_give_way(view)).startswith("it crashed 3 times") is (count == 3)
         life.look(Phase.STARTING, job=StartPrimary())
 
@@ -63,21 +64,21 @@ def test_old_crashes_do_not_count_and_a_stop_is_none() -> None:
     for _ in range(3):
         life.look(Phase.PRIMARY, 200)
         life.look(Phase.DOWN)
-    assert len(life.memory.crashes) == 2
+    assert len(life.memory.of(Downtime).crashes) == 2
     life.look(Phase.PRIMARY)
     life.look(Phase.STOPPING, job=Stop())
     life.look(Phase.DOWN, job=Stop(), ended=True)
-    assert len(life.memory.crashes) == 2
+    assert len(life.memory.of(Downtime).crashes) == 2
     life.look(Phase.PRIMARY)
     life.look(Phase.HUNG)
-    assert len(life.look(Phase.DOWN).memory.crashes) == 3
+    assert len(life.look(Phase.DOWN).memory.of(Downtime).crashes) == 3
 
 
 def test_who_does_not_lead_counts_nothing() -> None:
     life = Life(leader="b")
     life.look(Phase.PRIMARY)
     memory = life.look(Phase.DOWN).memory
-    assert (memory.crashes, memory.server_down_since, memory.primary_up) == ((), None, False)
+    assert (memory.of(Downtime).crashes, memory.of(Downtime).since, memory.of(Downtime).primary_up) == ((), None, False)
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import decide, update_memory
-from pgctl.ha.failover import former_leader
+from pgctl.ha import decide, update_memory, vacancy
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import event_journal, own_events
+from pgctl.ha.reporting.event_journal import JournaledConfig
+from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteJournal
 from pgctl.ha.types.jobs import (
     Bootstrap,
@@ -22,6 +24,7 @@ from pgctl.ha.types.jobs import (
 )
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ConfigOrder, Host, JobState, RestartOrder, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.events import Event, Journal, LostWal, Refused, Reported
@@ -88,11 +91,15 @@ def after(seen: View, known: Journal) -> View:
     return replace(seen, cluster=seen.cluster._replace(journal=known))
 
 
+def begun(seen: View, rule: str, effects: tuple, why: str) -> Memory:
+    return seen.memory.put(own_events.begin(seen, rule, effects, why))
+
+
 def did(
     before: View, job: Job, took: float, *, ok: bool = True, rule: str = "race.85", cut_off: float | None = None
 ) -> Memory:
     """The memory after a job that began in `before` and took so long."""
-    memory = own_events.begin(before, before.memory, rule, (StartJob(job),), "because")
+    memory = begun(before, rule, (StartJob(job),), "because")
     state = JobState(
         job, before.now, True, ok, "" if ok else "it broke", cut_off=None if cut_off is None else Instant(cut_off)
     )
@@ -101,7 +108,7 @@ def did(
 
 
 def test_a_failover_says_from_whom_by_which_rule_and_how_long_writes_were_refused_at_least_and_at_most() -> None:
-    waiting = view(memory=Memory(former_leader="a", leaderless_since=Instant(95.0), streamed_at=Instant(88.0)))
+    waiting = view(memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0)), Progress(streamed_at=Instant(88.0))))
     leading = view(memory=did(waiting, Promote(), 1.5))
     assert news(leading) == [
         Event(
@@ -119,7 +126,7 @@ def test_a_failover_says_from_whom_by_which_rule_and_how_long_writes_were_refuse
 
 
 def test_what_was_told_is_not_told_again_whoever_asks() -> None:
-    waiting = view(memory=Memory(former_leader="a", leaderless_since=Instant(95.0)))
+    waiting = view(memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0))))
     leading = view(memory=did(waiting, Promote(), 1.5))
     known = written(leading)
     assert event_journal.update(after(leading, known), leading.memory)[0] == ()
@@ -131,7 +138,7 @@ def test_a_fresh_agent_goes_on_from_its_own_key() -> None:
     own = Member(MemberName("b"), recent_events=(event,))
     started = view(members=(Member(MemberName("a")), own))
     memory = update_memory.update(started)
-    assert memory.recent_events == (event,)
+    assert memory.of(OwnEvents).recent_events == (event,)
     assert news(replace(started, memory=memory)) == [event]
 
 
@@ -145,7 +152,8 @@ def test_nobody_knows_how_it_came_so_no_more_is_said() -> None:
 def test_a_switchover_carries_who_ordered_it_and_becomes_exact_when_the_former_leader_has_spoken() -> None:
     wanted = FailoverRequest("a", "b", by="alice")
     waiting = view(
-        memory=Memory(former_leader="a", leaderless_since=Instant(95.0), streamed_at=Instant(90.0)), request=wanted
+        memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0)), Progress(streamed_at=Instant(90.0))),
+        request=wanted,
     )
     leading = view(memory=did(waiting, Promote(), 1.0, rule="race.40"))
     first = written(leading)
@@ -155,7 +163,7 @@ def test_a_switchover_carries_who_ordered_it_and_becomes_exact_when_the_former_l
         Refused(6.0, 11.0),
     )
     stopped = view(me="a", now=93.0, request=replace_leader(wanted))
-    fell = did(stopped, Stop(handover=True), 1.0, rule="lead.70", cut_off=93.5).recent_events
+    fell = did(stopped, Stop(handover=True), 1.0, rule="lead.70", cut_off=93.5).of(OwnEvents).recent_events
     spoken = view(
         memory=leading.memory, known=first, members=(Member(MemberName("a"), recent_events=fell), Member(MemberName("b")))
     )
@@ -167,23 +175,23 @@ def test_a_switchover_carries_who_ordered_it_and_becomes_exact_when_the_former_l
 
 def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:
     plan = UpgradePlan(17, LIVE, Step.UPGRADED, "a", by="alice", first="b")
-    waiting = view(memory=Memory(former_leader="a", leaderless_since=Instant(99.5)))
+    waiting = view(memory=Memory().put(Vacancy(former_leader="a", since=Instant(99.5))))
     waiting = replace(waiting, cluster=waiting.cluster._replace(upgrade=plan))
-    memory = own_events.begin(waiting, waiting.memory, "race.20", (HoldLease(),), "because")
+    memory = begun(waiting, "race.20", (HoldLease(),), "because")
     first = written(view(memory=memory, now=101.0))  # in this cycle the server is opened to clients
     told = first.events[-1]
     assert (told.what, told.source, told.target, told.by, told.why) == ("upgrade", "a", "b", "alice", "to PostgreSQL 17")
     assert told.refused == Refused(1.5, None)
     assert event_journal.update(after(view(memory=memory, now=102.0), first), memory)[0] == ()
-    fell = did(view(me="a", now=98.0), HandOverUpgrade(), 1.0, cut_off=99.25).recent_events
+    fell = did(view(me="a", now=98.0), HandOverUpgrade(), 1.0, cut_off=99.25).of(OwnEvents).recent_events
     spoken = view(memory=memory, known=first, members=(Member(MemberName("a"), recent_events=fell), Member(MemberName("b"))))
     assert [(event.what, event.refused) for event in written(spoken).events[1:]] == [
         ("demotion", None),
         ("upgrade", Refused(1.75, 1.75)),
     ]
-    assert did(view(me="a"), HandOverUpgrade(), 1.0).recent_events == (), "it ended before clients had to wait"
+    assert did(view(me="a"), HandOverUpgrade(), 1.0).of(OwnEvents).recent_events == (), "it ended before clients had to wait"
     back = replace(waiting, cluster=waiting.cluster._replace(upgrade=plan._replace(to=15, back="b")))
-    (event,) = own_events.begin(back, back.memory, "race.20", (HoldLease(),), "because").recent_events
+    (event,) = begun(back, "race.20", (HoldLease(),), "because").of(OwnEvents).recent_events
     assert event.why == "back to PostgreSQL 15"
 
 
@@ -191,7 +199,7 @@ def test_an_upgrade_in_place_lasts_until_the_new_version_serves() -> None:
     ordered = view(me="a")
     ordered = replace(ordered, cluster=ordered.cluster._replace(upgrade=UpgradePlan(17, by="alice")))
     memory = did(ordered, UpgradeData(), 8.0, rule="lead.55", cut_off=101.0)
-    assert memory.recent_events == ()
+    assert memory.of(OwnEvents).recent_events == ()
     serving = did(view(me="a", now=109.0, memory=memory), StartPrimary(), 1.0, rule="lead.20")
     told = news(view(me="a", now=110.0, memory=serving))
     assert [(event.what, event.by, event.refused) for event in told] == [("upgrade", "alice", Refused(9.0, 9.0))]
@@ -212,11 +220,11 @@ def test_what_a_failover_lost_is_counted_by_the_former_leader():
 def test_a_promotion_knows_how_far_the_former_leader_had_written():
     """Unless nothing acknowledged can be missing, as `/sync` says."""
     seen = view(members=(Member(MemberName("a"), xlog_location=Lsn(700), timeline=2), Member(MemberName("b"))))
-    seen = replace(seen, memory=Memory(former_leader="a"))
-    assert former_leader.written_lsn(seen) == 700
+    seen = replace(seen, memory=Memory().put(Vacancy(former_leader="a")))
+    assert vacancy.written_lsn(seen) == 700
     status = seen.cluster._replace(status=Status(optime=Lsn(900)))
-    assert former_leader.written_lsn(replace(seen, cluster=status)) == 900
-    assert former_leader.written_lsn(replace(seen, cluster=status._replace(sync=SyncState("a", ("b",))))) is None
+    assert vacancy.written_lsn(replace(seen, cluster=status)) == 900
+    assert vacancy.written_lsn(replace(seen, cluster=status._replace(sync=SyncState("a", ("b",))))) is None
 
 
 def replace_leader(wanted: FailoverRequest) -> FailoverRequest:
@@ -227,14 +235,14 @@ def test_a_bootstrap_begins_the_journal_and_is_told_once() -> None:
     """Also where my own key is not there yet: the lead taken right after is part of it."""
     born = view(me="a", timeline=1, known=Journal(), members=())
     memory = did(born, Bootstrap(), 3.0, rule="empty.30")
-    memory = own_events.begin(replace(born, memory=memory), memory, "unrecorded.10", (HoldLease(),), "adopt")
+    memory = begun(replace(born, memory=memory), "unrecorded.10", (HoldLease(),), "adopt")
     first = written(replace(born, memory=memory))
     assert sorted(event.what for event in first.events) == ["bootstrap", "joined"]
     reported = view(
         me="a",
         timeline=1,
         known=first,
-        members=(Member(MemberName("a"), recent_events=memory.recent_events),),
+        members=(Member(MemberName("a"), recent_events=memory.of(OwnEvents).recent_events),),
         memory=memory,
     )
     assert event_journal.update(reported, memory)[0] == ()
@@ -269,7 +277,7 @@ def test_a_standby_cluster_back_on_its_remotes_timeline_does_not_tell_its_first_
     first = Event("2023-11-14T22:00:00.000+00:00", "lead", "b", "", "b", 1)
     promoted = Event("2023-11-14T22:10:00.000+00:00", "promotion", "b", "b", "b", 2)
     known = Journal((first, promoted), Reported("b", 2, members={"a": "", "b": promoted.at}), True)
-    back = view(timeline=1, known=known, memory=Memory(recent_events=(first, promoted)))
+    back = view(timeline=1, known=known, memory=Memory().put(OwnEvents(recent_events=(first, promoted))))
     back = replace(back, server=replace(back.server, phase=Phase.STANDBY))
     assert [(event.what, event.timeline) for event in news(back)] == [("timeline", 1)]
 
@@ -293,7 +301,7 @@ def test_the_timeline_of_an_upgraded_leader_is_no_promotion() -> None:
 def test_pause_and_settings_name_who_ordered_them_only_if_it_is_the_very_document() -> None:
     paused = {"ttl": 30, "pause": True}
     known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2, config=event_journal.digest({"ttl": 20})))
-    seen = view(known=known, config=paused, pause=True, memory=Memory(journaled_config={"ttl": 20}))
+    seen = view(known=known, config=paused, pause=True, memory=Memory().put(JournaledConfig(document={"ttl": 20})))
     asked = replace(seen, config_order=ConfigOrder(paused, "alice"))
     assert [(event.what, event.by, event.why) for event in news(asked)] == [
         ("pause", "alice", ""),
@@ -323,24 +331,22 @@ def test_a_deed_that_keeps_failing_is_told_once() -> None:
     seen = view(me="a")
     once = did(seen, StartStandby(), 1.0, ok=False)
     twice = did(replace(seen, memory=once), StartStandby(), 1.0, ok=False)
-    assert [event.failed for event in twice.recent_events] == ["it broke"]
+    assert [event.failed for event in twice.of(OwnEvents).recent_events] == ["it broke"]
 
 
 def test_a_long_failure_is_cut() -> None:
     seen = view(me="a")
-    memory = own_events.begin(seen, seen.memory, "down.70", (StartJob(StartStandby()),), "because")
+    memory = begun(seen, "down.70", (StartJob(StartStandby()),), "because")
     job = JobState(StartStandby(), seen.now, True, False, "x" * 5000)
-    (event,) = update_memory.update(replace(seen, memory=memory, job=job)).recent_events
+    (event,) = update_memory.update(replace(seen, memory=memory, job=job)).of(OwnEvents).recent_events
     assert len(event.failed) == own_events.LONGEST
 
 
 def test_an_order_that_could_not_be_honoured_is_told_with_its_reason() -> None:
     wanted = FailoverRequest("b", "z", by="alice")
     seen = view(request=wanted)
-    memory = own_events.begin(
-        seen, Memory(), "lead.60", (CloseFailoverRequest(wanted, Revision(1), "z is not a member"),), ""
-    )
-    assert [(event.what, event.target, event.by, event.why) for event in memory.recent_events] == [
+    memory = begun(seen, "lead.60", (CloseFailoverRequest(wanted, Revision(1), "z is not a member"),), "")
+    assert [(event.what, event.target, event.by, event.why) for event in memory.of(OwnEvents).recent_events] == [
         ("unfulfilled", "z", "alice", "z is not a member")
     ]
 

@@ -4,6 +4,7 @@ import pytest
 
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Host, Lease, View
 from pgctl.model.cluster import Cluster, Leader, Revision
@@ -31,7 +32,7 @@ def test_the_contrary_has_the_words_of_its_own_answer() -> None:
         Wall(1),
         Host(MemberName("b"), "", "", ""),
         ServerState(Phase.DOWN),
-        memory=Memory(retry_at=Instant(2), last_failure="it broke"),
+        memory=Memory().put(Retries(retry_at=Instant(2), last_failure="it broke")),
     )
     contrary = ~server_facts.failed_recently
     assert (contrary.name, contrary.sentence, contrary(view)) == (
@@ -75,7 +76,7 @@ def test_the_values_at_hand(fact: str, said: str) -> None:
         cluster,
         peers=peers,
         lease=Lease(True, Instant(120)),
-        memory=Memory(start_failures=2),
+        memory=Memory().put(Retries(start_failures=2)),
     )
     assert RULES.facts[fact].why_not(view) == said
 

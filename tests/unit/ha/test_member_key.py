@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.dcs.kubernetes.options import LabelNames, pod_labels
 from pgctl.ha.reporting import member_key
+from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Bootstrap, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Host, JobState, View
@@ -89,7 +90,13 @@ def test_who_holds_the_key_and_cannot_ask_the_server_says_what_its_files_tell(
 
 def test_why_a_server_does_not_start_is_in_the_key():
     down = ServerState(Phase.DOWN, control=control("shut down in recovery"))
-    failed = View(Instant(1000), Wall(1000), HOST, down, memory=Memory(start_failures=1, last_failure="port 5432 is in use"))
+    failed = View(
+        Instant(1000),
+        Wall(1000),
+        HOST,
+        down,
+        memory=Memory().put(Retries(start_failures=1, last_failure="port 5432 is in use")),
+    )
     assert member_key.member(failed).problems == ("port 5432 is in use",)
     assert member_key.member(replace(failed, server=ServerState(Phase.STANDBY))).problems == ()
 

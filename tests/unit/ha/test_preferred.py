@@ -7,6 +7,7 @@ import pytest
 
 from pgctl.ha import update_memory
 from pgctl.ha.failover import preferred
+from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.types.view import View
 from pgctl.model.documents import tags
 from pgctl.model.events import Event, Journal
@@ -32,7 +33,7 @@ def leading(*events: Event, state: str = State.RUNNING, walsender: WalSender | N
     cluster = snapshots.cluster("a", members=(Member(MemberName("a")), b), journal=Journal(events, known=True), **stored)
     server = replace(snapshots.primary(), senders=(walsender or sender(AT),))
     view = View(Instant(1000.0), Wall(10 * DAY), snapshots.host(), server, cluster)
-    return replace(view, memory=view.memory._replace(preferred_fit_since=("b", Instant(0.0))))
+    return replace(view, memory=view.memory.put(Preferred("b", Instant(0.0))))
 
 
 def looked(view: View) -> View:

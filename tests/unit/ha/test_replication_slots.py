@@ -6,6 +6,7 @@ from pgctl.ha import update_memory
 from pgctl.ha.reporting import member_key
 from pgctl.ha.slots import changes
 from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.slots.wanted import Retained
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync.planner import PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import View
@@ -75,7 +76,7 @@ def test_a_permanent_slot_is_not_retained_as_a_members() -> None:
 def test_the_slot_of_a_forgotten_member_goes_unless_the_name_is_that_of_another() -> None:
     view = _view()
     assert view.cluster is not None
-    old = view.memory._replace(slots_seen=(("old_1", Instant(99.0)),))
+    old = view.memory.put(Retained(seen=(("old_1", Instant(99.0)),)))
     gone = replace(view, memory=old, cluster=view.cluster._replace(status=Status(retain_slots=("a", "b_1", "old_1"))))
     assert wanted_slots.retained(gone).names == ("a", "b_1", "old_1")
     assert wanted_slots.retained(replace(gone, forgotten=frozenset({"old-1", "b_1"}))).names == ("a", "b_1")
@@ -84,9 +85,9 @@ def test_the_slot_of_a_forgotten_member_goes_unless_the_name_is_that_of_another(
 def test_who_leads_again_goes_by_what_the_store_retains_and_not_by_its_memory() -> None:
     """The one that led meanwhile may have forgotten a member."""
     view = _view()
-    memory = view.memory._replace(slots_seen=(("old_1", Instant(99.0)),))
-    assert update_memory.update(replace(view, memory=memory)).slots_seen == (("old_1", Instant(99.0)),)
-    assert update_memory.update(replace(view, memory=memory, cluster=snapshots.cluster("b"))).slots_seen == ()
+    memory = view.memory.put(Retained(seen=(("old_1", Instant(99.0)),)))
+    assert update_memory.update(replace(view, memory=memory)).of(Retained).seen == (("old_1", Instant(99.0)),)
+    assert update_memory.update(replace(view, memory=memory, cluster=snapshots.cluster("b"))).of(Retained).seen == ()
 
 
 def test_a_strict_leader_waits_no_more_for_a_synchronous_standby_that_is_forgotten() -> None:

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from pgctl.ha.cycle import cycle
 from pgctl.ha.sync import candidates, next_step, planner
+from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, ReadCluster, ReadServer, StartJob, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
@@ -68,7 +69,7 @@ def seen(revision: Revision, text: str = SEEN) -> View:
 def test_what_was_written_over_is_written_once_more() -> None:
     view = seen(READ)
     calm, _ = run(view, view.memory, lambda _: APPLIED)
-    again, memory = run(view, view.memory._replace(sync_written_upon=(READ,)), lambda _: Answer(revision=READ))
+    again, memory = run(view, view.memory.put(OwnSyncWrites(upon=(READ,))), lambda _: Answer(revision=READ))
     settled, _ = run(view, memory, lambda _: APPLIED)  # Kubernetes: the same words, the same revision
     assert [[write.revision for write in each] for each in (calm, again, settled)] == [[], [READ], []]
 
@@ -76,14 +77,14 @@ def test_what_was_written_over_is_written_once_more() -> None:
 def test_a_write_without_an_answer_settles_nothing() -> None:
     view = seen(READ)
     asked, memory = run(
-        view, view.memory._replace(sync_written_upon=(READ,)), lambda _: Answer(EffectOutcome.UNKNOWN, "no answer")
+        view, view.memory.put(OwnSyncWrites(upon=(READ,))), lambda _: Answer(EffectOutcome.UNKNOWN, "no answer")
     )
-    assert (len(asked), READ in memory.sync_written_upon) == (1, True)
+    assert (len(asked), READ in memory.of(OwnSyncWrites).upon) == (1, True)
 
 
 def test_a_new_revision_leaves_the_old_one_in_doubt() -> None:
     view = seen(READ)
-    _, memory = run(view, view.memory._replace(sync_written_upon=(READ,)), lambda _: Answer(revision=Revision(READ + 1)))
+    _, memory = run(view, view.memory.put(OwnSyncWrites(upon=(READ,))), lambda _: Answer(revision=Revision(READ + 1)))
     old, _ = run(view, memory, lambda _: APPLIED)
     new, _ = run(seen(Revision(READ + 1)), memory, lambda _: APPLIED)
     assert (len(old), len(new)) == (1, 0)

@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from pgctl.ha import readings
-from pgctl.ha.failover import former_leader
+from pgctl.ha import readings, vacancy
 from pgctl.ha.update_memory import update
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role
@@ -34,14 +34,14 @@ def after(cluster, at=100.0):
 
 
 def test_a_leader_whose_lease_ended_is_not_waited_for():
-    assert not former_leader.may_take_writes(after(LED._replace(leader=None)))
+    assert not vacancy.may_take_writes(after(LED._replace(leader=None)))
 
 
 def test_a_store_that_lost_its_keys_says_nothing_of_the_lease():
     lost = after(Cluster("demo", initialize="7000000000000000001"))
-    assert former_leader.may_take_writes(lost)
-    assert former_leader.may_take_writes(replace(lost, now=Instant(119.9)))
-    assert not former_leader.may_take_writes(replace(lost, now=Instant(120.0)))
+    assert vacancy.may_take_writes(lost)
+    assert vacancy.may_take_writes(replace(lost, now=Instant(119.9)))
+    assert not vacancy.may_take_writes(replace(lost, now=Instant(120.0)))
 
 
 def test_its_answer_is_waited_for_and_counts():
@@ -49,11 +49,11 @@ def test_its_answer_is_waited_for_and_counts():
     asked = readings.peers(lost)
     assert asked is not None and [name for name, _ in asked.members] == ["a"] and not asked.optional
     heard = PeerStatus("a", reachable=True, lsn=Lsn(700))
-    assert not former_leader.may_take_writes(replace(lost, peers=(heard,)))
-    assert former_leader.may_take_writes(replace(lost, peers=(replace(heard, primary=True),)))
+    assert not vacancy.may_take_writes(replace(lost, peers=(heard,)))
+    assert vacancy.may_take_writes(replace(lost, peers=(replace(heard, primary=True),)))
 
 
 def test_a_leader_that_is_seen_again_ends_the_wait():
     lost = after(Cluster("demo", initialize="7000000000000000001"))
     again = replace(lost, now=Instant(101), cluster=LED)
-    assert update(again).former_lease_until is None
+    assert update(again).of(Vacancy).former_lease_until is None

@@ -1,0 +1,41 @@
+"""How the server here has fared over the last probes: whether it answers, and whether its WAL grows. Pure."""
+
+from typing import NamedTuple
+
+from pgctl.ha.replication import remote_primary
+from pgctl.ha.types.view import View
+from pgctl.model.server import Phase
+from pgctl.units import Instant
+
+
+class Progress(NamedTuple):
+    """The fields that end in `since` are None while their condition does not hold."""
+
+    lsn: int | None = None
+    wal_grew_at: Instant | None = None
+    """The last probe that found the position further on than the one before."""
+    streamed_at: Instant | None = None
+    """When this standby was last seen to stream from a leader, which therefore accepted writes."""
+    seen_primary: bool = False
+    """This agent has seen its server as a primary."""
+    stalled_since: Instant | None = None
+    """This standby neither streams nor makes progress."""
+    hung_since: Instant | None = None
+    """The server does not answer, or is stopping."""
+    remote_silent_since: Instant | None = None
+    """This standby leader gets no stream from the remote primary."""
+
+
+def observe(view: View) -> Progress:
+    last, server = view.recall(Progress), view.server
+    grew = server.lsn is not None and last.lsn is not None and server.lsn > last.lsn
+    streams = server.replication_state == "streaming"
+    return Progress(
+        lsn=server.lsn,
+        wal_grew_at=view.now if grew else last.wal_grew_at,
+        streamed_at=view.now if streams and view.another_leads else last.streamed_at,
+        seen_primary=last.seen_primary or server.phase is Phase.PRIMARY,
+        stalled_since=view.began(last.stalled_since) if server.phase is Phase.STANDBY and not (streams or grew) else None,
+        hung_since=view.began(last.hung_since) if server.phase in (Phase.HUNG, Phase.STOPPING) else None,
+        remote_silent_since=view.began(last.remote_silent_since) if remote_primary.silent(view) else None,
+    )

@@ -1,0 +1,67 @@
+"""The time without a leader, and the leader before it: whether that may still accept writes, and how far it wrote. Pure.
+
+Law. A lease that ends takes the leader key with it, and leaves `/status`. If both are gone, the store has lost its keys, and
+the former leader takes writes for a TTL more. No member is promoted in that time, unless the former leader says that its
+server is a standby.
+"""
+
+from typing import NamedTuple
+
+from pgctl.ha.types.view import View
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Member
+from pgctl.units import Instant
+
+
+class Vacancy(NamedTuple):
+    """All times are None while there is a leader."""
+
+    since: Instant | None = None
+    former_leader: str | None = None
+    known_members: tuple[Member, ...] = ()
+    """Members of the last view that had a leader: who must be heard in an election."""
+    former_lease_until: Instant | None = None
+    """Until when the former leader may believe in its lease, as the DCS has lost all keys and not that one alone."""
+    awaiting_since: Instant | None = None
+    """Since when this member waits for one whose server recovers."""
+    others_unready_at: Instant | None = None
+    """When this member, with a restored backup, last saw another that could not take over yet."""
+
+
+def observe(view: View) -> Vacancy:
+    cluster, last, found = view.cluster, view.memory.cluster, view.recall(Vacancy)
+    if cluster is None:
+        return found
+    if cluster.leader is not None:
+        return Vacancy(former_leader=cluster.leader.name, known_members=cluster.members)
+    if last is not None and last.leader is not None:
+        keys_lost = last.status.optime and not cluster.status.optime
+        found = found._replace(former_lease_until=Instant(view.now + last.settings.ttl) if keys_lost else None)
+    awaiting = None if cluster.settings.pause else found.awaiting_since
+    return found._replace(since=view.began(found.since), awaiting_since=awaiting)
+
+
+def duration(view: View) -> float:
+    """Seconds for which there has been no leader."""
+    return view.since(view.recall(Vacancy).since)
+
+
+def may_take_writes(view: View) -> bool:
+    """Whether it may, as far as its lease and its answer tell."""
+    until, former = view.recall(Vacancy).former_lease_until, view.recall(Vacancy).former_leader
+    if until is None or view.now >= until or former == view.me:
+        return False
+    return not any(peer.name == former and peer.reachable and not peer.primary for peer in view.peers or ())
+
+
+def written_lsn(view: View) -> Lsn | None:
+    """The furthest position that the former leader reported; it may have written more.
+
+    None if no acknowledged commit can be missing here: this member led itself, or `/sync` lists it.
+    """
+    cluster, former = view.stored, view.recall(Vacancy).former_leader
+    if former in (None, view.me) or (cluster.sync.active and cluster.sync.lists(view.me)):
+        return None
+    keys = [member for member in (*cluster.members, *view.recall(Vacancy).known_members) if member.name == former]
+    told = [key.xlog_location or 0 for key in keys if key.timeline in (None, view.server.timeline)]
+    return Lsn(max(cluster.status.optime, *told, 0)) or None
