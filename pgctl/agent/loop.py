@@ -18,6 +18,7 @@ from pgctl.agent import cycle_log, leadership
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import FENCE, Driver
 from pgctl.agent.exit_switchover import ExitSwitchover
+from pgctl.agent.rulebook import RULES
 from pgctl.agent.services import Services
 from pgctl.agent.workers import store_watcher
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
@@ -194,7 +195,7 @@ class Loop:
             config_order=self._executor.config_order,
             forgotten=self._executor.forgotten,
         )
-        steps = cycle.cycle(start)
+        steps = cycle.cycle(start, RULES)
         request = next(steps)
         while True:
             try:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from pgctl import __version__, linux
+from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, logs, memory
 from pgctl.agent.wiring import Agent, store_section
 from pgctl.clock import SystemClock
@@ -23,7 +24,6 @@ from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
 from pgctl.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable, explained
 from pgctl.ha import decide
-from pgctl.ha.rules.tables import CORE
 from pgctl.postgresql.server import Server
 from pgctl.units import Seconds
 
@@ -83,7 +83,7 @@ def main(words: list[str] | None = None) -> int:
                 print(sample.sample(bin_dir=bin_dir), end="")
             return ExitCode.DONE
         if chosen.file == "rules":
-            decide.show(CORE, print)
+            decide.show(RULES, print)
             return ExitCode.DONE
         if chosen.validate_config:
             return validate(chosen.file, environment, listen_ports=not chosen.ignore_listen_port)

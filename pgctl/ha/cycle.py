@@ -13,7 +13,7 @@ from pgctl.ha.failover import failsafe
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.reporting.callbacks import Told
-from pgctl.ha.rules.tables import CORE, Rulebook
+from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.types.effects import (
@@ -52,7 +52,7 @@ class CycleResult:
     failure: Answer | None = None
 
 
-def cycle(start: View, rulebook: Rulebook = CORE) -> Cycle:
+def cycle(start: View, rulebook: Rulebook) -> Cycle:
     """Runs one cycle to its end. `start` has what the agent knows before it reads anything."""
     cluster = yield ReadCluster()
     server: ServerState = yield ReadServer()
@@ -66,7 +66,7 @@ def cycle(start: View, rulebook: Rulebook = CORE) -> Cycle:
         cluster=cluster if isinstance(cluster, Cluster) else None,
         store_problem=cluster.reason if isinstance(cluster, Unreadable) else "",
     )
-    view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view)))
+    view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, rulebook.observers)))
     yield ShowView(view)
     for field, needed in _QUESTIONS:
         if (question := needed(view)) is not None:

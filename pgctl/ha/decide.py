@@ -9,7 +9,7 @@ from dataclasses import replace
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.reporting import callbacks, own_events
 from pgctl.ha.rules.job import INTERRUPTION
-from pgctl.ha.rules.tables import CORE, Rulebook
+from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types import rule as rules
 from pgctl.ha.types.effects import (
@@ -38,7 +38,7 @@ SHOW_JOB = 0.1
 """Seconds after which the member key says what job is under way: with the next loop it could be ten."""
 
 
-def decide(view: View, rulebook: Rulebook = CORE) -> Decision:
+def decide(view: View, rulebook: Rulebook) -> Decision:
     """The decision for a view whose memory is up to date (`update_memory`)."""
     row, passed_over = rules.match(rulebook.rows_for(view), view)
     plan = row.then(view)

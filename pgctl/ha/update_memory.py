@@ -1,9 +1,9 @@
 """What a view adds to the memory, before anything is decided. Pure."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
-from pgctl.ha import retries, vacancy, way_back
+from pgctl.ha import retries, vacancy
 from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request
 from pgctl.ha.replication import progress
@@ -16,7 +16,7 @@ from pgctl.ha.types.view import View
 Observer = Callable[[View], tuple[Any, ...]]
 """Gives a subject's part of the memory with the news of this view. All see the memory of the last cycle."""
 
-_OBSERVERS: tuple[Observer, ...] = (
+OBSERVERS: tuple[Observer, ...] = (
     vacancy.observe,
     retries.observe,
     progress.observe,
@@ -31,13 +31,12 @@ _OBSERVERS: tuple[Observer, ...] = (
     wanted.observe,
     logical.observe,
     own_events.observe,
-    way_back.observe,
 )
 
 
-def update(view: View) -> Memory:
+def update(view: View, observers: Iterable[Observer] = OBSERVERS) -> Memory:
     """The memory with the news of the DCS, the server and the job."""
-    memory = view.memory.put(*(observe(view) for observe in _OBSERVERS))
+    memory = view.memory.put(*(observe(view) for observe in observers))
     return memory._replace(
         cluster=view.cluster or memory.cluster,
         settings=view.settings,

@@ -59,6 +59,9 @@ BACK = "back"
 SLOTS = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
 
+_LONGEST_REASON = 600
+"""Characters of a reason that are stored. Every cycle reads them, and the log has the whole text."""
+
 
 class Step(StrEnum):
     """The progress of an upgrade. Before UPGRADED another member may take the lead, which cancels the upgrade.
@@ -171,6 +174,15 @@ class UpgradePlan(NamedTuple):
             to=self.former, former=self.to, leader=self.first, first=self.leader, old=self.new, new=self.old,
             step=step, fault="", copies=(), copied=(),
         )  # fmt: skip
+
+    def abandoned(self, why: str) -> "UpgradePlan | None":
+        """The plan once the old version's data is to stay the cluster's; None if that is settled already.
+
+        A live upgrade only gets an error: its leader has yet to remove what it keeps for the new version.
+        """
+        if not self.revocable or (self.way == LIVE and self.fault):
+            return None
+        return self.failed(why) if self.way == LIVE else self._replace(step=Step.GIVEN_UP, fault=why[:_LONGEST_REASON])
 
     def failed(self, why: str) -> "UpgradePlan":
         """The plan with `why` as its fault. A failed way back restores the plan of the finished upgrade."""

@@ -110,7 +110,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("importlib", "pkgutil", "runpy", "builtins.__import__"),
-        ("dcs/factory.py", "cli/command_table.py", "cli/main.py"),
+        ("dcs/factory.py", "cli/command_table.py", "cli/main.py", "features.py"),
         "import-linter does not see a module whose name is computed",
         free=("importlib.metadata", "importlib.resources"),
     ),
@@ -185,6 +185,12 @@ PURE = (
     Pure(("errors.py", "units.py", "spelling.py"), ("pgctl.errors", "pgctl.units"), _VALUES),
     Pure(("model/*",), ("pgctl.model", "pgctl.errors", "pgctl.units", "pgctl.spelling"), _VALUES),
     Pure(("ha/*",), ("pgctl.ha", "pgctl.model", "pgctl.errors", "pgctl.units"), _VALUES),
+    *(
+        Pure(
+            (f"{name}/rules/*",), (f"pgctl.{name}.rules", "pgctl.ha", "pgctl.model", "pgctl.errors", "pgctl.units"), _VALUES
+        )
+        for name in ("upgrade", "backup")
+    ),
 )
 
 HIDDEN_IMPORTS = {

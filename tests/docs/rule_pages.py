@@ -2,10 +2,10 @@
 
 import importlib
 
+from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide
 from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types.rule import Rule
-from tests.rulebook import RULES
 
 GENERATED = "<!-- made by `make docs`; do not edit -->"
 INTRODUCTION = """

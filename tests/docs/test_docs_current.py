@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.agent.rulebook import RULES
 from pgctl.ha.rules.tables import RETIRED
 from tests.docs import man_page, rule_pages, settings_page
-from tests.rulebook import RULES
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {

@@ -1,5 +1,6 @@
 """Laws of the core, over views that nobody would think of."""
 
+from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, readings
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover import request as failover_requests
@@ -14,7 +15,6 @@ from pgctl.model.settings import SyncMode
 from pgctl.model.sync import parse_sync_names
 from tests.laws.together import Properties
 from tests.laws.views import views
-from tests.rulebook import RULES
 
 holds = Properties(views())
 

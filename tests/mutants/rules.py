@@ -11,11 +11,11 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from unittest.mock import patch
 
+from pgctl.agent import rulebook
 from pgctl.ha.rules.tables import Rulebook, Table
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types import rule as rules
 from pgctl.ha.types.view import View
-from tests import rulebook
 from tests.scenarios import play
 
 

@@ -1,7 +1,7 @@
 """No rule, and no fact of a rule, that could go without a scenario noticing."""
 
+from pgctl.agent import rulebook
 from pgctl.ha import decide
-from tests import rulebook
 from tests.mutants import rules
 from tests.scenarios import play
 

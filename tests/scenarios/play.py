@@ -4,10 +4,10 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
+from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, update_memory
 from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.types.view import Decision, View
-from tests.rulebook import RULES
 from tests.scenarios import reader
 
 FILES = sorted(Path(__file__).parent.glob("*.txt"))
@@ -26,7 +26,7 @@ def given(block: list[str]) -> list[str]:
 def decided(block: list[str]) -> tuple[View, Decision]:
     """The view that a scenario gives, its memory up to date, and what is decided on it."""
     view = reader.read([line for line in given(block) if not line.startswith("#")])
-    view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view)))
+    view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, RULES.observers)))
     return view, decide.decide(view, RULES)
 
 

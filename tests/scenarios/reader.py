@@ -66,6 +66,8 @@ import shlex
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
+from pgctl.backup.rules import jobs as backup_jobs
+from pgctl.backup.rules.jobs import RecoverOrder
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.preferred import Preferred
@@ -79,9 +81,8 @@ from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, JobState, Lease, Order, RecoverOrder, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import Host, JobState, Lease, Order, ReinitOrder, RestartOrder, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.ha.way_back import FormerVersion
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
@@ -97,6 +98,8 @@ from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.units import Instant, Wall
+from pgctl.upgrade.rules import jobs as upgrade_jobs
+from pgctl.upgrade.rules.rollback import FormerVersion
 from tests.scenarios import timeline_words
 
 NOW, WALL, IDENTIFIER = Instant(1000.0), Wall(1_700_000_000.0), "7000000000000000001"
@@ -111,19 +114,19 @@ JOBS: dict[str, jobs.Job] = {
     "clone": jobs.Clone(),
     "rewind": jobs.Rewind(),
     "rebuild": jobs.Rebuild(),
-    "recover": jobs.Recover(to=MOMENT),
-    "recover-beside": jobs.RecoverBeside(to=MOMENT),
+    "recover": backup_jobs.Recover(to=MOMENT),
+    "recover-beside": backup_jobs.RecoverBeside(to=MOMENT),
     "restart": jobs.Restart(),
     "restart-primary": jobs.Restart(conf=ServerConfig(standby=False)),
     "bootstrap": jobs.Bootstrap(),
-    "prepare-upgrade": jobs.PrepareUpgrade(to=17),
-    "upgrade": jobs.UpgradeData(),
-    "publish": jobs.PublishUpgrade(),
-    "unpublish": jobs.UnpublishUpgrade(),
-    "build": jobs.BuildUpgrade(to=17),
-    "follow": jobs.FollowUpgrade(),
-    "hand-over": jobs.HandOverUpgrade(),
-    "copy-upgrade": jobs.CopyUpgrade(to=17),
+    "prepare-upgrade": upgrade_jobs.PrepareUpgrade(to=17),
+    "upgrade": upgrade_jobs.UpgradeData(),
+    "publish": upgrade_jobs.PublishUpgrade(),
+    "unpublish": upgrade_jobs.UnpublishUpgrade(),
+    "build": upgrade_jobs.BuildUpgrade(to=17),
+    "follow": upgrade_jobs.FollowUpgrade(),
+    "hand-over": upgrade_jobs.HandOverUpgrade(),
+    "copy-upgrade": upgrade_jobs.CopyUpgrade(to=17),
 }
 
 

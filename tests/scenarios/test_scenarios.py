@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, readings
 from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types import effects as e
@@ -12,7 +13,6 @@ from pgctl.ha.types import jobs
 from pgctl.ha.types.view import Decision, JobState
 from pgctl.model import lsn as lsns
 from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan
-from tests.rulebook import RULES
 from tests.scenarios import play, reader
 
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
-from pgctl.agent import leadership
+from pgctl.agent import leadership, rulebook
 from pgctl.agent.loop import Backoff
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
@@ -22,7 +22,6 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Host, Lease, Order, View
 from pgctl.model import settings
 from pgctl.units import Instant
-from tests import rulebook
 from tests.sim.driver_model import DriverModel
 from tests.sim.failsafe_model import NONE_MADE
 from tests.sim.heartbeat_model import HeartbeatModel

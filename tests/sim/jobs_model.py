@@ -16,6 +16,7 @@ from pgctl.ha.types.view import JobState
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.units import Instant
+from pgctl.upgrade.rules import jobs as upgrade_jobs
 from tests.sim import stored
 from tests.sim.postgres_model import Server
 from tests.sim.record import DataRemoved, JobStarted, PointOfNoReturn
@@ -97,7 +98,7 @@ class JobsModel:
     # --- the jobs --------------------------------------------------------------------------------------------------
 
     def _deed(self, job: jobs.Job) -> Work:
-        if not isinstance(job, jobs.Stop | jobs.Rebuild | jobs.UpgradeData):
+        if not isinstance(job, jobs.Stop | jobs.Rebuild | upgrade_jobs.UpgradeData):
             yield from self._fail()
         match job:
             case jobs.Bootstrap():
@@ -129,43 +130,43 @@ class JobsModel:
                 self._require(Phase.DOWN)
                 self._server.recover(timeline)
                 yield from self._start_primary(job.conf, PROMOTE_WITHIN)
-            case jobs.PrepareUpgrade():
+            case upgrade_jobs.PrepareUpgrade():
                 yield self._between(0.5, 3.0)
                 yield from self._drag_on()
                 yield from self._fail()
                 self._server.prepared = str(7_000_000_000_000_000_000 + self._world.random.randrange(10**9))
-            case jobs.UpgradeData(timeline=timeline):
+            case upgrade_jobs.UpgradeData(timeline=timeline):
                 yield from self._stop(StopMode.FAST, job.timeout)
                 yield self._between(1.0, 8.0)
                 yield from self._fail()
                 if not self._server.shut_down or self._server.control != "shut down" or not self._server.prepared:
                     raise Failed("only the data of a primary that was shut down in order can be upgraded")
                 self._server.upgrade(timeline)
-            case jobs.PublishUpgrade():
+            case upgrade_jobs.PublishUpgrade():
                 yield self._between(0.1, 3.0)
                 self._server.published = True
-            case jobs.UnpublishUpgrade():
+            case upgrade_jobs.UnpublishUpgrade():
                 yield self._between(0.1, 1.0)
                 self._server.published, self._server.copy = False, None
-            case jobs.BuildUpgrade(source=source):
+            case upgrade_jobs.BuildUpgrade(source=source):
                 yield from self._build(source.name)
-            case jobs.FollowUpgrade(conf=conf, timeline=timeline):
+            case upgrade_jobs.FollowUpgrade(conf=conf, timeline=timeline):
                 if not self._server.running:
                     self._server.configure(conf)
                     self._server.stand_apart(timeline)
                     yield from self._start(standby=False, within=60.0)
                 yield self._between(0.1, 2.0)
-            case jobs.HandOverUpgrade(first=first):
+            case upgrade_jobs.HandOverUpgrade(first=first):
                 yield from self._hand_over(first.name, job.timeout)
                 if job.keep_former:
                     kept = self._world.servers[first.name]
                     kept.published, self._server.made_of = True, (self._server.identifier, kept.identifier or "")
-            case jobs.CopyUpgrade(source=source):
+            case upgrade_jobs.CopyUpgrade(source=source):
                 yield from self._copy_beside(source)
-            case jobs.DropUpgradeCopy():
+            case upgrade_jobs.DropUpgradeCopy():
                 yield self._between(0.1, 1.0)
                 self._server.copy = None
-            case jobs.ChangeOver():
+            case upgrade_jobs.ChangeOver():
                 self._node.crash_server("stopped")
                 if self._server.copy is None:
                     raise Failed("there is no copy")

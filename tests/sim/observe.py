@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from pgctl.agent import rulebook
 from pgctl.ha import decide
 from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Rebuild, Restart, Rewind, Stop
@@ -42,7 +43,7 @@ class Observer:
             self._world.note(SyncWriteRefused(now, name, tuple(self._refused)))
             self._refused = None
         if self._cycles % AGAIN_EVERY == 1:
-            again = decide.decide(view)
+            again = decide.decide(view, rulebook.RULES)
             same = (again.rule, again.effects, again.reason) == (decision.rule, decision.effects, decision.reason)
             self._world.note(DecidedAgain(now, name, decision.rule, same))
         if self._paused is not view.settings.pause:

@@ -4,14 +4,13 @@ The status body is Patroni's, and the key `pgctl`, by which another member knows
 """
 
 import pgctl
+from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import candidates, recovering
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
-from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.jobs import Recover
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events
@@ -134,8 +133,7 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
 
 def _restored_to(view: View) -> str:
     """The moment to which this member's data was restored, or is being restored."""
-    job = view.job.job if view.job is not None and not view.job.ended else None
-    return job.to.isoformat() if isinstance(job, Recover) else view.server.restored_to
+    return (view.running.job.recovery_target if view.running else None) or view.server.restored_to
 
 
 def _for_doctor(server: ServerState) -> dict[str, object]:
@@ -238,7 +236,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
 def _passed_over(view: View, decision: Decision) -> list[dict[str, str]]:
     """The rules that were tried before, and why each did not hold."""
     return [
-        {"rule": rule, "sentence": CORE.by_id[rule].sentence, "failed": fact, "because": CORE.facts[fact].why_not(view)}
+        {"rule": rule, "sentence": RULES.by_id[rule].sentence, "failed": fact, "because": RULES.facts[fact].why_not(view)}
         for rule, fact in decision.passed_over
     ]
 

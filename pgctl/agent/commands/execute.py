@@ -21,10 +21,11 @@ from pgctl.agent.commands import (
 )
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
+from pgctl.backup.rules.jobs import RecoverOrder
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseOrder
-from pgctl.ha.types.view import ConfigOrder, Decision, JobState, Order, RecoverOrder, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import ConfigOrder, Decision, JobState, Order, ReinitOrder, RestartOrder, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import RejectedParameter, ScheduledRestart
@@ -254,7 +255,7 @@ class CommandExecutor:
         if why := scheduled_restart.unmet(wanted, view):
             log.info("not restarted: %s", why)
             return Reply(503, "restart conditions are not satisfied")
-        order = RestartOrder(self._next_id, wanted.timeout, command.requested_by)
+        order = RestartOrder(self._next_id, wanted.timeout, by=command.requested_by)
         return self._await_job(command, order, results.restarted)
 
     def unschedule_restart(self, command: Command, view: View) -> Reply:
@@ -269,7 +270,7 @@ class CommandExecutor:
             return Reply(503, why)
         if not force and (busy := self._busy(view)):
             return Reply(503, busy)
-        order = ReinitOrder(self._next_id, force, from_leader, command.requested_by)
+        order = ReinitOrder(self._next_id, force, from_leader, by=command.requested_by)
         return self._await_job(command, order, results.rebuilding)
 
     def recover(self, command: Command, view: View) -> Reply | None:
@@ -278,7 +279,7 @@ class CommandExecutor:
             return self._go_back(command, to)
         if busy := self._busy(view):
             return Reply(503, busy)
-        order = RecoverOrder(self._next_id, datetime.fromisoformat(to), command.requested_by)
+        order = RecoverOrder(self._next_id, datetime.fromisoformat(to), by=command.requested_by)
         return self._await_job(command, order, results.recovering)
 
     def _busy(self, view: View) -> str:
@@ -326,7 +327,7 @@ class CommandExecutor:
             log.warning("the scheduled restart is dropped: %s", why)
         else:
             until = Instant(self._clock.now() + scheduled_restart.STALE * view.settings.loop_wait)
-            self._give_order(RestartOrder(self._next_id, self.scheduled.timeout, self._scheduled_by), until)
+            self._give_order(RestartOrder(self._next_id, self.scheduled.timeout, by=self._scheduled_by), until)
         self.scheduled = None
 
     def _restore_schedule(self, view: View) -> None:

@@ -11,8 +11,8 @@ made one after another; one that was delayed on its way is refused by the compar
 used is skipped by the next promotion (`postgresql.operations.promote`). Members that run Patroni ignore the key.
 """
 
-from pgctl.ha import live_upgrades, upgrades, vacancy
-from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, StartJob
+from pgctl.ha import vacancy
+from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.model.history import TimelineClaim
@@ -22,8 +22,10 @@ def claim_and_promote(view: View) -> tuple[Request[Answer], ...]:
     """Claims the next timeline, and promotes the server to it. Without a known timeline PostgreSQL chooses the number."""
     timeline = next_timeline(view)
     job = Promote(timeline=timeline, former_lsn=vacancy.written_lsn(view))
-    why = f"{view.me} took the lead with the data of the former version"
-    return (*upgrades.give_up(view, why), *live_upgrades.give_up(view, why), *claim(view, timeline), StartJob(job))
+    # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
+    plan = view.stored.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
+    closed = () if plan is None else (WriteUpgrade(plan, view.stored.revision("upgrade")),)
+    return (*closed, *claim(view, timeline), StartJob(job))
 
 
 def claim(view: View, timeline: int) -> tuple[ClaimTimeline, ...]:

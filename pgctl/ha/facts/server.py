@@ -14,7 +14,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import RecoverOrder, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.data_verdict import DataState
 from pgctl.model.server import Phase
@@ -291,7 +291,7 @@ def needed_for_commits(view: View) -> bool:
 
 @fact("this standby must stop", "nothing asks this standby to stop")
 def about_to_stop(view: View) -> bool:
-    ordered = isinstance(view.order, RestartOrder | ReinitOrder | RecoverOrder)
+    ordered = view.order is not None
     needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
     return view.server.phase is Phase.STANDBY and (ordered or needed)
 

@@ -8,13 +8,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync.release import ReleaseRequest
-from pgctl.ha.types.jobs import (
-    Job,
-    Owns,
-    Promote,
-    Stop,
-    UpgradeData,
-)
+from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import View
 from pgctl.model import replay, sync
 from pgctl.model.cluster import Status
@@ -36,10 +30,10 @@ def running_job(view: View) -> Job | None:
 
 
 def problem(view: View) -> str:
-    """What is wrong with the server. Empty while a job makes the data directory, or pg_upgrade uses the server."""
+    """What is wrong with the server. Empty while a job makes the data directory, or runs a server of its own."""
     job = running_job(view)
     making = view.running is not None and view.running.owns is Owns.DATA and not view.server.running
-    return "" if making or isinstance(job, UpgradeData) else view.server.problem
+    return "" if making or (job is not None and job.runs_own_server) else view.server.problem
 
 
 def problems(view: View) -> tuple[str, ...]:
@@ -78,7 +72,7 @@ def state(view: View) -> State:
     if job is not None and view.job is not None and view.job.state is not None:
         return view.job.state
     serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and view.job is not None and view.job.cut_off is None
-    goes_on = serves and (isinstance(job, UpgradeData) or (isinstance(job, Stop) and job.checkpoint))
+    goes_on = serves and job is not None and job.serves_at_first
     if job is not None and job.state is not None and not goes_on:
         return job.state
     if view.server.restored_to and view.server.phase is Phase.STANDBY:

@@ -10,19 +10,7 @@ from typing import NamedTuple
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Request, StartJob
-from pgctl.ha.types.jobs import (
-    Clone,
-    HandOverUpgrade,
-    Job,
-    Promote,
-    Rebuild,
-    Recover,
-    Restart,
-    Rewind,
-    StartPrimary,
-    Stop,
-    UpgradeData,
-)
+from pgctl.ha.types.jobs import Clone, Job, Promote, Restart, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.events import MAX_RECENT_EVENTS, Event, Refused
@@ -96,7 +84,8 @@ def _of_upgrade(view: View, taken: Event) -> Event:
 
 def _event(view: View, job: Job) -> Event:
     """What is known of a job when it begins."""
-    event = Event("", job.event, view.me)
+    order = view.order if view.order is not None and isinstance(job, view.order.fulfilled_by) else None
+    event = Event("", job.event, view.me, by=order.by if order else job.by)
     request = view.stored.failover_request
     due = request is not None and failover_requests.due(view)
     match job:
@@ -110,10 +99,6 @@ def _event(view: View, job: Job) -> Event:
             fell = view.server.phase is Phase.PRIMARY
             by = request.by if request and due and job.handover else ""
             return event._replace(what="demotion" if fell else "stop", by=by)
-        case Restart() | Rebuild() | Recover():
-            return event._replace(by=view.order.by if view.order is not None else "")
-        case UpgradeData() | HandOverUpgrade():
-            return event._replace(by=view.stored.upgrade.by)
         case Clone(source=source) | Rewind(source=source):
             return event._replace(source=source.name if source else "")
     return event
@@ -124,12 +109,12 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     open_event = events.open_event
     if open_event is None:
         return events
-    if isinstance(ended.job, UpgradeData) and ended.ok:
+    if ended.job.event == "upgrade" and ended.ok:
         return events._replace(open_event=open_event._replace(begun_at=ended.cut_off or open_event.begun_at))
-    if isinstance(ended.job, HandOverUpgrade) and ended.cut_off is None:
+    if ended.job.event == "demotion" and ended.cut_off is None:
         return events._replace(open_event=None)  # clients noticed nothing
     event = open_event.event._replace(failed="" if ended.ok else ended.message[:LONGEST], timeline=view.server.timeline)
-    stopped = isinstance(ended.job, Stop | HandOverUpgrade)
+    stopped = ended.job.event in ("stop", "demotion")
     at = ended.cut_off or open_event.begun_at if stopped else view.now
     event = event._replace(at=stamp(view, at), refused=_refused(view, ended, open_event), lost=ended.lost)
     event = event._replace(poolers=ended.poolers[:LONGEST])

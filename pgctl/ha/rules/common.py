@@ -1,7 +1,7 @@
 """Rules that several tables have in common, each with an id of its own there."""
 
-from pgctl.ha.actions import bootstrap, data, lead, live_upgrade, switchover, sync
-from pgctl.ha.facts import backup, cluster, creation, jobs, server, succession, upgrade
+from pgctl.ha.actions import bootstrap, data, lead, switchover, sync
+from pgctl.ha.facts import backup, cluster, creation, jobs, server, succession
 from pgctl.ha.types.rule import Rule, rule
 
 
@@ -47,8 +47,3 @@ def close_request(id: str) -> Rule:
 def rewind(id: str) -> Rule:
     sentence = "the data has diverged from the leader's: rewind it"
     return rule(id, sentence, [cluster.diverged_from_leader, cluster.told_apart_by_rewind, server.rewindable], data.rewind)
-
-
-def give_up_upgrade(id: str) -> Rule:
-    sentence = "the server here could not be upgraded: give up the upgrade, and say why"
-    return rule(id, sentence, [upgrade.live_upgrade_failed], live_upgrade.give_up)

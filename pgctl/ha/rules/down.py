@@ -11,7 +11,6 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 DOWN = (
-    common.give_up_upgrade("down.03"),
     common.finish_bootstrap("down.05"),
     rule(
         "down.07",

@@ -4,18 +4,12 @@ A healthy standby is always here. The agent points it at the leader, and carries
 rewinds or replaces data that can no longer follow. An operator only has to act if a rule says so.
 """
 
-from pgctl.ha.actions import data, lead, live_upgrade
-from pgctl.ha.facts import cluster, server, upgrade
+from pgctl.ha.actions import data, lead
+from pgctl.ha.facts import cluster, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 FOLLOW = (
-    rule(
-        "follow.05",
-        "the server here has the new major version, and the former leader is giving up the lead: wait",
-        [upgrade.about_to_lead_new_version],
-        lead.wait_soon,
-    ),
     rule("follow.15", "the server does not answer: stop it", [server.unresponsive], lead.stop_now),
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),
@@ -45,18 +39,6 @@ FOLLOW = (
         "permanent logical slots are missing here: restart the server with copies of them",
         [server.slots_need_restart],
         data.copy_slots,
-    ),
-    rule(
-        "follow.85",
-        "this standby gets the new major version first: upgrade its data",
-        [upgrade.to_be_upgraded_first, server.standby],
-        live_upgrade.build,
-    ),
-    rule(
-        "follow.87",
-        "a copy of a new major version is due here, or left over: make or remove it, and go on following",
-        [upgrade.copy_needs_a_step],
-        live_upgrade.see_to_copy,
     ),
     rule("follow.90", "another member leads: follow it", [], lead.follow),
 )

@@ -8,8 +8,8 @@ applies, the member's situation decides as it would without the job. If its rule
 interrupted first (`job.40`).
 """
 
-from pgctl.ha.actions import failsafe, lead, live_upgrade, switchover
-from pgctl.ha.facts import creation, jobs, server, succession, upgrade
+from pgctl.ha.actions import failsafe, lead, switchover
+from pgctl.ha.facts import creation, jobs, server, succession
 from pgctl.ha.types.rule import rule
 
 JOB = (
@@ -65,12 +65,6 @@ JOB = (
             succession.successor_expected,
         ],
         switchover.hand_over,
-    ),
-    rule(
-        "job.28",
-        "the copy of the new major version is no longer needed, or this member may have to lead: stop copying",
-        [upgrade.copying_new_version, ~upgrade.copy_wanted],
-        live_upgrade.stop_copying,
     ),
     rule(
         "job.30",

@@ -5,31 +5,18 @@ time](failsafe-and-watchdog.md#a-primary-that-crashes), another member takes ove
 that has all WAL. A standby that was started while the store was away is stopped first, as its data may be an older copy.
 """
 
-from pgctl.ha.actions import data, lead, live_upgrade, standby_cluster, upgrade
+from pgctl.ha.actions import data, lead, standby_cluster
 from pgctl.ha.facts import cluster, server, succession
-from pgctl.ha.facts import upgrade as upgrade_facts
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 LAME = (
     common.hand_over("lame.10"),
     rule(
-        "lame.12",
-        "the server was shut down for the new major version, which has all changes: let that lead",
-        [upgrade_facts.handed_over_to_new_version],
-        live_upgrade.hand_over,
-    ),
-    rule(
         "lame.17",
         "the required watchdog cannot be used: give up the lead",
         [server.watchdog_failed],
         lead.release,
-    ),
-    rule(
-        "lame.18",
-        "the server was shut down for an upgrade that failed: give up the upgrade, and say why",
-        [upgrade_facts.upgrade_revocable],
-        upgrade.give_up_and_start,
     ),
     rule(
         "lame.19",

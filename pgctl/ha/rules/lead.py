@@ -4,9 +4,8 @@ A healthy primary is always here. The agent renews the lease, keeps the cluster'
 lead on request. It shuts the server down if it cannot renew the lease.
 """
 
-from pgctl.ha.actions import lead, live_upgrade, recovery, switchover, sync
-from pgctl.ha.facts import jobs, server, succession, upgrade
-from pgctl.ha.facts import recovery as recovery_facts
+from pgctl.ha.actions import lead, switchover, sync
+from pgctl.ha.facts import jobs, server, succession
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
@@ -41,12 +40,6 @@ LEAD = (
         [~server.primary],
         lead.wait_for_server,
     ),
-    rule(
-        "lead.55",
-        "a major upgrade, or the way back from one, needs a step here: take it, or give up and say why",
-        [upgrade.upgrade_needs_a_step],
-        live_upgrade.take_next,
-    ),
     common.close_request("lead.60"),
     rule(
         "lead.65",
@@ -61,12 +54,6 @@ LEAD = (
         switchover.step_aside,
     ),
     rule("lead.80", "a restart is ordered: restart the server", [jobs.restart_ordered], lead.restart),
-    rule(
-        "lead.82",
-        "the data of an earlier moment is ordered, and this member is alone: restore it beside the server, and change over",
-        [recovery_facts.recovery_ordered],
-        recovery.recover_beside,
-    ),
     rule(
         "lead.85",
         "the preferred leader has been fit for long, and nothing here would be interrupted: order a switchover to it",

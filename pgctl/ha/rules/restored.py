@@ -5,35 +5,38 @@ itself. `pgctl reinit` makes it a standby again. `pgctl recover` without `--only
 goes back.
 """
 
-from pgctl.ha.actions import lead, recovery
-from pgctl.ha.facts import recovery as recovery_facts
+from dataclasses import replace
+
+from pgctl.ha.actions import lead, upkeep
 from pgctl.ha.facts import server
+from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.rules import common
-from pgctl.ha.types.rule import rule
+from pgctl.ha.types.jobs import StartStandby
+from pgctl.ha.types.rule import Plan, rule
+from pgctl.ha.types.view import View
+from pgctl.model.server_config import ServerConfig
+
+
+def start(view: View) -> Plan:
+    return lead.start(view, StartStandby(conf=conf(view)), view.server.restored_to)
+
+
+def keep(view: View) -> Plan:
+    """Leaves the server at its moment for reading, and keeps its configuration up to date."""
+    effects = (*upkeep.fence(view, armed=False), *upkeep.conf(view, conf(view)), *upkeep.publish(view))
+    return Plan(effects, reason=view.server.restored_to)
+
+
+def conf(view: View) -> ServerConfig:
+    """A server without an upstream. How far it recovers is beside its data (`postgresql.config.recovery_target`)."""
+    return replace(upstreams.standby_conf(view), upstream=None)
+
 
 RESTORED = (
     common.release_from_commits("restored.20"),
-    rule(
-        "restored.30",
-        "the data of an earlier moment is ordered: restore it from the archive",
-        [recovery_facts.recovery_ordered],
-        recovery.recover,
-    ),
     common.reinitialize("restored.40"),
     common.wait_after_failure("restored.50"),
-    rule(
-        "restored.55",
-        "the data is not yet recovered to its moment: go on recovering",
-        [recovery_facts.recovery_cut_short],
-        recovery.finish,
-    ),
-    rule(
-        "restored.57",
-        "there is no leader, and the cluster is to go back to the data here: take the lead",
-        [server.leaderless, recovery_facts.asked_to_go_back, server.standby],
-        lead.take_lead,
-    ),
     common.restart("restored.60"),
-    rule("restored.70", "the server is down: start it", [server.server_down], recovery.start),
-    rule("restored.90", "the data is of an earlier moment: leave the server there for reading", [], recovery.keep),
+    rule("restored.70", "the server is down: start it", [server.server_down], start),
+    rule("restored.90", "the data is of an earlier moment: leave the server there for reading", [], keep),
 )

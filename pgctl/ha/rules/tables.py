@@ -1,8 +1,9 @@
 """The rulebook: the guards, and a table for each situation."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import cached_property
+from typing import NamedTuple
 
 from pgctl.ha.rules.alien import ALIEN
 from pgctl.ha.rules.backup import BACKUP
@@ -24,11 +25,19 @@ from pgctl.ha.rules.upgrade import UPGRADE
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import Fact, Rule
 from pgctl.ha.types.view import View
+from pgctl.ha.update_memory import OBSERVERS, Observer
 
 Table = tuple[Rule, ...]
 
 RETIRED = {"job.85": "job.80"}
 """Ids that no rule has any more, and that none may get, with the rule that decides their case now."""
+
+
+class Extension(NamedTuple):
+    """A feature's rules, each of which joins a table at the place of its number, and what updates its part of the memory."""
+
+    rules: Table
+    observers: tuple[Observer, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -37,6 +46,16 @@ class Rulebook:
 
     guards: Table
     tables: Mapping[Situation, Table]
+    observers: tuple[Observer, ...]
+
+    def extended(self, extensions: Collection[Extension]) -> "Rulebook":
+        added = [row for extension in extensions for row in extension.rules]
+        tables = {
+            where: tuple(sorted((*table, *(row for row in added if _situation_of(row) is where)), key=lambda row: row.id))
+            for where, table in self.tables.items()
+        }
+        observers = (observer for extension in extensions for observer in extension.observers)
+        return Rulebook(self.guards, tables, (*self.observers, *observers))
 
     def rows_for(self, view: View) -> Table:
         """The rules to try, in order. The last one always holds."""
@@ -77,4 +96,5 @@ _IN_ORDER = (
     JOB, RESTORED, CUT, PAUSED, RESTING, UPGRADE, ALIEN, BACKUP, EMPTY,
     LAME, DOWN, UNRECORDED, RACE, LEAD, STANDBY_LEAD, FOLLOW,
 )  # fmt: skip
-CORE = Rulebook(GUARDS, {_situation_of(rows[0]): rows for rows in _IN_ORDER})
+CORE = Rulebook(GUARDS, {_situation_of(rows[0]): rows for rows in _IN_ORDER}, OBSERVERS)
+"""Without any feature."""

@@ -4,14 +4,12 @@
 """
 
 from dataclasses import dataclass
-from datetime import datetime
 from enum import IntEnum
 from typing import ClassVar, dataclass_transform
 
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
-from pgctl.model.timeline import TimelineHistory
 
 
 class Owns(IntEnum):
@@ -34,6 +32,8 @@ class Job:
     rule: str = ""
     order: int = 0
     """The number of the operator's request that it fulfils, if any."""
+    by: str = ""
+    """Who asked for it, if not by a request to this member."""
     name: ClassVar[str]
     owns: ClassVar[Owns]
     event: ClassVar[str]
@@ -51,6 +51,21 @@ class Job:
     def makes_writable(self) -> bool:
         """Whether the server may accept writes after it."""
         return isinstance(self, StartPrimary | Promote | RecoverBackup) or (isinstance(self, Restart) and self.primary)
+
+    @property
+    def serves_at_first(self) -> bool:
+        """Whether the server keeps its clients until the job cuts them off, as during a checkpoint."""
+        return False
+
+    @property
+    def runs_own_server(self) -> bool:
+        """Whether a server that runs on the data meanwhile may be the job's own, which need not let the agent in."""
+        return False
+
+    @property
+    def recovery_target(self) -> str | None:
+        """The time to which the job recovers the data."""
+        return None
 
 
 class Bootstrap(Job, name="bootstrap", owns=Owns.DATA, event="bootstrap", state=State.INITIALIZING):
@@ -87,25 +102,6 @@ class Rewind(Job, name="rewind", owns=Owns.DATA, event="rewind", state=State.STO
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
-
-
-class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
-    """Replaces the data by that of the moment `to`, from the archive, and starts it as a standby that goes no further.
-
-    `line` None: the backup is restored already, and only has to be recovered. `leader` is to archive what it has.
-    """
-
-    to: datetime
-    line: TimelineHistory | None = None
-    """The timelines that led to today."""
-    timeline: int = 0
-    """The number that was claimed for the restored data."""
-    leader: Upstream | None = None
-    conf: ServerConfig = ServerConfig()
-
-
-class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event="recover", backs_off=False):
-    """For the leader of a cluster of one: the server runs until the data is complete, and then starts on it as a primary."""
 
 
 class RecoverBackup(Job, name="recover", owns=Owns.DATA, event="recover"):
@@ -166,85 +162,9 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
     handover: bool = False
     timeout: float = 0
 
-
-class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Makes an empty data directory of the major version `to` beside the present one. The server goes on meanwhile."""
-
-    to: int = 0
-
-
-class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=State.RESTARTING, backs_off=False):
-    """Checkpoint, stop, pg_upgrade to what was prepared. Starts nothing: the new data get no writes before they count.
-
-    `timeline`: the number of the one on which the new version begins.
-    """
-
-    timeline: int = 0
-    timeout: float = 300
-    """Time for the stop, as in `Stop`."""
-
-
-class PublishUpgrade(Job, name="publish for upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Keeps all changes from now on for a server of the new major version. The server goes on meanwhile."""
-
-
-class UnpublishUpgrade(Job, name="clear up after upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Removes what `PublishUpgrade` has set up."""
-
-
-class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
-    """Stops the standby, which follows `source` with `conf`, and makes its data those of the major version `to`."""
-
-    to: int = 0
-    source: Upstream = Upstream("", "", 0)
-    conf: ServerConfig = ServerConfig()
-
-
-class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=False):
-    """Starts the server of the new version with `conf`, closed to clients, and has it follow `source`."""
-
-    source: Upstream = Upstream("", "", 0)
-    conf: ServerConfig = ServerConfig(standby=False)
-    former: bool = False
-    """The server has the former version, and led until now."""
-    timeline: int = 0
-    """The number of the timeline that the former version begins first; 0: it stays on its own."""
-
-
-class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event="demotion", backs_off=False):
-    """Compares with the server of the new version, `first`; then closes the server here, whose configuration is `conf`, lets
-    the other get all, and stops.
-    """
-
-    first: Upstream = Upstream("", "", 0)
-    conf: ServerConfig = ServerConfig(standby=False)
-    keep_former: bool = False
-    """`first` keeps all changes from then on for the server here."""
-    returns: bool = False
-    """`first` has the former version."""
-    timeout: float = 30
-
-
-class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Copies the server of the major version `to` that follows, `source`, beside the data here. The server goes on."""
-
-    to: int = 0
-    source: Upstream = Upstream("", "", 0)
-
-
-class DropUpgradeCopy(Job, name="remove copy of upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Removes such a copy, of an upgrade that was given up."""
-
-
-class ChangeOver(Job, name="change over", owns=Owns.DATA):
-    """Stops the standby, puts such a copy in the place of its data, and starts it with `conf`."""
-
-    conf: ServerConfig = ServerConfig()
-
-
-LIVE_UPGRADE = (
-    PublishUpgrade, UnpublishUpgrade, BuildUpgrade, FollowUpgrade, HandOverUpgrade, CopyUpgrade, DropUpgradeCopy,
-)  # fmt: skip
+    @property
+    def serves_at_first(self) -> bool:
+        return self.checkpoint
 
 
 class Promote(Job, name="promote", owns=Owns.SERVER, event="promotion"):

@@ -5,12 +5,11 @@ decision.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
-from datetime import datetime
+from dataclasses import dataclass, field, replace
 from typing import ClassVar, NamedTuple
 
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
-from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Recover, Restart, Rewind
+from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Restart, Rewind
 from pgctl.ha.types.memory import Memory, Part
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LostWal
@@ -73,32 +72,29 @@ class JobState:
 
 
 @dataclass(frozen=True, slots=True)
-class RestartOrder:
-    """A restart ordered of this member. Its conditions were checked when the order came in."""
+class Order:
+    """An operator's request to this member. A job of one of the kinds in `fulfilled_by` carries it out."""
 
     id: int
-    timeout: float | None = None
-    by: str = ""
-    fulfilled_by: ClassVar = (Restart, Rewind)
+    by: str = field(default="", kw_only=True)
+    fulfilled_by: ClassVar[tuple[type[Job], ...]]
+    detaches: ClassVar[bool] = False
+    """Whether the member leaves the cluster for it."""
 
 
 @dataclass(frozen=True, slots=True)
-class ReinitOrder:
-    id: int
+class RestartOrder(Order):
+    """Its conditions were checked when it came in."""
+
+    timeout: float | None = None
+    fulfilled_by = (Restart, Rewind)
+
+
+@dataclass(frozen=True, slots=True)
+class ReinitOrder(Order):
     force: bool = False
     from_leader: bool = False
-    by: str = ""
-    fulfilled_by: ClassVar = (Rebuild, Clone)
-
-
-@dataclass(frozen=True, slots=True)
-class RecoverOrder:
-    """An order to restore the data of the moment `to`, beside the running cluster."""
-
-    id: int
-    to: datetime
-    by: str = ""
-    fulfilled_by: ClassVar = (Recover,)
+    fulfilled_by = (Rebuild, Clone)
 
 
 class ConfigOrder(NamedTuple):
@@ -106,9 +102,6 @@ class ConfigOrder(NamedTuple):
 
     document: Mapping[str, object]
     by: str
-
-
-Order = RestartOrder | ReinitOrder | RecoverOrder
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,13 +12,14 @@ from pgctl.agent.api.orders.table import ORDERS
 from pgctl.agent.commands import going_back, results, scheduled_restart
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.backup.rules.jobs import Recover, RecoverOrder
 from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.errors import ConfigError, ServerError
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseOrder
-from pgctl.ha.types.jobs import Clone, Rebuild, Recover, Restart, Stop
+from pgctl.ha.types.jobs import Clone, Rebuild, Restart, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, Host, JobState, RecoverOrder, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import Decision, Host, JobState, ReinitOrder, RestartOrder, View
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents.cluster import read_upgrade, write_upgrade
 from pgctl.model.failover_request import FailoverRequest

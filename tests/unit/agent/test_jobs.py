@@ -14,20 +14,7 @@ from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.config.sections import BootstrapSection
 from pgctl.errors import NotBegun, ServerError, StillEnding
-from pgctl.ha.types.jobs import (
-    Bootstrap,
-    Clone,
-    Job,
-    PrepareUpgrade,
-    Promote,
-    Rebuild,
-    Restart,
-    Rewind,
-    StartPrimary,
-    StartStandby,
-    Stop,
-    UpgradeData,
-)
+from pgctl.ha.types.jobs import Bootstrap, Clone, Job, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
@@ -37,6 +24,7 @@ from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.units import Seconds
+from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
 
 SOURCE = Upstream("a", "192.0.2.1", 5432)

@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.ha import decide
 from pgctl.ha.facts import backup
+from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.view import Host, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
@@ -27,6 +28,6 @@ def test_the_key_of_a_leader_that_was_stopped_is_none_to_follow(state: str | Non
 def test_a_member_that_was_seen_is_remembered_when_its_key_ends(monkeypatch):
     monkeypatch.setattr(reader, "READERS", reader.READERS | timeline_words.READERS)
     restored = ["host b", 'server down control "in production"', 'to-recover "the end of its WAL"', "memory leaderless 1"]
-    seen = decide.decide(reader.read([*restored, "member a"]))
-    later = decide.decide(replace(reader.read(restored), memory=seen.memory))
-    assert (later.rule, decide.decide(reader.read(restored)).rule) == ("backup.90", "backup.10")
+    seen = decide.decide(reader.read([*restored, "member a"]), CORE)
+    later = decide.decide(replace(reader.read(restored), memory=seen.memory), CORE)
+    assert (later.rule, decide.decide(reader.read(restored), CORE).rule) == ("backup.90", "backup.10")

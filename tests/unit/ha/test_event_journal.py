@@ -10,18 +10,9 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import event_journal, own_events
 from pgctl.ha.reporting.event_journal import JournaledConfig
 from pgctl.ha.reporting.own_events import OwnEvents
+from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteJournal
-from pgctl.ha.types.jobs import (
-    Bootstrap,
-    HandOverUpgrade,
-    Job,
-    Promote,
-    Restart,
-    StartPrimary,
-    StartStandby,
-    Stop,
-    UpgradeData,
-)
+from pgctl.ha.types.jobs import Bootstrap, Job, Promote, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ConfigOrder, Host, JobState, RestartOrder, View
 from pgctl.ha.vacancy import Vacancy
@@ -37,6 +28,7 @@ from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.units import Instant, Wall
+from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
 
 AT = Wall(1_700_000_000.0)
 LED = Journal(
@@ -198,7 +190,7 @@ def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:
 def test_an_upgrade_in_place_lasts_until_the_new_version_serves() -> None:
     ordered = view(me="a")
     ordered = replace(ordered, cluster=ordered.cluster._replace(upgrade=UpgradePlan(17, by="alice")))
-    memory = did(ordered, UpgradeData(), 8.0, rule="lead.55", cut_off=101.0)
+    memory = did(ordered, UpgradeData(by="alice"), 8.0, rule="lead.55", cut_off=101.0)
     assert memory.of(OwnEvents).recent_events == ()
     serving = did(view(me="a", now=109.0, memory=memory), StartPrimary(), 1.0, rule="lead.20")
     told = news(view(me="a", now=110.0, memory=serving))
@@ -352,7 +344,7 @@ def test_an_order_that_could_not_be_honoured_is_told_with_its_reason() -> None:
 
 
 def test_the_journal_comes_last_of_all_that_a_leader_does() -> None:
-    decision = decide.decide(replace(view(), lease=replace(view().lease, held=True, deadline=Instant(130.0))))
+    decision = decide.decide(replace(view(), lease=replace(view().lease, held=True, deadline=Instant(130.0))), CORE)
     assert isinstance(decision.effects[-1], WriteJournal)
     assert decision.rule == "lead.90"
 

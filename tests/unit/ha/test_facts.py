@@ -2,6 +2,7 @@
 
 import pytest
 
+from pgctl.agent.rulebook import RULES
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates
 from pgctl.ha.retries import Retries
@@ -14,7 +15,6 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.units import Instant, Wall
-from tests.rulebook import RULES
 
 
 def test_a_name_is_one_fact() -> None:

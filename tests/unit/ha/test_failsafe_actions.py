@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from pgctl.ha import decide
 from pgctl.ha.failover import failsafe
+from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import ExtendLead, FailsafeAnswers, SetSlots
 from pgctl.ha.types.view import Lease, View
 from pgctl.model.failsafe import Ping, Promise
@@ -24,7 +25,7 @@ def cut(lines: str) -> View:
 
 
 def changes(view: View) -> list[SlotPlan]:
-    return [effect.plan for effect in decide.decide(view).effects if isinstance(effect, SetSlots)]
+    return [effect.plan for effect in decide.decide(view, CORE).effects if isinstance(effect, SetSlots)]
 
 
 FOLLOWER = """
@@ -44,7 +45,7 @@ def test_a_standby_s_slots_for_others_follow_what_the_leader_told() -> None:
     view = cut(FOLLOWER)
     ping = Ping("a", "postgres://a", "http://a", {"c": 0x5000040})
     promised = replace(view, promise=Promise(Instant(view.now + 20), ping))
-    assert decide.decide(promised).rule == "cut.60"
+    assert decide.decide(promised, CORE).rule == "cut.60"
     assert changes(promised) == [SlotPlan(advance=(("c", Lsn(0x5000040)),))]
     assert changes(view) == []
 
@@ -64,7 +65,7 @@ slot gone at 0/5000000
 """)
     heard = FailsafeAnswers(Instant(view.now - 0.1), (("b", Lsn(0x5000060)), ("c", Lsn(0x5000050))))
     led = replace(view, failsafe_answers=heard, lease=Lease(True, Instant(view.now + 15)))
-    effects = decide.decide(led).effects
+    effects = decide.decide(led, CORE).effects
     assert effects[0] == ExtendLead(Instant(heard.sent + 30))
     assert changes(led) == [SlotPlan(advance=(("c", Lsn(0x5000050)),))], "and none is dropped without the store"
 

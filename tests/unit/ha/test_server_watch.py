@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.ha import decide
 from pgctl.ha.actions import upkeep
+from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import WriteStatus
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Status
@@ -37,7 +38,7 @@ def seen(*changes: tuple[str, str]) -> View:
 
 def test_after_a_cycle_that_did_something_the_next_one_comes_soon() -> None:
     view = seen()
-    decision = decide.decide(view)
+    decision = decide.decide(view, CORE)
     assert not decision.watch_server and decision.wake_at == view.now + upkeep.WATCH_EVERY
     assert not upkeep.only_positions(decision.effects)
     assert upkeep.only_positions((WriteStatus(Status()),))

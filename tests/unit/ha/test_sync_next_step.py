@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from pgctl.ha.cycle import cycle
+from pgctl.ha.rules.tables import CORE
 from pgctl.ha.sync import candidates, next_step, planner
 from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, ReadCluster, ReadServer, StartJob, WriteSync
@@ -38,7 +39,7 @@ def run(
 ) -> tuple[list[WriteSync], Memory]:
     """The writes of `/sync` that a cycle asks for, and its memory; the jobs that it begins are added to `begun_jobs`."""
     assert view.cluster is not None
-    steps = cycle(View(view.now, view.wall, view.host, memory=memory, lease=view.lease))
+    steps = cycle(View(view.now, view.wall, view.host, memory=memory, lease=view.lease), CORE)
     asked, said = [], next(steps)
     while True:
         match said:

@@ -4,20 +4,20 @@ from dataclasses import replace
 
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.errors import ServerError
-from pgctl.ha.types.jobs import (
+from pgctl.ha.types.jobs import Owns
+from pgctl.model.server_config import StopMode
+from pgctl.upgrade.rules.jobs import (
     BuildUpgrade,
     ChangeOver,
     CopyUpgrade,
     DropUpgradeCopy,
     FollowUpgrade,
     HandOverUpgrade,
-    Owns,
     PrepareUpgrade,
     PublishUpgrade,
     UnpublishUpgrade,
     UpgradeData,
 )
-from pgctl.model.server_config import StopMode
 
 _PREPARE_WITHIN = 600.0
 _CLEAR_UP_WITHIN = 60.0

@@ -1,14 +1,11 @@
-"""Facts about an upgrade to another major version, in place or live. `facts.server` says how to add one."""
+"""Facts about an upgrade to another major version, in place or live. `ha.facts.server` says how to add one."""
 
-from pgctl.ha import live_upgrades, upgrades, way_back
-from pgctl.ha.facts import server as server_facts
-from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.types.jobs import CopyUpgrade, HandOverUpgrade
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
-from pgctl.model import health
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import Step
+from pgctl.upgrade.rules import in_place, live, rollback
+from pgctl.upgrade.rules.jobs import CopyUpgrade, HandOverUpgrade
 
 
 def show_plan(view: View) -> str:
@@ -20,18 +17,7 @@ def show_plan(view: View) -> str:
 
 @fact("an upgrade in place can still be given up", "no upgrade can be given up", show_plan)
 def upgrade_revocable(view: View) -> bool:
-    return upgrades.open_plan(view).revocable
-
-
-def _show_leader(view: View) -> str:
-    leader = view.stored.leader_member
-    return server_facts.show_leader(view) if leader is None else f"{leader.name} is {leader.state or 'unknown'}"
-
-
-@fact("the leader takes writes, and can be copied", "there is no leader yet that can be copied", _show_leader)
-def leader_serves(view: View) -> bool:
-    leader = view.stored.leader_member
-    return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
+    return in_place.open_plan(view).revocable
 
 
 @fact(
@@ -48,7 +34,7 @@ def upgraded_here(view: View) -> bool:
 
 @fact("this member is to get the new major version first", "this member is not about to get a new major version", show_plan)
 def to_be_upgraded_first(view: View) -> bool:
-    return live_upgrades.is_first(view) and view.stored.upgrade.step == Step.PUBLISHED
+    return live.is_first(view) and view.stored.upgrade.step == Step.PUBLISHED
 
 
 @fact(
@@ -57,12 +43,12 @@ def to_be_upgraded_first(view: View) -> bool:
     show_plan,
 )
 def follows_former_version(view: View) -> bool:
-    return live_upgrades.is_first(view) and upgrades.made_live(view)
+    return live.is_first(view) and in_place.made_live(view)
 
 
 @fact("a step of the live upgrade has failed here", "no step of a live upgrade has failed here")
 def live_upgrade_failed(view: View) -> bool:
-    return (live_upgrades.is_first(view) or live_upgrades.copies_here(view)) and live_upgrades.failure(view) != ""
+    return (live.is_first(view) or live.copies_here(view)) and live.failure(view) is not None
 
 
 @fact("the new major version is being copied here", "no new major version is being copied here")
@@ -79,12 +65,12 @@ def copy_wanted(view: View) -> bool:
     """True while the store cannot be read: nothing is known to have changed."""
     if view.cluster is None:
         return True
-    return live_upgrades.copies_here(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
+    return live.copies_here(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
 
 
 @fact("there is a copy of the new major version here", "there is no copy of the new major version here")
 def has_copy_of_new_version(view: View) -> bool:
-    return live_upgrades.has_copy(view)
+    return live.has_copy(view)
 
 
 @fact(
@@ -95,10 +81,10 @@ def has_copy_of_new_version(view: View) -> bool:
 def copy_needs_a_step(view: View) -> bool:
     if live_upgrade_failed(view):
         return True
-    if live_upgrades.copies_here(view):
-        known = view.me in view.stored.upgrade.copied and live_upgrades.has_copy(view)
+    if live.copies_here(view):
+        known = view.me in view.stored.upgrade.copied and live.has_copy(view)
         return view.server.phase is Phase.STANDBY and not known
-    return live_upgrades.copy_in_vain(view)
+    return live.copy_in_vain(view)
 
 
 @fact(
@@ -106,8 +92,8 @@ def copy_needs_a_step(view: View) -> bool:
     "the server was not shut down for a new major version",
 )
 def handed_over_to_new_version(view: View) -> bool:
-    found = live_upgrades.open_plan(view)
-    return found.open and not found.fault and live_upgrades.done(view, HandOverUpgrade)
+    found = live.open_plan(view)
+    return found.open and not found.fault and live.done(view, HandOverUpgrade)
 
 
 @fact(
@@ -117,7 +103,7 @@ def handed_over_to_new_version(view: View) -> bool:
 )
 def about_to_lead_new_version(view: View) -> bool:
     """This lasts only a moment: the former leader has stopped its server, and its data are no longer the cluster's."""
-    found = live_upgrades.open_plan(view)
+    found = live.open_plan(view)
     return found.step == Step.UPGRADED and found.first == view.me and view.stored.leader_name == found.leader
 
 
@@ -137,4 +123,4 @@ def keeps_former_version(view: View) -> bool:
     show_plan,
 )
 def upgrade_needs_a_step(view: View) -> bool:
-    return view.stored.upgrade.open or way_back.is_over(view) or way_back.stands_still(view)
+    return view.stored.upgrade.open or rollback.is_over(view) or rollback.stands_still(view)

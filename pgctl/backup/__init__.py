@@ -1,0 +1,1 @@
+"""Base backups, and point-in-time recovery from them."""

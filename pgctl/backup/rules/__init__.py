@@ -1,0 +1,1 @@
+"""What an agent decides during a point-in-time recovery. Pure."""

@@ -1,0 +1,41 @@
+"""The jobs of a point-in-time recovery, and the request for one, as values."""
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from pgctl.ha.types.jobs import Job, Owns
+from pgctl.ha.types.view import Order
+from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.timeline import TimelineHistory
+
+
+class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
+    """Replaces the data by that of the moment `to`, from the archive, and starts it as a standby that goes no further.
+
+    `line` None: the backup is restored already, and only has to be recovered. `leader` is to archive what it has.
+    """
+
+    to: datetime
+    line: TimelineHistory | None = None
+    """The timelines that led to today."""
+    timeline: int = 0
+    """The number that was claimed for the restored data."""
+    leader: Upstream | None = None
+    conf: ServerConfig = ServerConfig()
+
+    @property
+    def recovery_target(self) -> str:
+        return self.to.isoformat()
+
+
+class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event="recover", backs_off=False):
+    """For the leader of a cluster of one: the server runs until the data is complete, and then starts on it as a primary."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecoverOrder(Order):
+    """A request to recover this member's data to the time `to`."""
+
+    to: datetime
+    fulfilled_by = (Recover,)
+    detaches = True

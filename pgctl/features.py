@@ -1,0 +1,16 @@
+"""The features that are built around the core, and the one place where they are registered.
+
+A feature is a package. Each of its parts is imported only by the program that needs it:
+
+* `rules.table` has `EXTENSION`, its rules and what they remember (`ha.rules.tables.Extension`).
+"""
+
+import importlib
+from typing import Any
+
+PACKAGES = ("pgctl.upgrade", "pgctl.backup")
+
+
+def load(part: str, name: str) -> tuple[Any, ...]:
+    """The value `name` in the module `part` of each feature."""
+    return tuple(getattr(importlib.import_module(f"{package}.{part}"), name) for package in PACKAGES)

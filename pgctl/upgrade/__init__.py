@@ -1,0 +1,1 @@
+"""Upgrades of PostgreSQL: minor, in place, and live with a rollback."""

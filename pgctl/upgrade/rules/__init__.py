@@ -1,0 +1,1 @@
+"""What an agent decides during a major upgrade. Pure."""

@@ -1,0 +1,209 @@
+"""An upgrade in place: what the plan in the store means for this member, and what stands in its way. Pure.
+
+Law. One version serves, and the plan comes to an end.
+
+Proof. The leader stops its server before its data are upgraded. One compared write to the plan (UPGRADED) makes the new data
+the cluster's, and no server starts on them before. A member that is promoted on the old data first closes the plan, also by
+a compared write. So one of the two writes is refused. Until UPGRADED the old data are complete, here and on every standby,
+because the shutdown was clean. After it every other member copies the new data. A member that finds the plan halfway goes on
+by the state of its own data.
+"""
+
+from dataclasses import replace
+
+from pgctl.ha.actions import lead as lead_actions
+from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.facts import server as server_facts
+from pgctl.ha.replication import divergence, remote_primary
+from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.retries import Retries
+from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
+from pgctl.ha.types.jobs import Rebuild
+from pgctl.ha.types.rule import Plan, fact
+from pgctl.ha.types.view import View
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
+from pgctl.model.orders import live_upgrade
+from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
+
+_ANY = 2**63
+"""Bytes that a standby may lag while the upgrade waits for it."""
+
+
+def open_plan(view: View) -> UpgradePlan:
+    """The plan of the upgrade in place that is under way; an empty one if there is none."""
+    found = view.stored.upgrade
+    return found if found.open and found.way == IN_PLACE else UpgradePlan()
+
+
+def never_served(view: View) -> bool:
+    """Whether this member's data were made for a live upgrade that was given up: all of them came from the leader."""
+    found = view.stored.upgrade
+    return made_live(view) and (found.step == Step.GIVEN_UP or found.revocable)
+
+
+def _rollback_ended_here(view: View) -> bool:
+    """Whether an operator ended the way back that was kept here: its data are no longer needed."""
+    found = view.stored.upgrade
+    return found.leader == view.me and found.back_step == Step.GIVEN_UP and not found.fault
+
+
+def _show_leader(view: View) -> str:
+    leader = view.stored.leader_member
+    return server_facts.show_leader(view) if leader is None else f"{leader.name} is {leader.state or 'unknown'}"
+
+
+@fact("the leader takes writes, and can be copied", "there is no leader yet that can be copied", _show_leader)
+def leader_serves(view: View) -> bool:
+    leader = view.stored.leader_member
+    return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
+
+
+def handed_over_here(view: View) -> bool:
+    """Whether this member's data led until the other version had all of them, in a live upgrade: nothing was written since.
+
+    Not data that followed for a way back: they may have what a failover has lost.
+    """
+    found, control = view.stored.upgrade, view.server.control
+    if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me:
+        return False
+    stopped = not view.server.running and control is not None and control.state == "shut down"
+    return stopped and found.old != "" and view.server.system_identifier == found.old
+
+
+def made_live(view: View) -> bool:
+    """Whether the last live upgrade made this member's data from the cluster's."""
+    found = view.stored.upgrade
+    return found.first == view.me and found.old != "" and view.server.upgraded_from == found.old
+
+
+def write(view: View, changed: UpgradePlan) -> WriteUpgrade:
+    return WriteUpgrade(changed, view.stored.revision("upgrade"))
+
+
+def _closed(view: View, why: str) -> tuple[WriteUpgrade, ...]:
+    """Closes a plan that can still be given up, if there is one."""
+    closed = open_plan(view).abandoned(why)
+    return () if closed is None else (write(view, closed),)
+
+
+def blocker(view: View) -> str | None:
+    """Why a leader whose server runs cannot upgrade now; None if it can."""
+    found, cluster = open_plan(view), view.stored
+    if not found.revocable:
+        return None
+    if view.job is not None and view.job.ended and not view.job.ok:
+        return view.job.message
+    patient = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_ANY))
+    return general_blocker(view, found) or _problems_of_others(view, patient)
+
+
+def lagging(view: View) -> str | None:
+    """The standbys that are far behind, as writes would wait until they have all WAL, and logical slots without a consumer,
+    which pg_upgrade would refuse. None if there are none.
+    """
+    idle = [slot.name for slot in view.server.slots if slot.plugin and not slot.active and not slot.temporary]
+    missing = f"no consumer is connected to the logical slot {', '.join(idle)}" if idle else ""
+    return "; ".join(filter(None, (_problems_of_others(view, view.stored), missing))) or None
+
+
+def _problems_of_others(view: View, cluster: Cluster) -> str | None:
+    found = health.problems_by_member(cluster)
+    return "; ".join(problem for name, problems in found.items() if name != view.me for problem in problems) or None
+
+
+def general_blocker(view: View, found: UpgradePlan) -> str | None:
+    """What prevents an upgrade to another major version, live or in place."""
+    if found.leader != view.me:
+        return f"{view.me} leads now, not {found.leader}"
+    if remote_primary.section(view) is not None:
+        return "this is a standby cluster: its remote primary has to be upgraded first"
+    if view.stored.failover_request is not None:
+        return "a switchover or failover is requested"
+    return live_upgrade.stops_writes(view.stored, found.copies) or None
+
+
+# --- actions ---------------------------------------------------------------------------------------------------------
+
+
+def give_up(view: View) -> Plan:
+    """Gives up the upgrade while the server runs."""
+    why = blocker(view) or ""
+    return upkeep.add(upkeep.leading(view), *_closed(view, why), reason=why, alarm=True)
+
+
+def give_up_and_start(view: View) -> Plan:
+    """The old version's data are whole, and nothing was written meanwhile. The next cycle starts the server."""
+    why = view.recall(Retries).last_failure or "the agent ended meanwhile"
+    return Plan(_closed(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
+
+
+def take_next_step(view: View) -> Plan:
+    """Finds the step by what is there: whether data are prepared, whether the plan names them, and which data the server
+    has.
+    """
+    found, ready = view.stored.upgrade, view.server.prepared_upgrade
+    if found.step == Step.UPGRADED:
+        return close(view)
+    if not ready:
+        return _prepare(view)
+    if why := lagging(view):
+        return replace(upkeep.leading(view), wake_in=lead_actions.SOON, reason=f"it waits: {why}")
+    return _upgrade(view) if (found.step, found.new) == (Step.UPGRADING, ready) else _announce(view)
+
+
+def _prepare(view: View) -> Plan:
+    found = view.stored.upgrade
+    return upkeep.add(upkeep.leading(view), StartJob(PrepareUpgrade(to=found.to)), reason=f"to PostgreSQL {found.to}")
+
+
+def _announce(view: View) -> Plan:
+    """Writes into the plan which data will count, before anything stops."""
+    known = view.stored.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
+    return upkeep.add(upkeep.leading(view), write(view, known), wake_in=0.0, reason="its data are prepared")
+
+
+def _upgrade(view: View) -> Plan:
+    """Runs pg_upgrade, and keeps the lease meanwhile."""
+    timeout = view.settings.stop_timeout
+    job = UpgradeData(by=view.stored.upgrade.by, timeline=timeline_claim.next_timeline(view), timeout=timeout)
+    return replace(lead_actions.start(view, job, keep_fence=True), reason=f"to PostgreSQL {view.stored.upgrade.to}")
+
+
+def commit(view: View) -> Plan:
+    """From here on the new version's data count. A later cycle starts the server on them."""
+    found = view.stored.upgrade
+    counted = write(view, found._replace(step=Step.UPGRADED))
+    return Plan((counted, WriteInitialize(found.new, view.stored.revision("initialize"))), view.memory, wake_in=0.0)
+
+
+def close(view: View) -> Plan:
+    """Closes the plan, and writes `initialize` if the leader died between the two writes."""
+    found = view.stored.upgrade
+    lags = view.stored.initialize != found.new
+    written = (WriteInitialize(found.new, view.stored.revision("initialize")),) if lags else ()
+    return upkeep.add(
+        upkeep.leading(view),
+        *written,
+        write(view, found._replace(step=Step.DONE)),
+        wake_in=0.0,
+        reason="it is done",
+    )
+
+
+def copy_from_leader(view: View) -> Plan:
+    """Copies the leader, as other members may have data of the former version. Keeps the data of a former primary, which may
+    have what no other member has.
+    """
+    leader = view.stored.leader_member
+    origin = upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
+    why = "its data are of a major version that the cluster has left"
+    identifier = view.stored.known_identifier or ""
+    needless = never_served(view) or _rollback_ended_here(view)
+    own_wal = divergence.holds_own_wal(view) and not needless
+    former = own_wal and handed_over_here(view)
+    job = Rebuild(
+        source=origin, conf=upstreams.standby_conf(view), why=why, own_wal=own_wal, identifier=identifier, former=former
+    )
+    return replace(lead_actions.start(view, job), reason=f"from {origin.name}" if origin else "")

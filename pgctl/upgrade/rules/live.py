@@ -1,0 +1,218 @@
+"""A live upgrade: what the plan in the store means for this member, and which step is its next. Pure.
+
+The leader has a standby, `first`, become a server of the new version that follows by logical replication. The other standbys
+that have room copy its data beside their own, and stay standbys of the leader. Then, once `first` has all, the leader stops,
+says so in the plan, and gives up the lead, which `first` takes. Members with a copy change over to it, and stream what was
+written since; all others copy the new version's data then.
+
+Law. One version serves, nothing acknowledged is lost, and the plan comes to an end.
+
+Proof. Until the plan says UPGRADED the old version's data count, and `first` may not lead: its data are not the cluster's.
+The leader writes UPGRADED only after a stop before which `first` had all, and starts no server afterwards, for its own data
+count no longer. A member promoted on the old version's data writes a fault into the plan first. Both writes are compared
+with what was read, so one of them is refused. Any other failure becomes a fault as well: the leader then removes what it
+keeps for the new version and closes the plan, and `first` copies the leader's data. An agent that is killed finds by the
+plan, and by the data here, where to go on.
+"""
+
+from dataclasses import replace
+
+from pgctl.ha.actions import lead as lead_actions
+from pgctl.ha.actions import upkeep
+from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.types.effects import (
+    Answer,
+    CancelJob,
+    ReleaseLease,
+    Request,
+    StartJob,
+    WriteInitialize,
+    WriteSync,
+    WriteUpgrade,
+)
+from pgctl.ha.types.jobs import Job
+from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.view import View
+from pgctl.model.member import slot_name
+from pgctl.model.server import Phase
+from pgctl.model.sync import SyncState
+from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.upgrade.rules import in_place
+from pgctl.upgrade.rules.jobs import (
+    LIVE_UPGRADE,
+    BuildUpgrade,
+    ChangeOver,
+    CopyUpgrade,
+    DropUpgradeCopy,
+    FollowUpgrade,
+    HandOverUpgrade,
+    PublishUpgrade,
+    UnpublishUpgrade,
+)
+
+
+def open_plan(view: View) -> UpgradePlan:
+    """The plan of the live upgrade that is under way; an empty one if there is none."""
+    found = view.stored.upgrade
+    return found if found.open and found.way == LIVE else UpgradePlan()
+
+
+def is_first(view: View) -> bool:
+    """Whether this member is to get, or has, the new version, and nothing has failed."""
+    found = open_plan(view)
+    return found.revocable and not found.fault and found.first == view.me
+
+
+def copies_here(view: View) -> bool:
+    """Whether this standby is to copy the new version's data beside its own before the lead moves."""
+    found = open_plan(view)
+    return found.step == Step.FOLLOWING and not found.fault and view.me in found.copies
+
+
+def has_copy(view: View) -> bool:
+    """Whether this member has a copy of the data that the last plan names."""
+    return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.stored.upgrade.new
+
+
+def copy_in_vain(view: View) -> bool:
+    """Whether a copy is left that no upgrade needs; not right after its removal failed."""
+    return view.server.upgraded_copy != "" and not copies_here(view) and not failure(view)
+
+
+def failure(view: View) -> str | None:
+    """Why the last step here failed; None if none did."""
+    job = view.job
+    return job.message if job is not None and isinstance(job.job, LIVE_UPGRADE) and job.ended and not job.ok else None
+
+
+def done(view: View, kind: type[Job]) -> bool:
+    """Whether a job of this kind has just succeeded."""
+    return view.job is not None and isinstance(view.job.job, kind) and view.job.ended and view.job.ok
+
+
+def blocker(view: View) -> str | None:
+    """Why the leader cannot go on with the upgrade; None if it can."""
+    found, cluster = open_plan(view), view.stored
+    if why := in_place.general_blocker(view, found):
+        return why
+    if (first := cluster.member(found.first)) is None:
+        return f"{found.first}, which was to get the new version, is gone"
+    if found.returns and (first.timeline or 0) <= (view.server.timeline or 0):
+        return f"{found.first} does not yet run on a later timeline than {view.me}, and could not lead; try again shortly"
+    if gone := [name for name in found.copies if cluster.member(name) is None]:
+        return f"{', '.join(gone)}, which was to copy the new version, is gone"
+    return failure(view)
+
+
+def with_fault(view: View, why: str) -> WriteUpgrade:
+    return in_place.write(view, view.stored.upgrade.failed(why))
+
+
+def next_job(view: View) -> Job | None:
+    """The leader's next job; None while it waits for `first` or for the copies."""
+    found = open_plan(view)
+    if found.fault:
+        return UnpublishUpgrade()
+    if found.step == Step.ORDERED:
+        return PublishUpgrade()
+    member = view.stored.member(found.first)
+    first = upstreams.upstream_of(view, member, slot=False) if member is not None else None
+    if found.step != Step.FOLLOWING or found.copying or first is None:
+        return None
+    timeout = view.settings.stop_timeout
+    keep, conf = found.back != "" and not found.returns, upstreams.primary_conf(view)
+    return HandOverUpgrade(by=found.by, first=first, conf=conf, timeout=timeout, keep_former=keep, returns=found.returns)
+
+
+# --- actions ---------------------------------------------------------------------------------------------------------
+
+
+def next_step(view: View) -> Plan:
+    """The leader's next step, beside its upkeep."""
+    plan, found = upkeep.leading(view), view.stored.upgrade
+    if found.step == Step.UPGRADED:
+        return in_place.close(view)
+    why = None if found.fault else blocker(view)
+    if why:
+        return upkeep.add(plan, with_fault(view, why), wake_in=0.0, reason=why, alarm=True)
+    if found.fault and done(view, UnpublishUpgrade):
+        return upkeep.add(plan, in_place.write(view, found._replace(step=Step.GIVEN_UP)), reason=found.fault)
+    if found.step == Step.ORDERED and done(view, PublishUpgrade):
+        return upkeep.add(plan, in_place.write(view, found._replace(step=Step.PUBLISHED)))
+    job = next_job(view)
+    if job is None or failure(view):
+        waits_for = f"{', '.join(found.copying)} copies" if found.copying else f"{found.first} gets"
+        return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {found.to}")
+    return upkeep.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
+
+
+def build(view: View) -> Plan:
+    """Makes this standby a server of the new version."""
+    leader = upstreams.leader_upstream(view)
+    if leader is None:
+        return lead_actions.follow_soon(view)
+    job = BuildUpgrade(to=view.stored.upgrade.to, source=leader, conf=upstreams.standby_conf(view))
+    return replace(lead_actions.start(view, job), reason=f"to PostgreSQL {job.to}")
+
+
+def follow(view: View) -> Plan:
+    """Keeps the server closed to clients, and reports once it follows."""
+    found, leader = view.stored.upgrade, upstreams.leader_upstream(view)
+    if found.step == Step.PUBLISHED and done(view, FollowUpgrade):
+        known = found._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
+        return upkeep.add(upkeep.quiet(view), in_place.write(view, known))
+    settled = view.server.phase is Phase.PRIMARY and found.step == Step.FOLLOWING
+    if settled or leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
+        return lead_actions.wait_soon(view)
+    conf = replace(upstreams.primary_conf(view), closed=True, archive=False, sync_names="")
+    return lead_actions.start(view, FollowUpgrade(source=leader, conf=conf))
+
+
+def see_to_copy(view: View) -> Plan:
+    """Makes the copy, removes it, or gives the upgrade up because it could not be made."""
+    if copy_in_vain(view):
+        return upkeep.add(upkeep.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
+    return give_up(view) if failure(view) else _copy(view)
+
+
+def _copy(view: View) -> Plan:
+    """Copies while the server goes on as a standby. The plan says whether there is a copy."""
+    found, plan = view.stored.upgrade, upkeep.following(view)
+    if (having := has_copy(view)) != (view.me in found.copied):
+        others = tuple(name for name in found.copied if name != view.me)
+        known = found._replace(copied=(*others, view.me) if having else others)
+        return upkeep.add(plan, in_place.write(view, known), wake_in=0.0)
+    member = view.stored.member(found.first)
+    first = upstreams.upstream_of(view, member) if member is not None else None
+    if first is None:
+        return lead_actions.follow_soon(view)
+    slotted = replace(first, slot=slot_name(view.me))  # also where none are used: it keeps what is written until then
+    return upkeep.add(plan, StartJob(CopyUpgrade(to=found.to, source=slotted)), reason=f"from {first.name}")
+
+
+def stop_copying(view: View) -> Plan:
+    return upkeep.add(upkeep.quiet(view), CancelJob("the upgrade no longer needs it, or there is no leader"))
+
+
+def change_over(view: View) -> Plan:
+    """Changes over to the copy. The leader sends what was written since."""
+    return lead_actions.start(view, ChangeOver(conf=upstreams.standby_conf(view)))
+
+
+def give_up(view: View) -> Plan:
+    """The leader then removes what it kept, and this member follows it again."""
+    why = f"{view.me}: {failure(view)}"
+    return Plan((with_fault(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
+
+
+def hand_over(view: View) -> Plan:
+    """Writes that from now on only the new version's data count, and gives up the lead."""
+    found = view.stored.upgrade
+    written: list[Request[Answer]] = [
+        in_place.write(view, found._replace(step=Step.UPGRADED)),
+        WriteInitialize(found.new, view.stored.revision("initialize")),
+    ]
+    if view.settings.synchronous:
+        written.append(WriteSync(SyncState(found.first), view.stored.revision("sync")))
+    released = (ReleaseLease(view.stored.revision("leader")), *upkeep.fence(view, armed=False))
+    return Plan((*written, *released), reason=f"to {found.first}")

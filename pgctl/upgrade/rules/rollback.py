@@ -1,0 +1,166 @@
+"""The way back from a live upgrade: who keeps the former version, and for how long the cluster can return to it. Pure.
+
+The former leader's server starts again on its own data, closed to clients, and follows the new version. Going back is a live
+upgrade whose `first` has its version already: `live` has its steps.
+
+Law. The former version never keeps the new one from serving, and never takes writes before its data count again.
+
+Proof. Its member has other data than the cluster's, so no rule lets it lead, and its tags keep the others from waiting for
+it. The new leader retains WAL for it, and ends the way back when that WAL is larger than the free space. Any other leader
+has not retained the WAL, and ends the way back too. An order to go back that fails restores the plan as it was.
+Only data on the latest timeline may lead. So the former version begins a later timeline whenever the leader has reached its
+own, and the leader hands over only then.
+"""
+
+from dataclasses import replace
+from typing import NamedTuple
+
+from pgctl.ha.actions import lead as lead_actions
+from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.retries import Retries
+from pgctl.ha.slots import changes
+from pgctl.ha.slots.wanted import PHYSICAL
+from pgctl.ha.types.effects import SetSlots, StartJob
+from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.view import View
+from pgctl.model.lsn import Lsn, lag
+from pgctl.model.server import Phase, Slot
+from pgctl.model.server_config import SlotPlan
+from pgctl.model.upgrade import Step, UpgradePlan
+from pgctl.units import Instant, show_bytes
+from pgctl.upgrade.rules import in_place, live
+from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade
+
+AGAIN_AFTER = 30.0
+"""Seconds."""
+STILL_AFTER = 60.0
+"""Seconds."""
+MOST_KEPT = 16 * 1024**3
+"""Bytes of WAL that are retained if the free space is unknown."""
+
+
+def is_over(view: View) -> bool:
+    """Whether this leader has to end the way back, or to remove what it kept for it."""
+    found = view.stored.upgrade
+    to_clear_up = found.step == Step.DONE and found.back != "" and found.back_step == Step.GIVEN_UP
+    return to_clear_up or blocker(view) is not None
+
+
+def blocker(view: View) -> str | None:
+    """Why this leader can no longer keep the way back; None if it can, or if there is none."""
+    found = view.stored.upgrade
+    if not found.keeper or found.step != Step.DONE:
+        return None
+    if found.first != view.me:
+        return f"{view.me} leads now, and has not kept the changes that {found.first} kept for {found.keeper}"
+    return _too_much(view, found)
+
+
+class FormerVersion(NamedTuple):
+    """How much of this leader's WAL the former version has, and since when."""
+
+    lsn: Lsn = Lsn(0)
+    since: Instant | None = None
+
+
+def observe(view: View) -> FormerVersion:
+    found, last = view.stored.upgrade, view.recall(FormerVersion)
+    if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
+        return FormerVersion()
+    reached = min((at for slot in _slots(view, found) if (at := slot.confirmed_flush_lsn)), default=None)
+    return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
+
+
+def stands_still(view: View) -> bool:
+    """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
+    last = view.recall(FormerVersion)
+    if view.since(last.since) < STILL_AFTER or (view.server.lsn or 0) <= last.lsn:
+        return False
+    return any(not slot.active for slot in _slots(view, view.stored.upgrade))
+
+
+def _slots(view: View, found: UpgradePlan) -> tuple[Slot, ...]:
+    return tuple(slot for slot in view.server.slots if found.keeps(slot.name))
+
+
+def _too_much(view: View, found: UpgradePlan) -> str | None:
+    slots = _slots(view, found)
+    if any(slot.wal_status == "lost" for slot in slots):
+        return f"{found.keeper} was so far behind that the server of {view.me} has removed what it lacks"
+    begins = min((slot.restart_lsn for slot in slots if slot.restart_lsn), default=None)
+    kept = lag(view.server.lsn, begins) if begins and view.server.lsn else 0
+    room = view.server.disk.wal_free if view.server.disk else MOST_KEPT
+    return (
+        f"{found.keeper} is {show_bytes(kept)} behind, and {view.me} has no room for as much again" if kept > room else None
+    )
+
+
+# --- actions ---------------------------------------------------------------------------------------------------------
+
+
+def keep(view: View) -> Plan:
+    """For the former leader. The plan shows a failure, and the agent tries again after a while."""
+    found, leader = view.stored.upgrade, upstreams.leader_upstream(view)
+    if why := live.failure(view):
+        told = () if found.fault == why else (in_place.write(view, found._replace(back_step="", fault=why)),)
+        later = replace(
+            view, memory=view.memory.put(view.recall(Retries)._replace(retry_at=Instant(view.now + AGAIN_AFTER)))
+        )
+        return upkeep.add(upkeep.quiet(later), *told, reason=why, alarm=True)
+    if live.done(view, FollowUpgrade) and (found.back_step != Step.FOLLOWING or found.fault):
+        return upkeep.add(upkeep.quiet(view), in_place.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
+    if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
+        return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
+    if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
+        return upkeep.add(upkeep.quiet(view), *_drop_slots(view))
+    if view.now < view.recall(Retries).retry_at:
+        return upkeep.quiet(view)
+    if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
+        return lead_actions.wait_soon(view)
+    conf = replace(upstreams.primary_conf(view), closed=True, discard_log=True, sync_names="")
+    job = FollowUpgrade(source=leader, conf=conf, former=True, timeline=_timeline(view))
+    return lead_actions.start(view, job, f"PostgreSQL {found.former} follows {leader.name}")
+
+
+def _drop_slots(view: View) -> tuple[SetSlots, ...]:
+    """Drops the slots of standbys that were to copy this server for a cancelled way back: they would fill its disk."""
+    physical = (slot for slot in view.server.slots if slot.type == PHYSICAL)
+    left = tuple(slot.name for slot in physical if changes.step(view, slot, None, leading=False) is changes.Step.DROP)
+    return (SetSlots(SlotPlan(drop=left)),) if left else ()
+
+
+def _timeline(view: View) -> int:
+    """The timeline to begin before the start; 0 for none. A crashed server recovers first, and is then stopped for that."""
+    control = view.server.control
+    due = control is not None and control.cleanly_stopped and _outdated(view, control.last_timeline)
+    return timeline_claim.free_timeline(view) if due else 0
+
+
+def _outdated(view: View, timeline: int | None) -> bool:
+    """Whether the leader has reached this timeline. It opens a new one with each promotion, as after a power cut."""
+    leader = view.stored.leader_member
+    return leader is not None and timeline is not None and timeline <= (leader.timeline or 0)
+
+
+def doubt(view: View) -> Plan:
+    """For the leader: notes in the plan that the former version has stalled, so that the member with the former version
+    checks itself.
+    """
+    found = view.stored.upgrade
+    why = "it has made no progress for a minute"
+    return upkeep.add(upkeep.leading(view), in_place.write(view, found._replace(back_step="", fault=why)), reason=why)
+
+
+def end(view: View) -> Plan:
+    """For the leader, beside its upkeep: writes down the reason, then removes what was kept."""
+    plan, found = upkeep.leading(view), view.stored.upgrade
+    if why := blocker(view):
+        ended = found._replace(back_step=Step.GIVEN_UP, fault=why)
+        return upkeep.add(plan, in_place.write(view, ended), wake_in=0.0, reason=why, alarm=True)
+    if live.done(view, UnpublishUpgrade):
+        return upkeep.add(plan, in_place.write(view, found._replace(back="")))
+    if live.failure(view):
+        return replace(plan, wake_in=lead_actions.SOON)
+    return upkeep.add(plan, StartJob(UnpublishUpgrade()))

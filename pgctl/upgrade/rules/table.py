@@ -1,0 +1,111 @@
+"""The rules of major upgrades. Each joins the table of the situation that its id names."""
+
+from pgctl.ha.actions import lead
+from pgctl.ha.facts import server
+from pgctl.ha.rules import common
+from pgctl.ha.rules.tables import Extension
+from pgctl.ha.types.rule import Plan, Rule, rule
+from pgctl.ha.types.view import View
+from pgctl.upgrade.rules import facts, in_place, live, rollback
+
+
+def _give_up(id: str) -> Rule:
+    sentence = "the server here could not be upgraded: give up the upgrade, and say why"
+    return rule(id, sentence, [facts.live_upgrade_failed], live.give_up)
+
+
+def take_next_step(view: View) -> Plan:
+    """The leader's next step; or the end of the upgrade, or of the rollback from it, if something prevents it."""
+    if not view.stored.upgrade.open:
+        return rollback.end(view) if rollback.is_over(view) else rollback.doubt(view)
+    if live.open_plan(view).open:
+        return live.next_step(view)
+    return in_place.give_up(view) if in_place.blocker(view) else in_place.take_next_step(view)
+
+
+RULES = (
+    rule(
+        "job.28",
+        "the copy of the new major version is no longer needed, or this member may have to lead: stop copying",
+        [facts.copying_new_version, ~facts.copy_wanted],
+        live.stop_copying,
+    ),
+    _give_up("upgrade.03"),
+    rule(
+        "upgrade.05",
+        "the server here has the new major version: follow the primary until it may lead",
+        [facts.follows_former_version],
+        live.follow,
+    ),
+    rule(
+        "upgrade.07",
+        "the server here has the former major version: follow the new one, so that the cluster can go back",
+        [facts.keeps_former_version],
+        rollback.keep,
+    ),
+    rule(
+        "upgrade.20",
+        "the data here have been upgraded, and there is no leader: take the lead",
+        [facts.upgraded_here, server.leaderless],
+        lead.take_leader_key,
+    ),
+    # With any other data of another version a guard has released the lock.
+    rule(
+        "upgrade.40",
+        "this member leads, and its data have been upgraded: make them the cluster's",
+        [server.has_leader_key],
+        in_place.commit,
+    ),
+    common.wait_after_failure("upgrade.60"),
+    rule(
+        "upgrade.65",
+        "there is a copy of the new version's data here: change over to it, and follow the leader",
+        [facts.has_copy_of_new_version, in_place.leader_serves],
+        live.change_over,
+    ),
+    rule(
+        "upgrade.70",
+        "the cluster has data of another version: copy them from the leader",
+        [in_place.leader_serves],
+        in_place.copy_from_leader,
+    ),
+    rule(
+        "lame.12",
+        "the server was shut down for the new major version, which has all changes: let that lead",
+        [facts.handed_over_to_new_version],
+        live.hand_over,
+    ),
+    rule(
+        "lame.18",
+        "the server was shut down for an upgrade that failed: give up the upgrade, and say why",
+        [facts.upgrade_revocable],
+        in_place.give_up_and_start,
+    ),
+    _give_up("down.03"),
+    rule(
+        "lead.55",
+        "a major upgrade, or the way back from one, needs a step here: take it, or give up and say why",
+        [facts.upgrade_needs_a_step],
+        take_next_step,
+    ),
+    rule(
+        "follow.05",
+        "the server here has the new major version, and the former leader is giving up the lead: wait",
+        [facts.about_to_lead_new_version],
+        lead.wait_soon,
+    ),
+    rule(
+        "follow.85",
+        "this standby gets the new major version first: upgrade its data",
+        [facts.to_be_upgraded_first, server.standby],
+        live.build,
+    ),
+    rule(
+        "follow.87",
+        "a copy of a new major version is due here, or left over: make or remove it, and go on following",
+        [facts.copy_needs_a_step],
+        live.see_to_copy,
+    ),
+)
+
+EXTENSION = Extension(RULES, observers=(rollback.observe,))
