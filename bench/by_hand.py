@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests import process
 from tests.e2e.cluster import Cluster
 from tests.e2e.writer import Writer

@@ -27,19 +27,19 @@ from bench.crowd import Crowd
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_options, factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.store import Applied
-from pgctl.errors import PgctlError
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role, State
 from pgctl.model.settings import Settings
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Instant, Seconds
 from tests.contract import services
 
 CLOCK = SystemClock()

@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Any
 
 from pgctl.cli.program import cli
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.model import events
@@ -36,7 +35,8 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role, State
 from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql.sql import queries
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import FakeClock, FakeServer, LoopingAgent
 
 SOON = Seconds(10.0)

@@ -24,12 +24,12 @@ from bench import counting, report
 from bench.counting import TlsEnds
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services, services_kubernetes
 from tests.contract.conftest import Backend, backend_of, served
 from tests.contract.launchers import LAUNCHERS, Server

@@ -11,12 +11,12 @@ from enum import Enum
 from functools import partial
 from typing import TypeVar
 
-from pgctl.clock import Clock
 from pgctl.dcs.lease_turn import LEASE_ENDED
 from pgctl.dcs.store import COMPARISON_FAILED, NO_GUARD, Applied, Item, Listener, Rejected, Snapshot, Store, held_by
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 T = TypeVar("T")
 

@@ -8,9 +8,9 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from pgctl import linux
-from pgctl.clock import Clock
-from pgctl.units import Instant
+from pgctl.primitives import linux
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant
 
 
 @dataclass(frozen=True, slots=True)

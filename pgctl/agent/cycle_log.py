@@ -7,7 +7,7 @@ from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import Answer
 from pgctl.ha.types.view import Decision, View
 from pgctl.model import lsn as lsns
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 log = logging.getLogger(__name__)
 

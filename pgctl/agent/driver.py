@@ -22,7 +22,6 @@ from typing import Any, TypeVar
 from pgctl.agent import leadership, store_writes
 from pgctl.agent.services import Services
 from pgctl.agent.workers.timed_calls import StillRunning, TimedCalls
-from pgctl.errors import ServerError, StoreUnreachable
 from pgctl.ha.types.effects import (
     APPLIED,
     Answer,
@@ -30,7 +29,7 @@ from pgctl.ha.types.effects import (
     AskPeers,
     CancelJob,
     EffectOutcome,
-    ExtendLead,
+    ExtendLease,
     FindMissingWal,
     HoldLease,
     KeepLogicalSlots,
@@ -43,7 +42,7 @@ from pgctl.ha.types.effects import (
     ReadServer,
     ReadUpstreamHistory,
     ReclaimLease,
-    RefuseOrder,
+    RefuseRequest,
     ReleaseLease,
     Request,
     RunCallback,
@@ -57,7 +56,8 @@ from pgctl.ha.types.view import ShowView
 from pgctl.model.cluster import Cluster
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,18 @@ CALLBACK_WITHIN = 3.0
 _POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
 _LEAST = 0.5
 """Seconds that a request gets even when the cycle's time is used up, or a twentieth of a short TTL."""
-_AT_ONCE = (ShowView, AskPeers, AskMembers, KeepLogicalSlots, StartJob, CancelJob, MoveFence, ExtendLead, Quit, RefuseOrder)
+_AT_ONCE = (
+    ShowView,
+    AskPeers,
+    AskMembers,
+    KeepLogicalSlots,
+    StartJob,
+    CancelJob,
+    MoveFence,
+    ExtendLease,
+    Quit,
+    RefuseRequest,
+)
 """Requests that do not block, or that manage their own threads. Every other request runs in one of the lanes below."""
 _STORE, _SERVER, _QUESTIONS = "the store", "the server", "the question to a server"
 CONFIGURATION, FENCE = "the work on the server's configuration", "the start of the fence process"
@@ -193,7 +204,7 @@ class Driver:
                 services.logical_slots.submit(plan)
             case HoldLease() | ReclaimLease():
                 return leadership.take(services, request, self.settings, self._budget())
-            case RefuseOrder():
+            case RefuseRequest():
                 pass  # the command executor finds this effect in the decision, and replies
             case ReleaseLease():
                 return leadership.release(services, request, self._budget())
@@ -203,7 +214,7 @@ class Driver:
                 services.jobs.cancel(why)
             case MoveFence(armed):
                 return leadership.move_fence(services, self.settings, armed=armed)
-            case ExtendLead():
+            case ExtendLease():
                 return leadership.extend_without_store(services, request, self.settings)
             case Quit(reason):
                 self.quitting = reason

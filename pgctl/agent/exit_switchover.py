@@ -8,8 +8,8 @@ import logging
 
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.primitives.units import Instant
 from pgctl.rest import schema
-from pgctl.units import Instant
 
 log = logging.getLogger(__name__)
 

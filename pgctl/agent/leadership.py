@@ -16,7 +16,7 @@ from pgctl.ha.types.effects import (
     Answer,
     AskMembers,
     EffectOutcome,
-    ExtendLead,
+    ExtendLease,
     FailsafeAnswers,
     HoldLease,
     ReclaimLease,
@@ -28,9 +28,9 @@ from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Leader
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall
-from pgctl.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
@@ -161,7 +161,7 @@ def ask_members(services: Services, request: AskMembers, budget: Seconds) -> Fai
     return FailsafeAnswers(sent, tuple(accepted), tuple(refused))
 
 
-def extend_without_store(services: Services, request: ExtendLead, settings: Settings) -> Answer:
+def extend_without_store(services: Services, request: ExtendLease, settings: Settings) -> Answer:
     last_lease, within = services.lease.read(), services.watchdog.lead_duration(settings.ttl)
     margin = settings_table.margin(within)
     deadline = services.watchdog.extend(request.deadline, settings.ttl)

@@ -23,14 +23,14 @@ from pgctl.agent.services import Services
 from pgctl.agent.workers import store_watcher
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.agent.workers.store_watcher import StoreWatcher
-from pgctl.errors import PgctlError
 from pgctl.ha import cycle
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.cycle import CycleResult
 from pgctl.ha.types.effects import ReadServer, ReleaseLease
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Host, View
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
@@ -138,7 +138,7 @@ class Loop:
         if earliest > now:
             self._services.clock.sleep(Seconds(earliest - now))
         while (left := self._wake_at - self._services.clock.now()) > 0 and not self._may_end():
-            rest = min(left, upkeep.WATCH_EVERY) if self._watched_view else left
+            rest = min(left, reconcile.WATCH_EVERY) if self._watched_view else left
             woken = self._wakeup.wait(rest, self._services.server.postmaster_fd())
             if woken or (left > rest and not self._unchanged()):
                 return
@@ -148,7 +148,7 @@ class Loop:
         assert self._watched_view is not None
         try:
             self._driver.begin()
-            return upkeep.unchanged(self._watched_view, self._driver.perform(ReadServer()))
+            return reconcile.unchanged(self._watched_view, self._driver.perform(ReadServer()))
         except Exception as error:  # noqa: BLE001 - the next cycle gets the same error, and logs it
             log.debug("a look at the server failed: %r", error)
             return False
@@ -189,10 +189,10 @@ class Loop:
             memory=self.memory,
             lease=self._services.lease.read(),
             job=jobs.latest(),
-            order=self._executor.current_order,
+            member_request=self._executor.current_request,
             promise=self._services.promise.read(),
             logical=self._services.logical_slots.result(),
-            config_order=self._executor.config_order,
+            config_request=self._executor.config_request,
             forgotten=self._executor.forgotten,
         )
         steps = cycle.cycle(start, RULES)

@@ -13,19 +13,20 @@ from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 
-from pgctl import __version__, linux
+from pgctl import __version__
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, logs, memory
 from pgctl.agent.wiring import Agent, store_section
-from pgctl.clock import SystemClock
 from pgctl.config import check, check_access, load, local, machine, privileges, sample, table
 from pgctl.config.reader import Fault
 from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
-from pgctl.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable, explained
 from pgctl.ha import decide
 from pgctl.postgresql.server import Server
-from pgctl.units import Seconds
+from pgctl.primitives import linux
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable, explained
+from pgctl.primitives.units import Seconds
 
 _STORE_TRIAL = Seconds(5.0)
 

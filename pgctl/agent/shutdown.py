@@ -20,13 +20,13 @@ from pgctl.agent.driver import CALLBACK_WITHIN, Driver
 from pgctl.agent.services import Services
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.dcs.store import Rejected
-from pgctl.errors import PgctlError
 from pgctl.ha.reporting import callbacks, member_key
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.model.server import ServerState
 from pgctl.model.server_config import StopMode
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

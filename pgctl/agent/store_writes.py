@@ -11,16 +11,15 @@ from typing import Any
 
 from pgctl.agent.services import Services
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.errors import ConfigError, OutcomeUnknown, StoreUnreachable
 from pgctl.ha.types.effects import (
     Answer,
     ClaimTimeline,
     CloseFailoverRequest,
     DeleteInitialize,
     EffectOutcome,
-    OrderSwitchover,
     PublishMember,
     Request,
+    RequestSwitchover,
     WriteConfig,
     WriteFailsafe,
     WriteHistory,
@@ -32,7 +31,8 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.model import history
 from pgctl.model.timeline import TimelineHistory
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
                 f"{plan.step}: {plan.fault}" if plan.fault else plan.step,
             )  # fmt: skip
             return written(lambda: store.write_upgrade(plan, expect=revision, budget=budget))
-        case OrderSwitchover(order, revision):
+        case RequestSwitchover(order, revision):
             return written(lambda: store.write_failover_request(order, expect=revision, budget=budget))
         case CloseFailoverRequest(_, revision, reason):
             if reason:

@@ -35,12 +35,10 @@ from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.agent.workers.poolers import BALANCERS_WITHIN, PoolerWorker
 from pgctl.agent.workers.store_watcher import StoreWatcher
-from pgctl.clock import SystemClock
 from pgctl.config import local
 from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.errors import ConfigError, OutcomeUnknown, PeerError, PgctlError, ServerError, StoreUnreachable, explained
 from pgctl.ha.types.view import Host
 from pgctl.model import addresses, sync
 from pgctl.model import settings as settings_table
@@ -49,11 +47,21 @@ from pgctl.model.settings import Settings
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server import Server
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import (
+    ConfigError,
+    OutcomeUnknown,
+    PeerError,
+    PgctlError,
+    ServerError,
+    StoreUnreachable,
+    explained,
+)
+from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
 from pgctl.setup import etcd_members, etcd_program, renewal
 from pgctl.setup.admission import Admission
-from pgctl.units import Seconds
 
 log = logging.getLogger(__name__)
 

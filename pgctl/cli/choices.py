@@ -6,9 +6,9 @@ from contextlib import suppress
 import click
 
 from pgctl.cli.context import CommandContext
-from pgctl.errors import PgctlError
 from pgctl.model import health
-from pgctl.units import Seconds
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Seconds
 
 BUDGET = Seconds(0.5)
 FLUSHABLE = ("restart", "switchover")

@@ -3,32 +3,32 @@
 from importlib import import_module
 from types import ModuleType
 
-LOOK = {
-    "list": ("look.list:list_", "Show the members of a cluster."),
-    "topology": ("look.list:topology", "Show who replicates from whom."),
-    "history": ("look.history:history", "Show past leaders by timeline."),
-    "explain": ("look.explain:explain", "Show why each member does what it does."),
-    "doctor": ("look.doctor:doctor", "Find what is wrong or risky, and say what to do."),
-    "show-config": ("look.show_config:show_config", "Print the cluster-wide settings."),
+INSPECT = {
+    "list": ("inspect.list:list_", "Show the members of a cluster."),
+    "topology": ("inspect.list:topology", "Show who replicates from whom."),
+    "history": ("inspect.history:history", "Show past leaders by timeline."),
+    "explain": ("inspect.explain:explain", "Show why each member does what it does."),
+    "doctor": ("inspect.doctor:doctor", "Find what is wrong or risky, and say what to do."),
+    "show-config": ("inspect.show_config:show_config", "Print the cluster-wide settings."),
     "dsn": ("dsn:dsn", "Print how to connect to a server."),
-    "psql": ("look.psql:psql", "Open a session on a member, by default the leader."),
-    "query": ("look.query:query", "Run SQL on a member."),
-    "version": ("look.version:version", "Show the version of this program, or of each member."),
+    "psql": ("inspect.psql:psql", "Open a session on a member, by default the leader."),
+    "query": ("inspect.query:query", "Run SQL on a member."),
+    "version": ("inspect.version:version", "Show the version of this program, or of each member."),
 }
-ORDER = {
-    "switchover": ("order.switchover:switchover", "Make another member the leader, without losing data."),
-    "failover": ("order.switchover:failover", "Promote a member even if data may be lost."),
-    "restart": ("order.restart:restart", "Restart the servers, the leader's last."),
-    "reload": ("order.reload:reload", "Make members read their configuration files again."),
-    "reinit": ("order.reinit:reinit", "Delete a member's data and copy it again."),
-    "pause": ("order.pause:pause", "Turn automatic failover off (maintenance mode)."),
-    "resume": ("order.pause:resume", "Turn automatic failover on again."),
-    "flush": ("order.flush:flush", "Cancel a scheduled restart or switchover."),
-    "upgrade": ("order.upgrade:upgrade", "Have all servers run the minor version that is installed on their hosts."),
-    "recover": ("order.recover:recover", "Take a cluster back to an earlier moment, or fetch rows from there."),
-    "forget": ("order.forget:forget", "Forget a member that is gone for good, and drop its replication slot."),
-    "demote-cluster": ("order.standby_cluster:demote_cluster", "Make a whole cluster follow a primary elsewhere."),
-    "promote-cluster": ("order.standby_cluster:promote_cluster", "Make a standby cluster accept writes."),
+CONTROL = {
+    "switchover": ("control.switchover:switchover", "Make another member the leader, without losing data."),
+    "failover": ("control.switchover:failover", "Promote a member even if data may be lost."),
+    "restart": ("control.restart:restart", "Restart the servers, the leader's last."),
+    "reload": ("control.reload:reload", "Make members read their configuration files again."),
+    "reinit": ("control.reinit:reinit", "Delete a member's data and copy it again."),
+    "pause": ("control.pause:pause", "Turn automatic failover off (maintenance mode)."),
+    "resume": ("control.pause:resume", "Turn automatic failover on again."),
+    "flush": ("control.flush:flush", "Cancel a scheduled restart or switchover."),
+    "upgrade": ("control.upgrade:upgrade", "Have all servers run the minor version that is installed on their hosts."),
+    "recover": ("control.recover:recover", "Take a cluster back to an earlier moment, or fetch rows from there."),
+    "forget": ("control.forget:forget", "Forget a member that is gone for good, and drop its replication slot."),
+    "demote-cluster": ("control.standby_cluster:demote_cluster", "Make a whole cluster follow a primary elsewhere."),
+    "promote-cluster": ("control.standby_cluster:promote_cluster", "Make a standby cluster accept writes."),
 }
 SET_UP = {
     "setup": ("setup:setup", "Make this host the first one of a cluster."),
@@ -41,7 +41,7 @@ SET_UP = {
     "demo": ("demo:demo", "Start a cluster of three on this host, to try pgctl."),
     "remove": ("remove:remove", "Delete a cluster's keys from the store."),
 }
-COMMANDS: dict[str, tuple[str, str]] = {**LOOK, **ORDER, **SET_UP}
+COMMANDS: dict[str, tuple[str, str]] = {**INSPECT, **CONTROL, **SET_UP}
 """Name → ("module:attribute" of the click command below `cli.commands`, summary for --help)."""
 
 

@@ -14,17 +14,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import CommandOutput, Format
-from pgctl.clock import SystemClock
 from pgctl.config import load, privileges
 from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
-from pgctl.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable
 from pgctl.model.cluster import Cluster
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable
+from pgctl.primitives.spelling import did_you_mean
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.setup.layout import Layout
-from pgctl.spelling import did_you_mean
-from pgctl.units import Instant, Seconds
 
 if TYPE_CHECKING:
     from pgctl.rest.client import MemberClient

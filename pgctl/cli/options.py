@@ -12,8 +12,8 @@ from pgctl.cli import choices
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import Format
 from pgctl.config import privileges, text_files
-from pgctl.errors import PgctlError, UsageError
-from pgctl.units import show_bytes
+from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.units import show_bytes
 
 F = TypeVar("F", bound=Callable[..., Any])
 ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")

@@ -12,8 +12,8 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.errors import ExitCode, StoreUnreachable
-from pgctl.escapes import escape_lines
+from pgctl.primitives.errors import ExitCode, StoreUnreachable
+from pgctl.primitives.escapes import escape_lines
 from pgctl.rest.schema import COMPATIBLE_VERSION
 
 Parameters = Mapping[str, Any]

@@ -8,12 +8,12 @@ from typing import Any
 import click
 
 import pgctl
-from pgctl.cli.command_table import COMMANDS, LOOK, ORDER, SET_UP, load_module
+from pgctl.cli.command_table import COMMANDS, CONTROL, INSPECT, SET_UP, load_module
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.config import privileges
-from pgctl.errors import ExitCode, PgctlError, UsageError
-from pgctl.spelling import did_you_mean
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.primitives.spelling import did_you_mean
 
 _DISK_FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 _WIDEST_HELP, _NARROWEST_HELP = 100, 50
@@ -81,7 +81,7 @@ class Program(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Uses the table, so that help imports no command."""
-        for title, commands in (("Look", LOOK), ("Give orders", ORDER), ("Set up", SET_UP)):
+        for title, commands in (("Inspect", INSPECT), ("Control", CONTROL), ("Set up", SET_UP)):
             with formatter.section(title):
                 formatter.write_dl([(name, summary) for name, (_, summary) in commands.items()])
 

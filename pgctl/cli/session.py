@@ -10,10 +10,10 @@ import psycopg2
 import psycopg2.extensions
 
 from pgctl.cli.context import CommandContext
-from pgctl.clock import SystemClock
 from pgctl.config import load, privileges
-from pgctl.errors import PgctlError
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Instant
 
 _CONNECT_TIMEOUT = 5
 _NO_ANSWER = "no answer in time"

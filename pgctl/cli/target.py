@@ -3,11 +3,11 @@
 from collections.abc import Callable, Collection, Sequence
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.errors import PgctlError, UsageError
 from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role
-from pgctl.spelling import did_you_mean
+from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.spelling import did_you_mean
 
 
 def registered(cluster: Cluster) -> frozenset[str]:

@@ -8,9 +8,9 @@ from contextlib import redirect_stderr, redirect_stdout
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import Format
-from pgctl.errors import ExitCode, StoreUnreachable
 from pgctl.model.cluster import Cluster
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ExitCode, StoreUnreachable
+from pgctl.primitives.units import Seconds
 
 _PAUSE = 0.2
 """Seconds to wait after a change, so that keys that change together are drawn together."""

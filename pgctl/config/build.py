@@ -23,7 +23,7 @@ from pgctl.config.sections import (
 from pgctl.model import addresses, settings
 from pgctl.model.documents import tags
 from pgctl.model.sync import PLACEHOLDER
-from pgctl.units import parse_seconds
+from pgctl.primitives.units import parse_seconds
 
 _WATCHDOG = {
     **dict.fromkeys(("", "automatic", "auto"), "automatic"),

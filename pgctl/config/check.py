@@ -6,13 +6,13 @@ An error keeps the agent from working as configured. A warning is about a key wi
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from pgctl import spelling
 from pgctl.config import build, check_access, sample, table
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Fault, Reader
 from pgctl.config.sections import Configuration, StoreSection
 from pgctl.model import addresses, settings, sync
 from pgctl.model.values import postgresql_section
+from pgctl.primitives import spelling
 
 _MANY = 3
 """The most sections that a hint names for a misplaced key."""

@@ -10,8 +10,8 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 from pgctl.config import layers
 from pgctl.config.sections import StoreSection
-from pgctl.errors import ConfigError
 from pgctl.model import addresses
+from pgctl.primitives.errors import ConfigError
 
 PORTS = {"etcd3": 2379, "etcd": 2379, "consul": 8500, "zookeeper": 2181}
 _GUESSES = {2181: "zookeeper", 8500: "consul", 2379: "etcd3"}

@@ -13,8 +13,8 @@ from typing import Any
 from pgctl.config import build, dcs_url, layers, privileges, table, text_files, variables, yaml_text
 from pgctl.config.reader import Fault, Reader
 from pgctl.config.sections import CtlConfiguration
-from pgctl.errors import ConfigError, explained
 from pgctl.model.values import merge
+from pgctl.primitives.errors import ConfigError, explained
 
 CTL_DEFAULTS = (
     "~/.config/pgctl/pgctl.yaml",

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pgctl.config import build, load
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 
 def read(path: str | None, environment: Mapping[str, str]) -> Configuration:

@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 
 from pgctl.config import privileges
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 
 def versioned_directories() -> dict[str, int]:

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from pgctl import linux
-from pgctl.errors import ConfigError, PgctlError, explained
+from pgctl.primitives import linux
+from pgctl.primitives.errors import ConfigError, PgctlError, explained
 
 ANYBODY = -1
 """Stands for all users among the controllers of a path."""

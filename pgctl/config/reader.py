@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from pgctl.model import addresses
 from pgctl.model.values import json_values
-from pgctl.units import parse_bool, parse_bytes, parse_int
+from pgctl.primitives.units import parse_bool, parse_bytes, parse_int
 
 
 class Fault(NamedTuple):

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pgctl.config import layers, table, yaml_text
-from pgctl.units import parse_bool, parse_bytes
+from pgctl.primitives.units import parse_bool, parse_bytes
 
 PREFIXES = ("PATRONI_", "PGCTL_")
 WHOLE = ("PGCTL_CONFIGURATION", "PATRONI_CONFIGURATION")

@@ -7,7 +7,7 @@ Sources: RFC 9110, 15.5. gRPC's gateway answers a cancelled call with status 499
 
 from enum import Enum
 
-from pgctl.errors import NoReply, NotSent, StoreUnreachable
+from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 
 
 class RequestOutcome(Enum):

@@ -10,22 +10,21 @@ from typing import TypeVar
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
-from pgctl.errors import ConfigError
-from pgctl.model import events
+from pgctl.model import events, join_tokens
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, TimelineClaim
+from pgctl.model.join_tokens import JoinToken
 from pgctl.model.member import Member
-from pgctl.model.orders import join_tokens
-from pgctl.model.orders.join_tokens import JoinToken
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
-from pgctl.units import Seconds, show_bytes
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Seconds, show_bytes
 
 _TELLING = frozenset({keys.LEADER, keys.INITIALIZE, keys.CONFIG, keys.STATUS, keys.HISTORY, keys.FAILOVER, keys.SYNC})
 """A path is a cluster only if it has one of these keys or a member. Other programs may use the same namespace."""

@@ -6,10 +6,10 @@ The errors of `net` tell whether a request was sent, and so whether it may go to
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from pgctl.clock import Clock
 from pgctl.dcs import retry
-from pgctl.errors import NoReply, NotSent, OutcomeUnknown, StoreUnreachable
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 T = TypeVar("T")
 

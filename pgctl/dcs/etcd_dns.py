@@ -9,13 +9,13 @@ import dns.exception
 import dns.resolver
 from dns.rdtypes.IN.SRV import SRV
 
-from pgctl.clock import Clock
 from pgctl.dcs import etcd_options
-from pgctl.errors import NoReply, NotSent
 from pgctl.model import addresses
 from pgctl.model.values import json_values
-from pgctl.net import Http
-from pgctl.units import Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, NotSent
+from pgctl.primitives.net import Http
+from pgctl.primitives.units import Seconds
 
 SERVICES = ("etcd-client-ssl", "etcd-client", "etcd-ssl", "etcd", "etcd-server-ssl", "etcd-server")
 """Tried in this order; the first that has records counts."""

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from pgctl.errors import ConfigError
 from pgctl.model import addresses
 from pgctl.model.values import json_values
-from pgctl.net import Tls
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.net import Tls
+from pgctl.primitives.units import Seconds
 
 LEARN_EVERY = Seconds(300.0)
 """How long a list of etcd's members is used: ten times the usual ttl."""

@@ -7,10 +7,10 @@ import importlib
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.store import Store
-from pgctl.errors import ConfigError
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ConfigError
 
 _STORES: Mapping[str, str] = {
     "consul": "consul.store.ConsulStore",

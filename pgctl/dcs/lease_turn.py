@@ -18,13 +18,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import Generic, NamedTuple, TypeVar
 
-from pgctl.clock import Clock
 from pgctl.dcs import keys
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Rejected, Store, WriteResult, held_by
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 Id = TypeVar("Id", bound=Hashable)
 """A store's id of a lease: a number in etcd, a session in Consul and ZooKeeper."""

@@ -6,8 +6,8 @@ Each pause has random jitter, so that members that failed together do not retry 
 import random
 from collections.abc import Callable, Iterator
 
-from pgctl.clock import Clock
-from pgctl.units import Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Seconds
 
 _FIRST = 0.1
 _LONGEST = 1.0

@@ -17,10 +17,10 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant, Seconds
 
 
 class Item(NamedTuple):

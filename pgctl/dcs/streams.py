@@ -9,13 +9,13 @@ from collections.abc import Callable
 from itertools import islice
 from typing import NamedTuple
 
-from pgctl.clock import Clock
 from pgctl.dcs import retry
 from pgctl.dcs.client_errors import Refusal
-from pgctl.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.net import Stream
-from pgctl.units import Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
+from pgctl.primitives.net import Stream
+from pgctl.primitives.units import Seconds
 
 _LIFE = 30.0
 OPEN_WITHIN = Seconds(5.0)

@@ -1,7 +1,7 @@
 """One cycle as a generator: it yields a request and is sent the answer, from the agent's driver or the simulator's.
 
-Order: the store, the server, what else this view needs, the decision, its effects one by one. An effect that is rejected, or
-whose outcome is unknown, ends the cycle.
+It reads the DCS, the server, and what else this view needs; then it decides, and yields the effects one by one. An effect
+that is rejected, or whose outcome is unknown, ends the cycle.
 """
 
 from collections.abc import Callable, Generator

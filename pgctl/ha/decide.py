@@ -25,8 +25,8 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Rule
-from pgctl.ha.types.view import Decision, Lease, Order, View
-from pgctl.units import Instant
+from pgctl.ha.types.view import Decision, Lease, MemberRequest, View
+from pgctl.primitives.units import Instant
 
 LOOK_AFTER_CONF = 0.3
 """Seconds after which the server has read its new configuration, and says what waits for a restart."""
@@ -58,7 +58,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
         rule=row.id,
         sentence=row.sentence,
         reason=plan.reason,
-        effects=(*called, *(_signed(effect, row.id, view.order) for effect in plan.effects)),
+        effects=(*called, *(_signed(effect, row.id, view.member_request) for effect in plan.effects)),
         memory=memory,
         wake_at=_wake_at(view.now, wait, view.lease, view.margin),
         facts=tuple(fact.name for fact in row.when),
@@ -93,12 +93,12 @@ def _wake_at(now: Instant, wait: float, lease: Lease, margin: float) -> Instant:
     return Instant(now + (min(wait, left + 0.01) if left > 0 else wait))
 
 
-def _signed(effect: Request[Answer], rule: str, order: Order | None) -> Request[Answer]:
+def _signed(effect: Request[Answer], rule: str, order: MemberRequest | None) -> Request[Answer]:
     """A job names the rule that started it, for the log, and the request that it fulfils, for whoever waits for that."""
     if not isinstance(effect, StartJob):
         return effect
     number = order.id if order is not None and isinstance(effect.job, order.fulfilled_by) else 0
-    return replace(effect, job=replace(effect.job, rule=rule, order=number))
+    return replace(effect, job=replace(effect.job, rule=rule, request_id=number))
 
 
 def show(rulebook: Rulebook, write: Callable[[str], object]) -> None:

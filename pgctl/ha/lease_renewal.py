@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pgctl.ha.types.effects import Answer, EffectOutcome, RenewLease, Request
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 
 SHORTEST = 0.25
 

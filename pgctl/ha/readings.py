@@ -33,10 +33,10 @@ def peers(view: View) -> AskPeers | None:
         silent = former is not None and not heard and not vacancy.may_take_writes(view)
         return AskPeers(candidates.electorate(view), frozenset({former} if former and silent else ()))
     stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
-    ending = where is Situation.JOB and server_facts.has_leader_key(view) and server_facts.nearly_stopped(view)
+    ending = where is Situation.JOB and server_facts.holds_lock(view) and server_facts.nearly_stopped(view)
     if server_facts.handing_over(view) and (stopped or ending):
         return switchover.members_to_ask(view)
-    ordered = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_ordered(view)
+    ordered = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     if (where is Situation.LAME or ordered) and own_data.unverified(view):
         return AskPeers(candidates.electorate(view))
     request = view.stored.failover_request
@@ -44,7 +44,7 @@ def peers(view: View) -> AskPeers | None:
         return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None
     failing = view.recall(Retries).start_failures >= 1 or server_facts.recovery_failed(view)
     starting = where is Situation.LEAD and server_facts.starting_too_long(view)
-    recovering = where is Situation.JOB and server_facts.has_leader_key(view) and job_facts.primary_start_overdue(view)
+    recovering = where is Situation.JOB and server_facts.holds_lock(view) and job_facts.primary_start_overdue(view)
     promoting = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
     restored = where is Situation.BACKUP and (view.stored.leader is None or (view.leads and failing))
     if (where is Situation.LAME and failing) or restored or starting or recovering or promoting:
@@ -63,8 +63,8 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     leader = view.stored.leader_member
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
         return None
-    replaced = where in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING) and job_facts.reinit_ordered(view)
-    restarted = where is Situation.RESTING and job_facts.restart_ordered(view) and view.server.phase is Phase.DOWN
+    replaced = where in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING) and job_facts.reinit_requested(view)
+    restarted = where is Situation.RESTING and job_facts.restart_requested(view) and view.server.phase is Phase.DOWN
     recovers = where is Situation.FOLLOW and _recovers_as_standby(view)
     end = view.server.wal_end
     elsewhere = divergence.was_primary(view.server.control) or (end is not None and end.timeline != leader.timeline)
@@ -110,7 +110,7 @@ def _recovers_as_standby(view: View) -> bool:
 
 def activity(view: View) -> ReadActivity | None:
     """Asked by a leader that would give the lead back now."""
-    return ReadActivity() if situation(view) is Situation.LEAD and not preferred.hindrance(view) else None
+    return ReadActivity() if situation(view) is Situation.LEAD and not preferred.why_not_now(view) else None
 
 
 def _remote_history(view: View, where: Situation) -> ReadUpstreamHistory | None:

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from pgctl.ha.types.jobs import Clone, CopySlots, Job, Owns, Rebuild, Rewind, StartStandby, Stop
 from pgctl.ha.types.view import JobState, View
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 LONGEST_WAIT, LONGEST_WAIT_OF_STANDBY = 10.0, 60.0
 """Seconds between two attempts, in the end. A standby can wait: clients have a primary meanwhile."""
@@ -54,7 +54,7 @@ def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
     job = ended.job
     if not job.backs_off:
         return found._replace(last_failure=ended.message)
-    if ended.not_begun and job.order and not isinstance(job, Clone | Rebuild | Rewind):
+    if ended.not_begun and job.request_id and not isinstance(job, Clone | Rebuild | Rewind):
         return found  # the request was refused with the reason, and nothing has changed here
     if ended.not_begun:  # it says nothing of this member's data
         again = Instant(view.now + min(LONGEST_WAIT, NOT_BEGUN_WAIT * 2 ** min(found.not_begun, 8)))

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 class Vacancy(NamedTuple):

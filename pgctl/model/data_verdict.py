@@ -11,7 +11,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.peer_status import PeerStatus
-from pgctl.units import show_bytes
+from pgctl.primitives.units import show_bytes
 
 
 class DataState(StrEnum):

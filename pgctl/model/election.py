@@ -17,7 +17,7 @@ from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import UNANSWERED
 from pgctl.model.settings import SyncMode
-from pgctl.units import show_bytes
+from pgctl.primitives.units import show_bytes
 
 CATCH_UP_WITHIN = 8.0
 """Seconds that a leader waits for a candidate that is catching up, before it refuses a request."""

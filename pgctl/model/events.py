@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl import units
 from pgctl.model.values import json_values
+from pgctl.primitives import units
 
 MAX_EVENTS = 200
 MAX_BYTES = 32 * 1024

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 @dataclass(frozen=True, slots=True)

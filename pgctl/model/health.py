@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
-from pgctl.units import show_bytes
+from pgctl.primitives.units import show_bytes
 
 SILENT = "silent"
 """The state of a member that is known, and whose key is not in the store."""

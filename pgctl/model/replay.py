@@ -4,7 +4,7 @@ Promotion waits for the end of replay. That is fast where pages are in memory, a
 """
 
 from pgctl.model.lsn import Lsn, lag
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 STEP = 64 * 1024**2
 """Bytes. Of two members with the same WAL, the one with fewer such steps to replay can accept writes sooner."""

@@ -14,10 +14,10 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from pgctl import file_versions, linux
-from pgctl.errors import ServerError, explained
 from pgctl.model.server import DiskRoom
-from pgctl.units import Wall
+from pgctl.primitives import file_versions, linux
+from pgctl.primitives.errors import ServerError, explained
+from pgctl.primitives.units import Wall
 
 
 @contextmanager

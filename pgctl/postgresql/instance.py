@@ -6,12 +6,12 @@ from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
 
-from pgctl.clock import Clock
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql import run
 from pgctl.postgresql.options import Options
 from pgctl.postgresql.run import Cancelled, Finished, Progress
-from pgctl.units import Instant
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant
 
 _OURS = ("PATRONI_", "PGCTL_")
 

@@ -6,9 +6,9 @@ Source: PostgreSQL 15, src/include/utils/pidfile.h; postmaster.opts is described
 from contextlib import suppress
 from typing import NamedTuple
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import ServerError
 
 _PORT_LINE, _SOCKET_LINE = 3, 4
 

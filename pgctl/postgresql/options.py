@@ -12,7 +12,7 @@ from pgctl.model.values import json_values, managed_parameters
 from pgctl.model.values import poolers as pooler_list
 from pgctl.model.values.poolers import Pooler
 from pgctl.model.values.postgresql_section import IGNORED_IN_STORE, KEYS, ROLES, replica_methods
-from pgctl.units import Seconds, parse_bool, parse_seconds
+from pgctl.primitives.units import Seconds, parse_bool, parse_seconds
 
 _DEFAULT_TIMEOUT = Seconds(60.0)
 _NEED_A_VALUE = """

@@ -15,10 +15,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.units import Instant
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 

@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pgctl.clock import Clock
-from pgctl.errors import ServerError, explained
-from pgctl.units import Instant
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError, explained
+from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 

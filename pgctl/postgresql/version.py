@@ -4,7 +4,7 @@ A feature that the server reports itself, such as a column or a pending restart,
 server_version_num (150018); a major is its first part (15). Source: release notes of PostgreSQL 13 to 19.
 """
 
-from pgctl.errors import ServerError
+from pgctl.primitives.errors import ServerError
 
 OLDEST = 13
 NEWEST_KNOWN = 19

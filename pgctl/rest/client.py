@@ -8,17 +8,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
-from pgctl import net
-from pgctl.clock import Clock, SystemClock
 from pgctl.config.sections import CtlSection
-from pgctl.errors import CertificateRefused, NoReply, NotSent, OutcomeUnknown, PeerError
 from pgctl.model import addresses
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
-from pgctl.net import Http, Response, Tls, basic, json_body
+from pgctl.primitives import net
+from pgctl.primitives.clock import Clock, SystemClock
+from pgctl.primitives.errors import CertificateRefused, NoReply, NotSent, OutcomeUnknown, PeerError
+from pgctl.primitives.net import Http, Response, Tls, basic, json_body
+from pgctl.primitives.threads import Call
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import certificates, schema
-from pgctl.threads import Call
-from pgctl.units import Instant, Seconds
 
 _ANSWER_LIMIT = 16 * 1024**2
 _SSL_REQUEST = bytes.fromhex("00000008 04d2162f")

@@ -4,7 +4,6 @@ A member's status is read leniently, because it may run Patroni 4.1.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import fields
 from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import urlsplit, urlunsplit
@@ -12,10 +11,8 @@ from urllib.parse import urlsplit, urlunsplit
 from pgctl.model.documents import tags
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import RejectedParameter, State
-from pgctl.model.orders.backups import Backup, BackupList
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import UNKNOWN_END, WalEnd, WalSender
-from pgctl.model.upgrade import HostReport
 from pgctl.model.values import json_values
 
 COMPATIBLE_VERSION: Final = "4.1.0"
@@ -80,40 +77,11 @@ def write_rejected(rejected: Iterable[RejectedParameter]) -> dict[str, object]:
 def read_rejected(text: str) -> tuple[RejectedParameter, ...] | None:
     """The reverse of `write_rejected`; None for any other answer."""
     found = json_values.fields(json_values.load(text)).get("rejected")
-    return _rejected(found) if isinstance(found, list) else None
+    return rejected_parameters(found) if isinstance(found, list) else None
 
 
-def _rejected(found: object) -> tuple[RejectedParameter, ...]:
+def rejected_parameters(found: object) -> tuple[RejectedParameter, ...]:
     return tuple(json_values.record(RejectedParameter, row) for row in json_values.rows(found))
-
-
-def write_host_report(report: HostReport) -> dict[str, object]:
-    """The answer to `POST /upgrade-check`. Values of parameters are left out: they may hold secrets."""
-    rejected = [{"name": each.name, "reason": each.reason} for each in report.rejected]
-    return {**{each.name: getattr(report, each.name) for each in fields(report)}, "rejected": rejected}
-
-
-def read_host_report(text: str) -> HostReport | None:
-    """The reverse of `write_host_report`; None for any other answer."""
-    body = json_values.mapping(json_values.load(text))
-    if body is None or "looked_in" not in body:
-        return None
-    extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
-    return json_values.record(HostReport, body, extensions=extensions, rejected=_rejected(body.get("rejected")))
-
-
-def write_backups(found: BackupList) -> dict[str, object]:
-    """The answer to `POST /backups`."""
-    return {"archive": found.archive, "backups": [backup._asdict() for backup in found.backups]}
-
-
-def read_backups(text: str) -> BackupList | None:
-    """The reverse of `write_backups`; None for any other answer."""
-    body = json_values.fields(json_values.load(text))
-    archive, listed = json_values.text(body.get("archive")), body.get("backups")
-    if archive is None or not isinstance(listed, list):
-        return None
-    return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)))
 
 
 def read_status(name: str, text: str, date: str = "") -> PeerStatus:

@@ -11,18 +11,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.clock import Clock
 from pgctl.config.sections import Configuration
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied
-from pgctl.errors import PgctlError, RequestRefused, explained
-from pgctl.model.orders import join_tokens
-from pgctl.model.orders.join_tokens import JoinToken
+from pgctl.model import join_tokens
+from pgctl.model.join_tokens import JoinToken
 from pgctl.model.values import json_values
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import PgctlError, RequestRefused, explained
+from pgctl.primitives.units import Seconds, Wall, show_seconds
 from pgctl.setup import authority, configuration, host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File
-from pgctl.units import Seconds, Wall, show_seconds
 
 _STORE_WITHIN = Seconds(5.0)
 _CLOCKS_APART = 300.0

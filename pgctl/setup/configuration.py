@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 from pgctl.config import yaml_text
 from pgctl.config.sections import StoreSection
-from pgctl.errors import ConfigError
 from pgctl.model import addresses, settings
+from pgctl.primitives.errors import ConfigError
 from pgctl.setup.layout import Layout
 
 Section = Mapping[str, Any]

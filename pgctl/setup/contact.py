@@ -3,15 +3,15 @@
 import socket
 from contextlib import AbstractContextManager, closing, suppress
 
-from pgctl.clock import Clock
-from pgctl.errors import NoReply, NotSent, OutcomeUnknown, PeerError, PgctlError, RequestRefused, explained
 from pgctl.model import addresses
-from pgctl.net import Http, Tls, json_body
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, PeerError, PgctlError, RequestRefused, explained
+from pgctl.primitives.net import Http, Tls, json_body
+from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.setup import admission, authority, host
 from pgctl.setup.admission import Answer, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
-from pgctl.units import Seconds
 
 _CONNECT_WITHIN = 5.0
 _ANSWER_WITHIN = Seconds(40.0)

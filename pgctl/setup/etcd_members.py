@@ -9,19 +9,19 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.clock import Clock
 from pgctl.config import machine
 from pgctl.config.sections import CtlSection
 from pgctl.dcs import etcd_options
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model import addresses
 from pgctl.model.values import json_values
 from pgctl.model.values.votes import Vote, verdict
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import ApiCall, CallResult, MemberClient
 from pgctl.setup import configuration
-from pgctl.units import Instant, Seconds
 
 _ONE_REQUEST = Seconds(10.0)
 _PAUSE = Seconds(0.2)

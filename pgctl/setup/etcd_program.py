@@ -8,13 +8,13 @@ import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from pgctl.clock import Clock
 from pgctl.config.sections import Configuration
-from pgctl.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.model.values import votes
 from pgctl.model.values.votes import EtcdHost, Vote
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from pgctl.setup import etcd_members, host
-from pgctl.units import Seconds
 
 _ANSWER_WITHIN = Seconds(3.0)
 _UP_WITHIN = 60.0

@@ -12,8 +12,8 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 
 from pgctl.config import machine, privileges
-from pgctl.errors import PgctlError, explained
 from pgctl.model.values.managed_parameters import COMMAND_LINE
+from pgctl.primitives.errors import PgctlError, explained
 from pgctl.setup.facts import DEBIAN, DebianServer, Host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step, psql

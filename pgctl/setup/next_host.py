@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from typing import Any, NamedTuple
 
-from pgctl.clock import Clock
-from pgctl.errors import ConfigError, PgctlError, StoreUnreachable
-from pgctl.model import addresses
-from pgctl.model.orders import join_tokens
+from pgctl.model import addresses, join_tokens
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from pgctl.setup import authority, configuration, contact, etcd_members, host, plan
 from pgctl.setup.admission import Request
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
@@ -15,7 +15,6 @@ from pgctl.setup.facts import Host
 from pgctl.setup.host import Worker
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step
-from pgctl.units import Seconds
 
 _OTHERS_JOIN = Seconds(60.0)
 _CATCHES_UP = Seconds(60.0)

@@ -2,13 +2,13 @@
 
 from collections.abc import Mapping
 
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import show_bytes
 from pgctl.setup import authority, configuration
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step, psql, systemctl
-from pgctl.units import show_bytes
 
 _PACKAGES = {
     "postgres": "apt install postgresql",

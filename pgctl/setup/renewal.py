@@ -7,12 +7,12 @@ import os
 from datetime import UTC, datetime, timedelta
 
 from pgctl.config.sections import Configuration
-from pgctl.errors import PgctlError
 from pgctl.model import addresses
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
 from pgctl.setup import admission, authority, host
 from pgctl.setup.steps import File
-from pgctl.units import Wall
 
 _BEFORE = timedelta(days=60)
 """Renewal begins this long before the expiry, a month before `doctor` warns."""

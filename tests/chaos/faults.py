@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import psycopg2
 
 from pgctl.cli.demo import plan as plans
-from pgctl.errors import PgctlError
+from pgctl.primitives.errors import PgctlError
 from tests.chaos.cluster import HANGS, HostsCluster
 from tests.chaos.hosts import STORE
 from tests.contract.full_disk import fill

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from pgctl.clock import SystemClock
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Instant
 from tests import process
 from tests.signals import send_all
 

@@ -20,7 +20,7 @@ class Restricted:
 RESTRICTED = (
     Restricted(
         ("time",),
-        ("clock.py", "agent/fencing/signals.py", "agent/fencing/record.py"),
+        ("primitives/clock.py", "agent/fencing/signals.py", "agent/fencing/record.py"),
         "others are given a Clock, which tests can turn; the fence process imports nothing of the agent",
     ),
     Restricted(
@@ -49,7 +49,7 @@ RESTRICTED = (
             "agent/fencing/fence.py",
             "agent/system/init.py",
             "cli/commands/demo*.py",
-            "cli/commands/look/psql.py",
+            "cli/commands/inspect/psql.py",
             "cli/demo/*",
             "dcs/kubernetes/exec_plugin.py",
             "setup/host.py",
@@ -59,7 +59,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("os.pidfd_open", "signal.pidfd_send_signal", "_signal.pidfd_send_signal", "os.memfd_create", "os.copy_file_range"),
-        ("linux.py",),
+        ("primitives/linux.py",),
         "a Python that was built for an old C library lacks them",
     ),
     Restricted(
@@ -85,7 +85,7 @@ RESTRICTED = (
             "agent/api/*",
             "cli/demo/supervisor.py",
             "dcs/kubernetes/watch.py",
-            "threads.py",
+            "primitives/threads.py",
             "dcs/zookeeper/lease.py",
         ),
         "threads share a few cells and no more, so it is known which file starts one",
@@ -96,10 +96,10 @@ RESTRICTED = (
             "agent/*",
             "cli/demo/supervisor.py",
             "dcs/*",
-            "http_connection.py",
+            "primitives/http_connection.py",
             "postgresql/sql/connection.py",
-            "threads.py",
-            "tls_files.py",
+            "primitives/threads.py",
+            "primitives/tls_files.py",
         ),
         "a lock belongs where two threads meet",
     ),
@@ -126,7 +126,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("urllib3", "requests", "http.client", "urllib.request"),
-        ("net.py", "http_connection.py"),
+        ("primitives/net.py", "primitives/http_connection.py"),
         "every request needs a deadline, and a failure must say whether the request was sent",
     ),
     Restricted(
@@ -182,12 +182,22 @@ _VALUES = (
 )
 
 PURE = (
-    Pure(("errors.py", "units.py", "spelling.py"), ("pgctl.errors", "pgctl.units"), _VALUES),
-    Pure(("model/*",), ("pgctl.model", "pgctl.errors", "pgctl.units", "pgctl.spelling"), _VALUES),
-    Pure(("ha/*",), ("pgctl.ha", "pgctl.model", "pgctl.errors", "pgctl.units"), _VALUES),
+    Pure(
+        ("primitives/errors.py", "primitives/units.py", "primitives/spelling.py"),
+        ("pgctl.primitives.errors", "pgctl.primitives.units"),
+        _VALUES,
+    ),
+    Pure(
+        ("model/*",),
+        ("pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units", "pgctl.primitives.spelling"),
+        _VALUES,
+    ),
+    Pure(("ha/*",), ("pgctl.ha", "pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units"), _VALUES),
     *(
         Pure(
-            (f"{name}/rules/*",), (f"pgctl.{name}.rules", "pgctl.ha", "pgctl.model", "pgctl.errors", "pgctl.units"), _VALUES
+            (f"{name}/rules/*",),
+            (f"pgctl.{name}.rules", "pgctl.ha", "pgctl.model", "pgctl.primitives.errors", "pgctl.primitives.units"),
+            _VALUES,
         )
         for name in ("upgrade", "backup")
     ),
@@ -197,8 +207,8 @@ HIDDEN_IMPORTS = {
     "agent/main.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "postgresql/server/jobs.py": "most agents never upgrade, and would keep what a live upgrade needs in memory",
     "postgresql/server/running.py": "the same",
-    "linux.py": "the fence would keep ctypes in memory, which few Pythons need",
-    "spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",
+    "primitives/linux.py": "the fence would keep ctypes in memory, which few Pythons need",
+    "primitives/spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",
     "agent/system/logs.py": "a file that rotates brings a queue and pickle with it, and most agents log to standard error",
     "cli/output/formats.py": "a formatter is imported when its format is asked for, and only a terminal has a width",
     "dcs/factory.py": "a DCS client costs 100 to 250 ms to import, and one of many is wanted",

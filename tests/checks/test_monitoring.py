@@ -9,7 +9,7 @@ import yaml
 
 from pgctl.agent.api import metrics
 from pgctl.cli import command_table
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.checks.source import ROOT
 from tests.contract.services import find
 from tests.unit.agent.snapshots import NOW, cluster, snapshot, standby

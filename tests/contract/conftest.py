@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Store
+from pgctl.primitives.clock import SystemClock
 from tests.contract import services_kubernetes
 from tests.contract.kubernetes_namespace import Namespace
 from tests.contract.kubernetes_proxy import KubernetesProxy, between

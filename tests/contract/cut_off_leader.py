@@ -20,12 +20,12 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services_kubernetes
 from tests.contract.services import etcd_program, wait_for
 from tests.contract.services_consul import consul_program

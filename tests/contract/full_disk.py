@@ -14,12 +14,12 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract.launchers import LAUNCHERS, Server
 from tests.contract.services import wait_for
 

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services_kubernetes
 from tests.contract.services_kubernetes import KubeApi
 

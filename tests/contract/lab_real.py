@@ -19,7 +19,7 @@ from pgctl.ha.types.view import JobState
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import ServerConfig, SlotPlan
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.contract.lab import Commit, Fate
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, DYNAMIC, Member, member, soon
 from tests.contract.services import PATIENCE

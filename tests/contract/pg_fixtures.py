@@ -13,9 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import BootstrapSection, Credentials, PostgresSection
-from pgctl.errors import ServerError
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
@@ -26,7 +24,9 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Row
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 from tests.contract.services import PATIENCE, free_ports, wait_for
 
 CLOCK = SystemClock()

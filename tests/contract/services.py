@@ -22,7 +22,7 @@ import pytest
 
 from pgctl.cli.demo import host
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.errors import OutcomeUnknown
+from pgctl.primitives.errors import OutcomeUnknown
 from tests.signals import send
 
 ETCD_HINT = "needs etcd: apt-get install etcd-server (or put the program in PATH)"

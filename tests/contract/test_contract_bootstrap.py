@@ -11,7 +11,7 @@ from pgctl.config.sections import BootstrapSection
 from pgctl.model.server import Phase
 from pgctl.postgresql import run
 from pgctl.postgresql.config import settings_copy
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, DYNAMIC, Member, member, soon, stop_fast
 from tests.contract.services import wait_for
 

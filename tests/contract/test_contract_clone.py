@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql import conninfo
 from pgctl.postgresql.operations import staging
+from pgctl.primitives.errors import ServerError
 from tests.contract.pg_fixtures import member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

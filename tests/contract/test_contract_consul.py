@@ -16,14 +16,14 @@ from typing import Any
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services_consul
 from tests.contract.conftest import Servers
 from tests.contract.services import wait_for

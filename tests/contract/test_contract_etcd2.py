@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services, services_consul
 from tests.contract.conftest import Servers
 from tests.contract.proxy import proxy

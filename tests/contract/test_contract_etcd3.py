@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.errors import OutcomeUnknown, PgctlError, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services
 from tests.contract.certificates import Authority
 from tests.contract.services import Etcd, settled, text, wait_for

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Store
-from pgctl.errors import StoreUnreachable
-from pgctl.net import Http, Tls, json_body
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.net import Http, Tls, json_body
+from pgctl.primitives.units import Seconds
 from tests.contract import services
 from tests.contract.certificates import Authority
 from tests.contract.services import Etcd, settled, wait_for

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_options, factory, streams
 from pgctl.dcs.store import Applied, Store
-from pgctl.errors import StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services
 from tests.contract.services import Etcd, settled, text, wait_for
 

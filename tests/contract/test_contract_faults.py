@@ -12,11 +12,11 @@ from functools import partial
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services
 from tests.contract.conftest import LEASES, BreakableBackend, served
 from tests.contract.launchers import EVERY

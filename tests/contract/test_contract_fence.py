@@ -12,9 +12,9 @@ import pytest
 from pgctl.agent.fencing import record as fence_record
 from pgctl.agent.fencing import signals
 from pgctl.agent.fencing.fence import Fence
-from pgctl.errors import ServerError
 from pgctl.model.server import Phase
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 from tests.contract.pg_fixtures import CLOCK, Member, member, soon
 from tests.contract.services import PATIENCE, wait_for
 

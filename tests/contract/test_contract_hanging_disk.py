@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Store
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Seconds
 from tests.contract import services
 from tests.contract.cut_off_leader import Holder, read, written
 from tests.contract.hanging_disk import hanging_disk

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from pgctl.dcs.store import ABSENT, Applied, Rejected
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract.kubernetes_namespace import CLOCK, LABELS, RUNNING, SOON, TTL, Namespace, applied, values
 from tests.contract.kubernetes_proxy import KubernetesProxy
 from tests.contract.services import wait_for

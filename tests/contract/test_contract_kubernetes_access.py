@@ -21,9 +21,9 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.client import KubernetesClient
 from pgctl.dcs.kubernetes.store import KubernetesStore
 from pgctl.dcs.store import ABSENT, Store
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services_kubernetes
 from tests.contract.certificates import Authority
 from tests.contract.kubernetes_namespace import CLOCK, RUNNING, SOON, TTL, Namespace, applied, values, works

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from pgctl.dcs.store import Rejected, Store
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.contract.kubernetes_controller import EndpointsController
 from tests.contract.kubernetes_namespace import LABELS, SOON, TTL, Namespace, applied, values, watching, works
 from tests.contract.services import wait_for

@@ -7,7 +7,7 @@ import pytest
 from pgctl.dcs.kubernetes import service
 from pgctl.dcs.kubernetes.service import LeaderSlice
 from pgctl.dcs.store import Applied, Rejected, Store
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 from tests.contract.kubernetes_namespace import CLOCK, RUNNING, SOON, TTL, Namespace, applied, values, watching
 from tests.contract.kubernetes_proxy import KubernetesProxy
 from tests.contract.services import wait_for

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.server import Phase
+from pgctl.primitives.errors import NotBegun, ServerError
 from tests.contract.pg_fixtures import DYNAMIC, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -10,7 +10,6 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.server_config import StopMode
 from pgctl.model.values import sql_names
@@ -21,7 +20,8 @@ from pgctl.postgresql.sql import connection
 from pgctl.postgresql.upgrade import build, carried, definitions, publisher, rows, sessions, subscriber
 from pgctl.postgresql.upgrade.handover import Handover
 from pgctl.postgresql.upgrade.sessions import Open
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon
 from tests.contract.services import wait_for
 

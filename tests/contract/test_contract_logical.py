@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.model.server import Slot
 from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, WantedSlot
 from pgctl.postgresql import options as pg_options
@@ -18,7 +17,8 @@ from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import synced as synced_slots
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, Member, member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -11,7 +11,7 @@ from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.ha.types.jobs import Promote
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon
 from tests.contract.services import wait_for
 

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.upgrade import definitions
+from pgctl.primitives.errors import ServerError
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Store
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.net import basic
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.net import basic
+from pgctl.primitives.units import Seconds
 from tests.contract import services, services_consul, services_zookeeper
 from tests.contract.certificates import Authority
 from tests.contract.services import free_ports

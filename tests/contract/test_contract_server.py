@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.sections import BootstrapSection, Credentials
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData, Phase
@@ -24,7 +23,8 @@ from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import server_log
 from pgctl.postgresql.wal import reserved_timelines
-from pgctl.units import Seconds
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, archiving_to, member, soon, stop_fast
 from tests.contract.services import PATIENCE, wait_for
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, SessionRefused
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 from tests.contract.certificates import Authority
 from tests.contract.pg_fixtures import CLOCK, PASSWORDS, Member, member, soon
 from tests.contract.services import wait_for

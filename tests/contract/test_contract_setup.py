@@ -8,8 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from pgctl.clock import SystemClock
-from pgctl.errors import StoreUnreachable
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import StoreUnreachable
 from pgctl.setup import authority, configuration, etcd_members, host, next_host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.layout import Layout

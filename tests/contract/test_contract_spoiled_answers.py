@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterable, Iterator
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Store
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract.conftest import Servers
 from tests.contract.launchers import LAUNCHERS
 from tests.contract.services import PATIENCE, wait_for

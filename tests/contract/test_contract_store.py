@@ -10,13 +10,13 @@ from functools import partial
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore, read_clusters
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
-from pgctl.errors import OutcomeUnknown, PgctlError
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
+from pgctl.primitives.units import Seconds
 from tests.contract.conftest import EVERY_SERVER, LEASES, ONE_SERVER, Backend
 from tests.contract.services import PATIENCE, in_processes, wait_for
 
@@ -337,7 +337,7 @@ def test_of_many_threads_one_holds(backend: Backend) -> None:
 
 _CONTENDER = """
 import json, sys, time
-from pgctl.clock import SystemClock
+from pgctl.primitives.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 for number in range(20):

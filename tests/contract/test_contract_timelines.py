@@ -9,7 +9,7 @@ import pytest
 from pgctl.model.server import Phase
 from pgctl.model.server_config import KnownTimelines, StopMode
 from pgctl.model.timeline import Parting, TimelineHistory
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, archiving_to, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.server import Phase
 from pgctl.postgresql import programs
 from pgctl.postgresql.upgrade import column_marks, place
-from pgctl.units import Seconds
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Seconds
 from tests.contract.full_disk import fill
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, Member, member, soon, stop_fast
 from tests.contract.test_contract_live_upgrade import LOGICAL, dsn, open_on

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.server import DiskRoom, Phase
 from pgctl.postgresql import files
 from pgctl.postgresql.upgrade import place
+from pgctl.primitives.errors import NotBegun, ServerError
 from tests.contract.pg_fixtures import Member, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -12,12 +12,12 @@ from psycopg2.extensions import make_dsn
 
 from pgctl.cli.upgrade import catalogs, databases
 from pgctl.cli.upgrade.reading import Database, Reading, Row
-from pgctl.errors import ServerError
 from pgctl.model.lsn import Lsn
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.upgrade import build, definitions, publisher, sessions, subscriber
 from pgctl.postgresql.upgrade.handover import Handover
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, Member, member, soon, stop_fast
 from tests.contract.services import PATIENCE, wait_for
 from tests.contract.test_contract_live_upgrade import LOGICAL, dsn, instance_of, open_on

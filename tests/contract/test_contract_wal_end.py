@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, WalEnd
 from pgctl.model.server_config import ServerConfig
+from pgctl.primitives.errors import ServerError
 from tests.contract.pg_fixtures import DYNAMIC, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -13,7 +13,7 @@ from pgctl.config.sections import Credentials
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import StopMode
 from pgctl.postgresql.server import Server
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, PASSWORDS, Member, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

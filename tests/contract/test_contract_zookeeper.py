@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterator
 import pytest
 from kazoo.security import make_digest_acl_credential
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
-from pgctl.errors import StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract.conftest import Servers
 from tests.contract.proxy import proxy
 from tests.contract.services import wait_for
@@ -122,7 +122,7 @@ def test_the_session_lasts_a_ttl_from_a_ping_that_the_ensemble_knows_of(servers:
 
 HOLDER = """
 import sys, time
-from pgctl.clock import SystemClock
+from pgctl.primitives.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 store = factory.open_store(StoreSection("zookeeper", {"hosts": [sys.argv[1]]}, sys.argv[2], "prod"), SystemClock())

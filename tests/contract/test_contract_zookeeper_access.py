@@ -13,8 +13,8 @@ from pgctl.config import dcs_url
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Store
-from pgctl.errors import StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services_zookeeper
 from tests.contract.certificates import Authority
 from tests.contract.services import free_ports, wait_for

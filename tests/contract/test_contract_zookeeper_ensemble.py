@@ -9,8 +9,8 @@ from contextlib import suppress
 import pytest
 
 from pgctl.dcs.store import Applied, Store
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services_zookeeper
 from tests.contract.services import wait_for
 from tests.contract.services_zookeeper import Zookeeper

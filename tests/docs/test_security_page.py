@@ -16,10 +16,10 @@ from pgctl.agent.api.server import RestServer
 from pgctl.config import build, sample
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
-from pgctl.errors import PeerError
 from pgctl.model.values import merge
+from pgctl.primitives.errors import PeerError
+from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, MemberClient
-from pgctl.units import Seconds
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import rest_services
 

@@ -20,16 +20,16 @@ from psycopg2.extensions import connection as Connection
 from pgctl.cli.demo import files, host
 from pgctl.cli.demo import plan as plans
 from pgctl.cli.demo.plan import KINDS, Node, Plan
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
-from pgctl.errors import PgctlError, ServerError
 from pgctl.model import health
 from pgctl.model.cluster import Cluster as State
 from pgctl.model.member import Member
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import PgctlError, ServerError
+from pgctl.primitives.units import Instant, Seconds
 from tests import process
 from tests.contract import services
 from tests.process import Process

@@ -9,7 +9,7 @@ import psycopg2
 import pytest
 
 from pgctl.cli.demo import plan as plans
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.e2e.cluster import Cluster
 
 SETTINGS = {"ttl": 20, "loop_wait": 2, "retry_timeout": 5}

@@ -14,7 +14,7 @@ import pytest
 
 from pgctl.cli.demo.plan import Plan
 from pgctl.model.values import merge
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.editing import edit, section
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.cli.demo.plan import SUPERUSER
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.e2e.cluster import QUICK, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.editing import edit, section

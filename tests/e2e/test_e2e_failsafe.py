@@ -11,7 +11,7 @@ import urllib3
 
 from bench import away
 from pgctl.model.settings import NEW_CLUSTER
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.contract.proxy import Proxy
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import QUICK, Cluster

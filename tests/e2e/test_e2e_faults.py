@@ -9,7 +9,7 @@ import pytest
 
 from pgctl.agent.fencing.record import RECORD, now_ns, read_record
 from pgctl.agent.shared.disk_record import SECOND, boot_id
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests import process
 from tests.e2e.cluster import Cluster
 from tests.e2e.witness import Witness

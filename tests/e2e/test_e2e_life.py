@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.e2e.cluster import Cluster
 from tests.e2e.witness import Witness
 from tests.e2e.writer import Writer, note

@@ -9,7 +9,7 @@ import psycopg2
 import pytest
 import urllib3
 
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.e2e.cluster import Cluster
 from tests.e2e.editing import tag
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.e2e import cluster as clusters
 from tests.e2e import patroni_peer
 from tests.e2e.editing import edit, section

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ExitCode
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.units import Seconds
 from tests.contract.launchers import LAUNCHERS
 from tests.contract.services import wait_for
 from tests.e2e import cluster as clusters

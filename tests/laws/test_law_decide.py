@@ -90,7 +90,7 @@ def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
 def only_a_round_that_all_accepted_prolongs_the_lead(view: View) -> None:
     """Not past the lease that the store or the members have granted."""
     for effect in decide.decide(view, RULES).effects:
-        if isinstance(effect, e.ExtendLead):
+        if isinstance(effect, e.ExtendLease):
             assert view.cluster is None and view.failsafe_answers is not None and not view.failsafe_answers.refused
             assert effect.deadline == view.failsafe_answers.sent + view.settings.ttl
 
@@ -171,7 +171,7 @@ def pause_touches_nothing_without_an_order(view: View) -> None:
     cluster = view.cluster
     if situation(view) not in (Situation.PAUSED, Situation.RESTING) or cluster is None:
         return
-    ordered = view.order is not None or cluster.failover_request is not None or failover_requests.handing_over(view)
+    ordered = view.member_request is not None or cluster.failover_request is not None or failover_requests.handing_over(view)
     back = view.server.phase is Phase.DOWN and view.server.control is not None and view.server.control.state == "shut down"
     if not ordered and not back:
         assert jobs(view) == []

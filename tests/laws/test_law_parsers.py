@@ -10,7 +10,6 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from pgctl import units
 from pgctl.agent.api import routes
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.connection import Connection
@@ -20,13 +19,14 @@ from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.cli.commands import edit_config
 from pgctl.cli.output import formats, times
-from pgctl.clock import SystemClock
 from pgctl.config import dcs_url
-from pgctl.errors import ConfigError, UsageError
 from pgctl.model import addresses, settings, sync
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.sync import SyncNames
 from pgctl.model.values import hba_lines, json_values, managed_parameters, plain_values
+from pgctl.primitives import units
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.rest import certificates
 from tests.laws.test_law_codec import JSON
 

@@ -16,7 +16,7 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects
 from pgctl.ha.types import jobs as j
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, JobState, Lease, Order, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import Host, JobState, Lease, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
@@ -30,7 +30,7 @@ from pgctl.model.server_config import ServerConfig
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 
 NAMES = ("a", "b", "c")
 NOW = 1000.0
@@ -175,8 +175,8 @@ job_states = st.builds(
     message=st.just("it broke"),
     irrevocable=st.booleans(),
 )
-orders: st.SearchStrategy[Order | None] = st.sampled_from(
-    (None, None, RestartOrder(1), ReinitOrder(1), ReinitOrder(2, True))
+orders: st.SearchStrategy[MemberRequest | None] = st.sampled_from(
+    (None, None, RestartRequest(1), ReinitRequest(1), ReinitRequest(2, True))
 )
 
 
@@ -264,7 +264,7 @@ def views(draw: st.DrawFn) -> View:
         lease=lease,
         promise=draw(st.none() | promises),
         failsafe_answers=draw(st.none() | rounds),
-        order=draw(orders),
+        member_request=draw(orders),
         memory=draw(memories),
     )
     return replace(view, memory=update_memory.update(view))

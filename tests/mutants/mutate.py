@@ -9,7 +9,7 @@ import logging
 import sys
 from collections.abc import Iterable
 
-from pgctl.clock import SystemClock
+from pgctl.primitives.clock import SystemClock
 from tests.mutants import rules
 from tests.mutants.rules import Mutant
 from tests.sim.history import run

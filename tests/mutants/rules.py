@@ -21,7 +21,7 @@ from tests.scenarios import play
 
 @dataclass(frozen=True)
 class Mutant:
-    """`book` has the table for `place` changed, or the guards. `name` says how, as `lead.80 without restart_ordered`."""
+    """`book` has the table for `place` changed, or the guards. `name` says how, as `lead.80 without restart_requested`."""
 
     name: str
     place: Situation | None

@@ -67,7 +67,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 from pgctl.backup.rules import jobs as backup_jobs
-from pgctl.backup.rules.jobs import RecoverOrder
+from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.preferred import Preferred
@@ -81,7 +81,7 @@ from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, JobState, Lease, Order, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import Host, JobState, Lease, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
@@ -97,7 +97,7 @@ from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from pgctl.upgrade.rules import jobs as upgrade_jobs
 from pgctl.upgrade.rules.rollback import FormerVersion
 from tests.scenarios import timeline_words
@@ -185,7 +185,7 @@ class Draft:
     promise: Promise | None = None
     round: effects.FailsafeAnswers | None = None
     job: JobState | None = None
-    order: Order | None = None
+    order: MemberRequest | None = None
     logical: LogicalResult | None = None
     memory: Memory = Memory()
 
@@ -215,7 +215,7 @@ def read(lines: list[str]) -> View:
         promise=draft.promise,
         failsafe_answers=draft.round,
         job=draft.job,
-        order=draft.order,
+        member_request=draft.order,
         logical=draft.logical,
     )
 
@@ -593,7 +593,7 @@ def job(draft: Draft, words: Words) -> None:
 def order(draft: Draft, words: Words) -> None:
     kind = words.first()
     force = words.flag("force")
-    orders = {"restart": RestartOrder(1), "reinit": ReinitOrder(1, force), "recover": RecoverOrder(1, MOMENT)}
+    orders = {"restart": RestartRequest(1), "reinit": ReinitRequest(1, force), "recover": RecoverRequest(1, MOMENT)}
     draft.order = orders[kind]
 
 

@@ -151,11 +151,11 @@ def test_a_new_kind_of_job_needs_no_rule_about_the_lease(owns: jobs.Owns) -> Non
 
 def test_a_job_carries_the_number_of_the_request_that_it_fulfils() -> None:
     fulfilled = {
-        (type(view.order).__name__, type(effect.job).__name__)
+        (type(view.member_request).__name__, type(effect.job).__name__)
         for view, decision in play.every()
         for effect in decision.effects
-        if isinstance(effect, e.StartJob) and effect.job.order
+        if isinstance(effect, e.StartJob) and effect.job.request_id
     }
-    restarts = {("RestartOrder", "Restart"), ("RestartOrder", "Rewind")}
-    assert fulfilled >= {*restarts, ("ReinitOrder", "Rebuild"), ("RecoverOrder", "Recover")}
-    assert {pair for pair in fulfilled if pair[0] == "RestartOrder"} == restarts
+    restarts = {("RestartRequest", "Restart"), ("RestartRequest", "Rewind")}
+    assert fulfilled >= {*restarts, ("ReinitRequest", "Rebuild"), ("RecoverRequest", "Recover")}
+    assert {pair for pair in fulfilled if pair[0] == "RestartRequest"} == restarts

@@ -15,13 +15,13 @@ from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.workers.store_watcher import AwaitedChanges, awaited_changes
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.cycle import Cycle, CycleResult, cycle
 from pgctl.ha.types.effects import Answer, ReleaseLease
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, Host, Lease, Order, View
+from pgctl.ha.types.view import Decision, Host, Lease, MemberRequest, View
 from pgctl.model import settings
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.sim.driver_model import DriverModel
 from tests.sim.failsafe_model import NONE_MADE
 from tests.sim.heartbeat_model import HeartbeatModel
@@ -51,7 +51,7 @@ class Agent:
         self.memory = Memory(settings=self.settings)
         self.shown: View | None = None
         self.decision: Decision | None = None
-        self.order: Order | None = None
+        self.order: MemberRequest | None = None
         self.interest = AwaitedChanges(member_keys=True, own_name=node.name)
         self.turned = self.progress = self.now
         self.pace_ttl = self.settings.ttl
@@ -156,8 +156,9 @@ class Agent:
         if self.node.mutation.silence_ends_promises and promise and promise.ping and self.node.silent(promise.ping.name):
             self.node.disk.save(NONE_MADE)
             self.promise.load(Instant(self.now))
-        start = View(Instant(self.now), self.node.clock.wall(), host, memory=self.memory, lease=lease, order=self.order,
-                     job=self.jobs.look(), promise=self.promise.read(), logical=self.logical_slots.found())  # fmt: skip
+        start = View(Instant(self.now), self.node.clock.wall(), host, memory=self.memory, lease=lease,
+                     member_request=self.order, job=self.jobs.look(), promise=self.promise.read(),
+                     logical=self.logical_slots.found())  # fmt: skip
         self._step(start, cycle(start, rulebook.RULES), None)
 
     def _see_to_watchdog(self) -> str:
@@ -196,7 +197,7 @@ class Agent:
         self._heartbeat.cycle_ended()
         running = self.jobs.running
         self.interest = awaited_changes(view, decision, self.store.revision, running.job if running else None)
-        if self.order is not None and (job := self.jobs.look()) is not None and job.job.order == self.order.id:
+        if self.order is not None and (job := self.jobs.look()) is not None and job.job.request_id == self.order.id:
             self.order = None
         if self.driver.quitting:
             self.node.world.tell(f"{self.node.name}: quits: {self.driver.quitting}")
@@ -224,9 +225,9 @@ class Agent:
         def look() -> None:
             if self._number != number or self._busy:
                 return
-            if upkeep.unchanged(settled, self.driver.look()):
+            if reconcile.unchanged(settled, self.driver.look()):
                 self._glance_later(settled, number)
             else:
                 self._turn_at(self.now)
 
-        self.later(upkeep.WATCH_EVERY, look)
+        self.later(reconcile.WATCH_EVERY, look)

@@ -17,7 +17,7 @@ from pgctl.model import history
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import UNANSWERED, Phase, ServerState
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 from tests.sim import failsafe_model, stored
 from tests.sim.observe import Observer
 from tests.sim.postgres_model import Server, records
@@ -76,7 +76,7 @@ class DriverModel:
                 self._ask_peers(request, reply)
             case effects.AskMembers():
                 failsafe_model.ask(agent, request, self._budget(self._answer_within()), reply)
-            case effects.ExtendLead():
+            case effects.ExtendLease():
                 reply(failsafe_model.prolong(agent, request))
             case effects.ReadUpstreamHistory(upstream):
                 agent.later(pause, lambda: reply(self._history(upstream.name)))
@@ -91,7 +91,7 @@ class DriverModel:
             case effects.KeepLogicalSlots(plan):
                 agent.logical_slots.want(plan, records)
                 reply(effects.APPLIED)
-            case effects.RefuseOrder():
+            case effects.RefuseRequest():
                 agent.order = None
                 reply(effects.APPLIED)
             case effects.StartJob() | effects.CancelJob() | effects.MoveFence() | effects.Quit():
@@ -254,7 +254,7 @@ class DriverModel:
                     lambda: store.write_journal(journal, expect=revision, budget=NOTHING),
                     lambda answer: reply(effects.Answer(reason=answer.reason)),
                 )
-            case effects.OrderSwitchover(order, revision):
+            case effects.RequestSwitchover(order, revision):
                 now = self._world.now
                 self._world.note(ActBegan(now, "switchover", self._node.name, now, order=True))
                 self._send(lambda: store.write_failover_request(order, expect=revision, budget=NOTHING), reply)

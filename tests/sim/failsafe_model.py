@@ -13,7 +13,7 @@ from pgctl.model import settings
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.sim.record import FailsafeExtended, Promised
 
 Reply = Callable[[effects.FailsafeAnswers], None]
@@ -105,7 +105,7 @@ def _accept(agent: Any, ping: Ping) -> str:
     return refusal
 
 
-def prolong(agent: Any, request: effects.ExtendLead) -> effects.Answer:
+def prolong(agent: Any, request: effects.ExtendLease) -> effects.Answer:
     world, name = agent.node.world, agent.node.name
     margin = settings.margin(agent.watchdog.lead_duration(agent.settings.ttl))
     deadline = agent.watchdog.extend(request.deadline, agent.settings.ttl)

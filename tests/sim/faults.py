@@ -10,7 +10,7 @@ from functools import partial
 
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.server import Phase
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.sim import generators
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT

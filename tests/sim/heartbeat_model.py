@@ -10,7 +10,7 @@ from pgctl.ha import lease_renewal
 from pgctl.ha.lease_renewal import LeaseStatus, Wait
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, RenewLease
 from pgctl.model import settings
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 
 
 class HeartbeatModel:

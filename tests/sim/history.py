@@ -7,7 +7,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.replication.remote_primary import NAME as REMOTE
 from pgctl.model.cluster import Revision
 from pgctl.model.member import Tags
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
 from tests.sim import checkers, generators, shortcuts, spread, stored
 from tests.sim.checkers import Finding

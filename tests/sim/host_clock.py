@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from pgctl.units import Wall
+from pgctl.primitives.units import Wall
 
 DRIFT = 0.001
 """The most by which a clock's rate is wrong: ten times what NTP lets pass, and a tenth of what a lease's margin bears."""

@@ -15,7 +15,7 @@ from pgctl.ha.types import jobs
 from pgctl.ha.types.view import JobState
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import jobs as upgrade_jobs
 from tests.sim import stored
 from tests.sim.postgres_model import Server

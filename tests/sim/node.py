@@ -5,7 +5,7 @@ Agent and fence can each be killed or frozen; the server can crash and hang; the
 
 from dataclasses import dataclass
 
-from pgctl.ha.failover import crash_recovery, recovering
+from pgctl.ha.failover import awaited, crash_recovery
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.view import Lease
@@ -14,7 +14,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName, Tags
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.sim import stored
 from tests.sim.agent_model import Agent
 from tests.sim.failsafe_model import Disk
@@ -233,7 +233,7 @@ class Node:
             lsn=server.lsn or Lsn(0),
             replayed=server.replay_lsn,
             timeline=server.timeline,
-            wal_end=recovering.own_end(agent.shown),
+            wal_end=awaited.own_end(agent.shown),
             tags=tags._replace(nofailover=True) if crash_recovery.lets_others_lead(agent.shown) else tags,
             watchdog_failed=bool(agent.shown.host.watchdog_fault),
             up_to_date=cluster is None or cluster.leader is None,

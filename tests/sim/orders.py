@@ -7,14 +7,14 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha.types.view import ReinitOrder, RestartOrder
+from pgctl.ha.types.view import ReinitRequest, RestartRequest
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, MemberName, State
-from pgctl.model.orders import live_upgrade
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
+from pgctl.upgrade.rules import parts
 from tests.sim import modes
 from tests.sim.generators import Act
 from tests.sim.node import Node
@@ -54,8 +54,8 @@ class Operator:
             "scheduled switchover": lambda: self._switch(node, self._wall(act.number)),
             "failover": lambda: self._ask_for(FailoverRequest(None, node.name)),
             "pause": lambda: self._pause(act.lasts),
-            "restart": lambda: self._order(node, RestartOrder(self._next())),
-            "reinitialize": lambda: self._order(node, ReinitOrder(self._next(), force=act.number > 10)),
+            "restart": lambda: self._order(node, RestartRequest(self._next())),
+            "reinitialize": lambda: self._order(node, ReinitRequest(self._next(), force=act.number > 10)),
             "stray slots": lambda: self._slots(node, (modes.KEPT, modes.STRAY)),
             "gone member": self._come_and_go,
             "upgrade in place": self._upgrade,
@@ -100,7 +100,7 @@ class Operator:
         to = node.server.version // 10000 + 2
         plan = UpgradePlan(to, way, leader=node.name, old=node.server.identifier or "", former=node.server.version // 10000)
         if way == LIVE:
-            first, copies = live_upgrade.assign(cluster, node.name, self._roomy())
+            first, copies = parts.assign(cluster, node.name, self._roomy())
             if first is None or self._nodes[first].tags.nofailover:
                 return False
             plan = plan._replace(first=first, copies=copies, back=node.name if keep else "")
@@ -118,7 +118,7 @@ class Operator:
             return False
         if node is None or not node.server.writable or cluster.member(MemberName(found.keeper)) is None:
             return False
-        copies = live_upgrade.able_to_copy(cluster, (node.name, found.keeper), self._roomy())
+        copies = parts.able_to_copy(cluster, (node.name, found.keeper), self._roomy())
         return self._order_upgrade(cluster, found.turned(Step.FOLLOWING)._replace(copies=copies))
 
     def _roomy(self) -> list[str]:
@@ -152,7 +152,7 @@ class Operator:
 
         self._world.at(act.lasts, mend)
 
-    def _order(self, node: Node, order: RestartOrder | ReinitOrder) -> bool:
+    def _order(self, node: Node, order: RestartRequest | ReinitRequest) -> bool:
         """An order that was not taken up in time is dropped."""
         agent = node.agent
         if agent is None or not agent.alive or agent.order is not None:

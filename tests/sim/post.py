@@ -7,8 +7,8 @@ may arrive after that.
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Instant, Seconds, Wall
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds, Wall
 
 T = TypeVar("T")
 QUICK = (0.0005, 0.01)

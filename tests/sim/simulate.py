@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from itertools import product
 
-from pgctl.clock import SystemClock
+from pgctl.primitives.clock import SystemClock
 from tests.sim import generators
 from tests.sim.history import run
 from tests.sim.modes import LIVE, Mode

@@ -3,7 +3,7 @@
 from typing import Any
 
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.sim.generators import LEADER, NAMES, Act, Plan
 from tests.sim.history import run
 from tests.sim.host_clock import DRIFT, HostClock

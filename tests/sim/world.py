@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from pgctl.model.documents import cluster as cluster_documents
-from pgctl.units import Instant, Seconds, Wall
+from pgctl.primitives.units import Instant, Seconds, Wall
 from tests.inproc import SharedStore
 from tests.sim.postgres_model import Server
 from tests.sim.record import Event, Record

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Instant
 from tests import process
 from tests.process import Process
 

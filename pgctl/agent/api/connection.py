@@ -18,13 +18,13 @@ from typing import NoReturn
 from pgctl.agent.api import access, routes
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import RequestHandler
-from pgctl.agent.api.orders.request import Refused
 from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.validation.request import Refused
 from pgctl.agent.api.waits import Steps, Turns, Wait
 from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.command_queue import Reply
+from pgctl.primitives.units import Instant
 from pgctl.rest import schema
-from pgctl.units import Instant
 
 log = logging.getLogger(__name__)
 

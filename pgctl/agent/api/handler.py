@@ -20,24 +20,24 @@ from pgctl.agent.api import routes, waits
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Access, Level, Requester, member_addresses
 from pgctl.agent.api.members import NO_ANSWERS, Members
-from pgctl.agent.api.orders.request import AcceptedCommand, Refused
-from pgctl.agent.api.orders.table import ORDERS
 from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.validation.request import AcceptedCommand, Refused
+from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.api.waits import Lane, Steps, Turns
 from pgctl.agent.shared.balancers import Balancers
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import RestSection
-from pgctl.errors import PgctlError, ServerError
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.jobs import Promote, StartPrimary
 from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import PgctlError, ServerError
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall
-from pgctl.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
@@ -129,7 +129,7 @@ class RequestHandler:
             return self._refusal_to_operate(requester)
         if not request.changes:
             return None if request.is_health_check else access.refusal_to_read(requester)
-        level = ORDERS[request.method, request.endpoint].right
+        level = ROUTES[request.method, request.endpoint].right
         refusal = access.refusal(requester, self._member_addresses, failsafe=request.is_ping, level=level)
         if refusal is not None:
             log.warning("refused %s %s to %s: %s", request.method, request.endpoint, requester.address, refusal.body)
@@ -249,7 +249,7 @@ class RequestHandler:
                 request.endpoint,
                 request.query,
                 accepted.body or {},
-                ORDERS[request.method, request.endpoint].act,
+                ROUTES[request.method, request.endpoint].act,
                 reply,
                 deadline,
                 requester.description,

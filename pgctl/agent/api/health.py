@@ -14,7 +14,7 @@ from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
-from pgctl.units import Instant, parse_bytes
+from pgctl.primitives.units import Instant, parse_bytes
 
 _LEADING = ("leader", "primary", "standby_leader")
 """Checks that tags do not filter."""

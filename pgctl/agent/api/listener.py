@@ -8,9 +8,9 @@ from contextlib import suppress
 from functools import partial
 
 from pgctl.config.sections import RestSection
-from pgctl.errors import ConfigError
 from pgctl.model import addresses
-from pgctl.tls_files import RenewedContext
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.tls_files import RenewedContext
 
 _BACKLOG = 128
 """At least so many connections may wait: a load balancer's checks arrive together, and a lost one waits a second."""

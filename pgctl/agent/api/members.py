@@ -8,13 +8,13 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.clock import Clock
 from pgctl.model.cluster import Cluster
 from pgctl.model.health import with_silent
 from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
-from pgctl.units import Instant, Seconds
 
 _GOOD_FOR = 1.0
 """Seconds for which an answer is reused."""

@@ -13,8 +13,8 @@ from pgctl.ha.retries import Retries
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values.votes import largest
+from pgctl.primitives.units import Instant
 from pgctl.rest.schema import COMPATIBLE_VERSION
-from pgctl.units import Instant
 
 TYPE = "text/plain; version=0.0.4; charset=utf-8"
 

@@ -20,8 +20,8 @@ from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values.votes import describe
+from pgctl.primitives.units import Instant, Wall
 from pgctl.rest import documents, schema
-from pgctl.units import Instant, Wall
 
 Document = dict[str, object]
 Statuses = Mapping[str, PeerStatus]

@@ -18,20 +18,19 @@ from pgctl.agent.api import metrics, overview, page
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Level
 from pgctl.agent.api.members import NO_ANSWERS, Heard
-from pgctl.agent.api.orders import table as orders
-from pgctl.agent.api.orders.request import AcceptedCommand, ChangeRequest
+from pgctl.agent.api.validation import table as orders
+from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest
 from pgctl.agent.shared.command_queue import JSON, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.model import events
+from pgctl.model import events, forecast
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
+from pgctl.model.failover_checks import objections
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
-from pgctl.model.orders import forecast
-from pgctl.model.orders.failover_objections import objections
 from pgctl.model.values import json_values
+from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import documents, schema
-from pgctl.units import Instant, Wall, parse_bool
 
 _ABSOLUTE = re.compile(r"\Ahttps?://[^/?]*", re.IGNORECASE)
 UNSUPPORTED = Reply(501, "Server does not support this operation")
@@ -58,12 +57,12 @@ class HttpRequest:
     @cached_property
     def changes(self) -> bool:
         """Whether this is one of the known orders."""
-        return (self.method, self.endpoint) in orders.ORDERS
+        return (self.method, self.endpoint) in orders.ROUTES
 
     @cached_property
     def is_anonymous(self) -> bool:
         """Whether it changes something, and yet needs no account."""
-        return self.changes and orders.ORDERS[self.method, self.endpoint].right is Level.NOTHING
+        return self.changes and orders.ROUTES[self.method, self.endpoint].right is Level.NOTHING
 
     @cached_property
     def is_ping(self) -> bool:

@@ -6,7 +6,7 @@ The status body is Patroni's, and the key `pgctl`, by which another member knows
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha.failover import candidates, recovering
+from pgctl.ha.failover import awaited, candidates
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import member_key
 from pgctl.ha.reporting.own_events import OwnEvents
@@ -19,9 +19,9 @@ from pgctl.model.documents import member as member_document
 from pgctl.model.member import Role
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import SyncMode
+from pgctl.primitives.units import Instant
 from pgctl.rest import schema
 from pgctl.rest.schema import COMPATIBLE_VERSION
-from pgctl.units import Instant
 
 UNKNOWN = "unknown"
 _SENDER = ("usename", "application_name", "client_addr", "state", "sync_state", "sync_priority")
@@ -104,7 +104,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         "looked_age_s": round(max(0.0, now - snapshot.view.now), 3),
         "rule": snapshot.decision.rule if snapshot.decision else None,
         **_for_doctor(server),
-        **schema.write_wal_end(recovering.own_end(view)),
+        **schema.write_wal_end(awaited.own_end(view)),
         **(schema.write_senders(own.senders) if own.primary else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),

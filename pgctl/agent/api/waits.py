@@ -8,8 +8,8 @@ from collections.abc import Callable, Generator
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from pgctl.agent.api.orders.request import Refused
-from pgctl.units import Instant
+from pgctl.agent.api.validation.request import Refused
+from pgctl.primitives.units import Instant
 
 T = TypeVar("T")
 Resume = Callable[[], None]

@@ -9,8 +9,8 @@ from select import EPOLLIN, EPOLLOUT
 from typing import TypeVar
 
 from pgctl.agent.api.waits import Steps, Wait
-from pgctl.clock import Clock
-from pgctl.units import Instant
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant
 
 T = TypeVar("T")
 

@@ -10,28 +10,21 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from pgctl.agent.commands import (
-    going_back,
-    gone_member,
-    results,
-    scheduled_restart,
-    settings_order,
-    switchover_check,
-    upgrade_order,
-)
+from pgctl.agent.commands import change_settings as settings_order
+from pgctl.agent.commands import going_back, gone_member, results, scheduled_restart, switchover_check, upgrade_order
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
-from pgctl.backup.rules.jobs import RecoverOrder
+from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
-from pgctl.ha.types.effects import CloseFailoverRequest, RefuseOrder
-from pgctl.ha.types.view import ConfigOrder, Decision, JobState, Order, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
+from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import RejectedParameter, ScheduledRestart
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
-from pgctl.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
@@ -81,14 +74,14 @@ class CommandExecutor:
         self._close_reason = self._refusal = ""
         self._pending: list[PendingReply] = []
         self._next_id = 1
-        self.current_order: Order | None = None
+        self.current_request: MemberRequest | None = None
         """The order to restart, reinitialize or recover that the next cycle gets."""
         self._order_until = Instant(0)
         self._last_job: JobState | None = None
         self.scheduled: ScheduledRestart | None = None
         self._scheduled_by = ""
         self._schedule_restored = False
-        self.config_order: ConfigOrder | None = None
+        self.config_request: ConfigRequest | None = None
         """The settings that a command stored last."""
 
     @property
@@ -131,7 +124,7 @@ class CommandExecutor:
     def change_settings(self, command: Command, view: View) -> Reply:
         kept = view.server.kept_settings
         reply, written = settings_order.change(self._store, command, self._rejected_parameters, self._budget, kept)
-        self.config_order = written or self.config_order
+        self.config_request = written or self.config_request
         return reply
 
     def check_settings(self, command: Command, view: View) -> Reply:
@@ -255,7 +248,7 @@ class CommandExecutor:
         if why := scheduled_restart.unmet(wanted, view):
             log.info("not restarted: %s", why)
             return Reply(503, "restart conditions are not satisfied")
-        order = RestartOrder(self._next_id, wanted.timeout, by=command.requested_by)
+        order = RestartRequest(self._next_id, wanted.timeout, by=command.requested_by)
         return self._await_job(command, order, results.restarted)
 
     def unschedule_restart(self, command: Command, view: View) -> Reply:
@@ -270,7 +263,7 @@ class CommandExecutor:
             return Reply(503, why)
         if not force and (busy := self._busy(view)):
             return Reply(503, busy)
-        order = ReinitOrder(self._next_id, force, from_leader, by=command.requested_by)
+        order = ReinitRequest(self._next_id, force, from_leader, by=command.requested_by)
         return self._await_job(command, order, results.rebuilding)
 
     def recover(self, command: Command, view: View) -> Reply | None:
@@ -279,7 +272,7 @@ class CommandExecutor:
             return self._go_back(command, to)
         if busy := self._busy(view):
             return Reply(503, busy)
-        order = RecoverOrder(self._next_id, datetime.fromisoformat(to), by=command.requested_by)
+        order = RecoverRequest(self._next_id, datetime.fromisoformat(to), by=command.requested_by)
         return self._await_job(command, order, results.recovering)
 
     def _busy(self, view: View) -> str:
@@ -287,25 +280,27 @@ class CommandExecutor:
         job = self._last_job or view.job
         if job is not None and not job.ended:
             return f"{job.job.name} already in progress"
-        return "another order already in progress" if self.current_order is not None else ""
+        return "another order already in progress" if self.current_request is not None else ""
 
-    def _await_job(self, command: Command, order: Order, reply: Callable[[JobState], Reply | None]) -> Reply | None:
+    def _await_job(self, command: Command, order: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
         """Gives the order to the next cycle. The answer comes from its own job, or says that no job started."""
 
         def find(view: View) -> Reply | None:
-            return reply(view.job) if view.job is not None and view.job.job.order == order.id else self._given_up(order.id)
+            return (
+                reply(view.job) if view.job is not None and view.job.job.request_id == order.id else self._given_up(order.id)
+            )
 
         self._give_order(order, command.deadline)
         self._pending.append(PendingReply(command, find))
         return None
 
-    def _give_order(self, order: Order, until: Instant) -> None:
+    def _give_order(self, order: MemberRequest, until: Instant) -> None:
         self._next_id += 1
-        self.current_order, self._order_until = order, until
+        self.current_request, self._order_until = order, until
 
     def _given_up(self, number: int) -> Reply | None:
         """The answer to an order that a cycle refused, or that did not begin in time."""
-        if self.current_order is None or self.current_order.id != number:
+        if self.current_request is None or self.current_request.id != number:
             return None
         why = self._refusal or ("the member is in no state to do this now" if self._late() else "")
         return Reply(503, why) if why else None
@@ -318,7 +313,7 @@ class CommandExecutor:
     def begin_scheduled(self, view: View) -> None:
         """Before a cycle: turns a scheduled restart that is due into an order, and drops one that is obsolete."""
         self._restore_schedule(view)
-        if self.scheduled is None or self.current_order is not None:
+        if self.scheduled is None or self.current_request is not None:
             return
         why = scheduled_restart.objection(self.scheduled, view, self._clock.wall())
         if why is None:
@@ -327,7 +322,7 @@ class CommandExecutor:
             log.warning("the scheduled restart is dropped: %s", why)
         else:
             until = Instant(self._clock.now() + scheduled_restart.STALE * view.settings.loop_wait)
-            self._give_order(RestartOrder(self._next_id, self.scheduled.timeout, by=self._scheduled_by), until)
+            self._give_order(RestartRequest(self._next_id, self.scheduled.timeout, by=self._scheduled_by), until)
         self.scheduled = None
 
     def _restore_schedule(self, view: View) -> None:
@@ -346,7 +341,7 @@ class CommandExecutor:
         self._close_reason = next(
             (each.reason for each in decision.effects if isinstance(each, CloseFailoverRequest)), self._close_reason
         )
-        self._refusal = next((each.reason for each in decision.effects if isinstance(each, RefuseOrder)), "")
+        self._refusal = next((each.reason for each in decision.effects if isinstance(each, RefuseRequest)), "")
         kept = []
         for pending in self._pending:
             answer = pending.find_reply(view)
@@ -355,6 +350,6 @@ class CommandExecutor:
             elif self._clock.now() < pending.command.deadline:
                 kept.append(pending)
         self._pending = kept
-        begun = job is not None and self.current_order is not None and job.job.order == self.current_order.id
+        begun = job is not None and self.current_request is not None and job.job.request_id == self.current_request.id
         if begun or self._refusal or self._late():
-            self.current_order = None
+            self.current_request = None

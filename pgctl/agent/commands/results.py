@@ -4,7 +4,7 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 _RELOAD_WITHIN = 3.0
 """Seconds after which a reload is answered although the server's files could not be written now."""

@@ -10,7 +10,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.member import ScheduledRestart
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values import json_values
-from pgctl.units import Wall, version_number
+from pgctl.primitives.units import Wall, version_number
 
 STALE = 1.5
 """A scheduled restart is dropped when it is late by this many times loop_wait."""

@@ -8,11 +8,11 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.failover import candidates
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Cluster
+from pgctl.model.failover_checks import objections
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.orders.failover_objections import objections
 from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.units import Seconds
 from pgctl.rest.client import MemberClient
-from pgctl.units import Seconds
 
 log = logging.getLogger(__name__)
 

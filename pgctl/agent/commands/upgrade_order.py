@@ -9,12 +9,12 @@ from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
-from pgctl.model.orders import live_upgrade
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
 from pgctl.model.upgrade import BACK, LIVE, Step, UpgradePlan
 from pgctl.model.values import json_values
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
+from pgctl.upgrade.rules import parts
 
 _NO_STANDBY = "no standby both streams and may become the leader"
 
@@ -32,7 +32,7 @@ def store(where: ClusterStore, cluster: Cluster, view: View, body: Mapping[str, 
     )
     if plan.way == LIVE:
         wanted, roomy = json_values.text(body.get("first")), json_values.texts(body.get("copies"))
-        first, copies = live_upgrade.assign(cluster, view.me, roomy, [wanted] if wanted else None)
+        first, copies = parts.assign(cluster, view.me, roomy, [wanted] if wanted else None)
         if first is None:
             return Reply(409, f"{wanted} does not stream, or may not lead afterwards" if wanted else _NO_STANDBY)
         back = view.me if body.get("way_back") is True else ""
@@ -52,7 +52,7 @@ def _go_back(where: ClusterStore, cluster: Cluster, view: View, roomy: tuple[str
     former = former_version(cluster, view)
     if isinstance(former, str):
         return Reply(409, former)
-    copies = live_upgrade.able_to_copy(cluster, (view.me, cluster.upgrade.keeper), roomy)
+    copies = parts.able_to_copy(cluster, (view.me, cluster.upgrade.keeper), roomy)
     plan = cluster.upgrade.turned(Step.FOLLOWING)._replace(by=by, copies=copies)
     return _write(where, cluster, plan, budget, f"the way back to PostgreSQL {plan.to} ordered")
 

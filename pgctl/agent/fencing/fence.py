@@ -21,13 +21,13 @@ import select
 import sys
 import threading
 
-from pgctl import file_versions
 from pgctl.agent.fencing import process, signals
 from pgctl.agent.fencing import record as fence_record
 from pgctl.agent.fencing.record import LOCK, RECORD, SIZE, FenceRecord
 from pgctl.agent.shared.disk_record import SECOND, boot_id
-from pgctl.errors import ServerError, explained
-from pgctl.units import Instant, Seconds
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import ServerError, explained
+from pgctl.primitives.units import Instant, Seconds
 
 _READY_WITHIN = 10.0
 

@@ -38,7 +38,6 @@ import fcntl
 import os
 import select
 
-from pgctl import linux
 from pgctl.agent.fencing.record import (
     LOCK,
     RECORD,
@@ -64,6 +63,7 @@ from pgctl.agent.fencing.signals import (
     wait_gone,
 )
 from pgctl.agent.shared.disk_record import SECOND, boot_id
+from pgctl.primitives import linux
 
 LONGEST_LOOK, LONGEST_REST = SECOND, 10 * SECOND
 """The longest wait between two checks, armed and disarmed. `record` says when a silent fence counts as dead."""

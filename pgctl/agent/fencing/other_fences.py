@@ -18,7 +18,7 @@ from pgctl.agent.fencing import signals
 from pgctl.agent.fencing.record import LOCK, RECORD, WATCHDOG
 from pgctl.agent.shared.disk_record import SECOND
 from pgctl.agent.shared.failsafe_promise import FILE as PROMISE
-from pgctl.errors import explained
+from pgctl.primitives.errors import explained
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ import os
 import select
 import time
 
-from pgctl import linux
+from pgctl.primitives import linux
 
 SIGINT, SIGQUIT, SIGKILL, SIGCONT, SIGSTOP = 2, 3, 9, 18, 19
 

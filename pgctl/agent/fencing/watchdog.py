@@ -26,9 +26,9 @@ from pathlib import Path
 
 from pgctl.agent.fencing.record import WATCHDOG
 from pgctl.agent.fencing.watchdog_devices import FileDevice, LinuxDevice
-from pgctl.clock import Clock
 from pgctl.config.sections import WatchdogSection
-from pgctl.units import Instant
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 

@@ -6,7 +6,7 @@ Clients that a pooler releases before then would reach no server, or the former 
 import threading
 from typing import NamedTuple
 
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 
 OFTEN = 0.4
 """Only a balancer that checks at least this often, in seconds, is worth waiting for."""

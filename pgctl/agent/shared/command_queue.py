@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from pgctl.agent.shared.wakeup import Wakeup
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"

@@ -20,13 +20,13 @@ import struct
 import threading
 from collections.abc import Callable
 
-from pgctl import file_versions
 from pgctl.agent.shared import disk_record
 from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
 from pgctl.agent.shared.lease import SharedLease
-from pgctl.errors import explained
 from pgctl.model.failsafe import Ping, Promise
-from pgctl.units import Instant
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import explained
+from pgctl.primitives.units import Instant
 
 FILE, SIZE = "promise", 512
 _MAGIC = b"pgpromi1"

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 SPAN = 600.0
 EVERY = 5.0

@@ -18,7 +18,7 @@ import threading
 from dataclasses import replace
 
 from pgctl.ha.types.view import Lease
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 NOTHING = Lease()
 

@@ -19,7 +19,7 @@ from pgctl.model.failsafe import Promise
 from pgctl.model.health import is_leading
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
 from pgctl.model.values.votes import Vote
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 
 _MOST_AWAITING = 1000
 """Bounds the memory while a loop hangs. The oldest callers have given up by then."""

@@ -7,9 +7,9 @@ from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
-from pgctl.clock import Clock
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.postgresql.server import Server
+from pgctl.primitives.clock import Clock
 from pgctl.rest.client import MemberClient
 
 

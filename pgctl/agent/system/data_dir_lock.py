@@ -14,7 +14,7 @@ import os
 import socket
 import struct
 
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 log = logging.getLogger(__name__)
 

@@ -14,8 +14,8 @@ from datetime import UTC, datetime
 from typing import Final
 
 from pgctl.config.sections import LogSection
-from pgctl.errors import ConfigError
-from pgctl.escapes import escape, escape_lines
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.escapes import escape, escape_lines
 
 FILE: Final = "pgctl.log"
 _TEXT: Final = "%(asctime)s %(levelname)s: %(message)s"

@@ -3,7 +3,7 @@
 import socket
 from collections.abc import Mapping
 
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 READY = "READY=1"
 STOPPING = "STOPPING=1"

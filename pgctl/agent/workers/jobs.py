@@ -13,11 +13,11 @@ from dataclasses import replace
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.config.sections import BootstrapSection
-from pgctl.errors import NotBegun, PgctlError, ServerError
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.server_config import StopMode
-from pgctl.units import Instant, Seconds, show_seconds
+from pgctl.primitives.errors import NotBegun, PgctlError, ServerError
+from pgctl.primitives.units import Instant, Seconds, show_seconds
 
 log = logging.getLogger(__name__)
 

@@ -17,14 +17,14 @@ from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs.store import Rejected
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.ha import lease_renewal
 from pgctl.ha.lease_renewal import LeaseStatus, Wait
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, RenewLease
 from pgctl.ha.types.view import Lease
 from pgctl.model import settings
 from pgctl.model.settings import Settings
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

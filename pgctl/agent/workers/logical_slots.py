@@ -7,9 +7,9 @@ import logging
 import threading
 from collections.abc import Callable
 
-from pgctl.errors import PgctlError
 from pgctl.model.server_config import LogicalPlan, LogicalResult
-from pgctl.units import Seconds
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 

@@ -6,13 +6,15 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from pgctl.agent.shared.command_queue import JSON, Command, Reply
-from pgctl.clock import Clock
-from pgctl.errors import PgctlError, RequestRefused, ServerError
+from pgctl.backup.rules.catalog import write_backups
 from pgctl.model.server_config import Upstream
 from pgctl.model.values import json_values
 from pgctl.postgresql.server import Server
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import PgctlError, RequestRefused, ServerError
+from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.units import Seconds
+from pgctl.upgrade.host_report import write_host_report
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +35,7 @@ class LongCommands:
         self._server = server
         self._clock = clock
         self._answers: dict[str, Callable[[Command], Document | str]] = {
-            schema.BACKUPS: lambda command: schema.write_backups(server.backups(self._stopped.is_set)),
+            schema.BACKUPS: lambda command: write_backups(server.backups(self._stopped.is_set)),
             schema.UPGRADE_CHECK: self._check_upgrade,
             schema.UPGRADE: self._check_upgrade,
             schema.JOIN: set_up,
@@ -117,4 +119,4 @@ class LongCommands:
             return "the cluster could go back"
         budget = Seconds(command.deadline - self._clock.now())
         major = json_values.integer(command.body.get("to"))
-        return schema.write_host_report(self._server.upgrade_report(major, budget, self._stopped.is_set))
+        return write_host_report(self._server.upgrade_report(major, budget, self._stopped.is_set))

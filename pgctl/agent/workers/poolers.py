@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable
 
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.server import Server
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.errors import StoreUnreachable
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 

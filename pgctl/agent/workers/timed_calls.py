@@ -9,8 +9,8 @@ import threading
 from collections.abc import Callable
 from typing import TypeVar
 
-from pgctl.threads import Call
-from pgctl.units import Seconds
+from pgctl.primitives.threads import Call
+from pgctl.primitives.units import Seconds
 
 R = TypeVar("R")
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from pgctl.ha.types.jobs import Job, Owns
-from pgctl.ha.types.view import Order
+from pgctl.ha.types.view import MemberRequest
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.model.timeline import TimelineHistory
 
@@ -33,7 +33,7 @@ class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event="recover",
 
 
 @dataclass(frozen=True, slots=True)
-class RecoverOrder(Order):
+class RecoverRequest(MemberRequest):
     """A request to recover this member's data to the time `to`."""
 
     to: datetime

@@ -3,9 +3,10 @@
 from dataclasses import replace
 from datetime import datetime
 
-from pgctl.backup.rules.jobs import Recover, RecoverBeside, RecoverOrder
+from pgctl.backup.rules import catalog
+from pgctl.backup.rules.jobs import Recover, RecoverBeside, RecoverRequest
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.facts import server
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import upstream as upstreams
@@ -14,12 +15,11 @@ from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.rule import Plan, fact, rule
 from pgctl.ha.types.view import View
-from pgctl.model.orders import backups
 
 
 @fact("the data of an earlier moment is ordered", "no data of an earlier moment is ordered")
-def recovery_ordered(view: View) -> bool:
-    return isinstance(view.order, RecoverOrder)
+def recovery_requested(view: View) -> bool:
+    return isinstance(view.member_request, RecoverRequest)
 
 
 @fact("the cluster is to go back to the data here", "the cluster is not asked to go back to the data here")
@@ -37,12 +37,12 @@ def recovery_cut_short(view: View) -> bool:
 
 def recover(view: View) -> Plan:
     """Claims a timeline for the restored data, so that no other member opens the same number."""
-    order, leader = view.order, upstreams.leader_upstream(view)
-    assert isinstance(order, RecoverOrder)
+    order, leader = view.member_request, upstreams.leader_upstream(view)
+    assert isinstance(order, RecoverRequest)
     timeline = timeline_claim.free_timeline(view)
     job = Recover(
         to=order.to,
-        line=backups.present_line(view.stored),
+        line=catalog.present_line(view.stored),
         timeline=timeline,
         leader=leader,
         conf=restored.conf(view),
@@ -52,17 +52,17 @@ def recover(view: View) -> Plan:
 
 def recover_beside(view: View) -> Plan:
     """The server goes on leading until the data is there."""
-    order, own = view.order, view.stored.member(view.me)
-    assert isinstance(order, RecoverOrder)
+    order, own = view.member_request, view.stored.member(view.me)
+    assert isinstance(order, RecoverRequest)
     job = RecoverBeside(
         to=order.to,
-        line=backups.present_line(view.stored),
+        line=catalog.present_line(view.stored),
         timeline=timeline_claim.free_timeline(view),
         leader=upstreams.upstream_of(view, own, slot=False) if own else None,
         conf=upstreams.primary_conf(view),
     )
     claim = timeline_claim.claim(view, job.timeline)
-    return upkeep.add(upkeep.leading(view), *claim, StartJob(job), reason=f"to {order.to.isoformat()}")
+    return reconcile.add(reconcile.leading(view), *claim, StartJob(job), reason=f"to {order.to.isoformat()}")
 
 
 def finish(view: View) -> Plan:
@@ -80,7 +80,7 @@ RULES = (
     rule(
         "restored.30",
         "the data of an earlier moment is ordered: restore it from the archive",
-        [recovery_ordered],
+        [recovery_requested],
         recover,
     ),
     rule(
@@ -93,12 +93,12 @@ RULES = (
         "restored.57",
         "there is no leader, and the cluster is to go back to the data here: take the lead",
         [server.leaderless, asked_to_go_back, server.standby],
-        lead_actions.take_lead,
+        lead_actions.take_over,
     ),
     rule(
         "lead.82",
         "the data of an earlier moment is ordered, and this member is alone: restore it beside the server, and change over",
-        [recovery_ordered],
+        [recovery_requested],
         recover_beside,
     ),
 )

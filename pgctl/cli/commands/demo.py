@@ -14,15 +14,15 @@ from pathlib import Path
 import click
 
 from pgctl.cli import watch
-from pgctl.cli.commands.look import list as list_command
+from pgctl.cli.commands.inspect import list as list_command
 from pgctl.cli.context import CommandContext
 from pgctl.cli.demo import files, plan, supervisor
 from pgctl.cli.demo.plan import KINDS, SUPERUSER, Plan
-from pgctl.clock import SystemClock
 from pgctl.config import load, privileges
-from pgctl.errors import ExitCode, PgctlError, ServerError, UsageError, explained
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ExitCode, PgctlError, ServerError, UsageError, explained
 
 _UP_TIME = 120.0
 """Seconds until all members stream."""

@@ -11,15 +11,15 @@ from click.shell_completion import CompletionItem
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import settings as settings_orders
+from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, yaml_text
 from pgctl.dcs.store import Rejected
-from pgctl.errors import ConfigError, ExitCode, PgctlError, UsageError
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import merge, parameter_names, postgresql_section
+from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
 
 _PARAMETERS = ("postgresql", "parameters")
 
@@ -182,7 +182,7 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
     if merge.same(stored, changed):
         return context.print_output(render(cluster, changed, changed=False, line="Not changed"))
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
-    rejected = settings_orders.rejected_parameters(context, cluster, stored, changed)
+    rejected = settings_operations.rejected_parameters(context, cluster, stored, changed)
     faults = (*new_faults(stored, changed), *rejected)
     if not quiet and context.output_format is Format.PRETTY:
         context.print_message(diff(stored, changed).rstrip("\n"))

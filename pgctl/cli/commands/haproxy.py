@@ -14,11 +14,11 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.config.sections import CtlSection
-from pgctl.errors import PgctlError
-from pgctl.escapes import escape
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.escapes import escape
 
 CLIENT_FILE = "/etc/haproxy/pgctl-client.pem"
 """HAProxy wants a certificate and its key in one file."""

@@ -6,7 +6,7 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts
-from pgctl.errors import UsageError
+from pgctl.primitives.errors import UsageError
 from pgctl.setup import authority, configuration, contact, etcd_members, etcd_program, host, next_host, plan
 from pgctl.setup.next_host import Newcomer
 from pgctl.setup.steps import File

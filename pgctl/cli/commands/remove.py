@@ -7,8 +7,8 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.errors import ExitCode, PgctlError
 from pgctl.model.cluster import Cluster
+from pgctl.primitives.errors import ExitCode, PgctlError
 
 SENTENCE = "Yes I am aware"
 _HINT = "Answer beforehand with --confirm CLUSTER and, if there is a leader, --confirm-leader NAME."

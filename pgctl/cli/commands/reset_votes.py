@@ -6,7 +6,7 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts
-from pgctl.errors import ConfigError, OutcomeUnknown, RequestRefused, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, RequestRefused, StoreUnreachable
 from pgctl.setup import configuration, host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 

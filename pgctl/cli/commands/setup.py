@@ -10,8 +10,8 @@ from pgctl.cli import options, session
 from pgctl.cli.commands import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.setup import first_host, hosts
-from pgctl.errors import UsageError
 from pgctl.model.values import sql_names
+from pgctl.primitives.errors import UsageError
 from pgctl.setup import authority, configuration, host, plan
 
 _MORE_HOSTS = 2

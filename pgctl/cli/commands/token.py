@@ -8,8 +8,8 @@ from pgctl.cli.output import times
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.setup import hosts
 from pgctl.dcs.store import Applied
-from pgctl.errors import RequestRefused, UsageError
-from pgctl.model.orders.join_tokens import JoinToken
+from pgctl.model.join_tokens import JoinToken
+from pgctl.primitives.errors import RequestRefused, UsageError
 
 
 @options.command("token")

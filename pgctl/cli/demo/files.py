@@ -13,7 +13,7 @@ import yaml
 
 from pgctl.cli.demo import plan as plans
 from pgctl.cli.demo.plan import Plan
-from pgctl.errors import ConfigError, ServerError, explained
+from pgctl.primitives.errors import ConfigError, ServerError, explained
 
 _OWNER_MARK = "# of the demo in "
 

@@ -6,7 +6,7 @@ import shutil
 from itertools import count, islice
 
 from pgctl.config.machine import ThisMachine, versioned_directories
-from pgctl.errors import ServerError
+from pgctl.primitives.errors import ServerError
 
 _PORTS = range(15000, 32000)
 """Linux gives higher ports to outgoing connections, so a server could find its port taken after a restart."""

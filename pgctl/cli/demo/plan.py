@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pgctl.cli.demo import host
-from pgctl.errors import ConfigError
 from pgctl.model.settings import NEW_CLUSTER
+from pgctl.primitives.errors import ConfigError
 
 MARK = "# written by pgctl demo"
 """First line of every file that the demo writes, and may therefore write again."""

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from pgctl.cli.demo import files
 from pgctl.cli.demo.plan import Plan
-from pgctl.clock import Clock
-from pgctl.units import Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Seconds
 
 _STOP_TIME = 40.0
 """Seconds after which a process is killed. An agent needs them to stop its server after a checkpoint."""

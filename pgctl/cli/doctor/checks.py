@@ -10,9 +10,9 @@ from pgctl.cli.doctor import cluster, host, members
 from pgctl.cli.doctor.reading import Fact, Host, Reading, Severity
 from pgctl.model.cluster import Cluster
 from pgctl.model.values.votes import largest
+from pgctl.primitives.units import show_bytes
 from pgctl.setup import authority
 from pgctl.setup.layout import Layout
-from pgctl.units import show_bytes
 
 
 class Finding(NamedTuple):

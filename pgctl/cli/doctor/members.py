@@ -11,7 +11,7 @@ from pgctl.model import health
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
-from pgctl.units import show_bytes, show_seconds, show_version
+from pgctl.primitives.units import show_bytes, show_seconds, show_version
 
 APART = 5.0
 """Seconds by which clocks may differ. Answers take up to three seconds, and their dates have whole seconds."""

@@ -19,13 +19,13 @@ from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.config.text_files import decode
-from pgctl.errors import ConfigError, StoreUnreachable
 from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.model.values import poolers
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.units import parse_bool
 from pgctl.rest import certificates, schema
-from pgctl.units import parse_bool
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
 _SHOWN_WITHIN = 3.0

@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from pgctl.config.reader import Fault
 from pgctl.config.sections import PostgresSection
-from pgctl.errors import PgctlError
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values.votes import Vote
+from pgctl.primitives.errors import PgctlError
 
 MUCH_WAL = 1024**3
 """Bytes. This is PostgreSQL's default max_wal_size: a server keeps no more for itself."""

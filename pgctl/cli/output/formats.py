@@ -15,9 +15,9 @@ from unicodedata import east_asian_width
 
 from pgctl.cli.output import messages
 from pgctl.config import load
-from pgctl.errors import ExitCode
-from pgctl.escapes import escape, escape_json, escape_lines
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.escapes import escape, escape_json, escape_lines
 
 
 class Narrow(NamedTuple):

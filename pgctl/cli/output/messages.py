@@ -8,7 +8,7 @@ import textwrap
 from typing import TextIO
 
 from pgctl.config import load
-from pgctl.escapes import escape_lines
+from pgctl.primitives.escapes import escape_lines
 
 _NO_PROSE = "|+-"
 _COMMAND, _GLUE = r"`[^`]*`", "\0"

@@ -9,8 +9,8 @@ import select
 import sys
 
 from pgctl.cli.output import messages
-from pgctl.errors import PgctlError, UsageError
-from pgctl.escapes import escape
+from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.escapes import escape
 
 _PIPE_WAIT = 0.2
 """Seconds that the other end of a pipe has to write an answer."""

@@ -11,8 +11,8 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from pgctl.errors import UsageError
-from pgctl.units import Wall, parse_seconds
+from pgctl.primitives.errors import UsageError
+from pgctl.primitives.units import Wall, parse_seconds
 
 _AGO = re.compile(r"-?(?P<number>\d+(\.\d+)?|an?\b)\s*(?P<unit>[a-z]+?)(\s+ago)?\Z", re.IGNORECASE)
 _UNITS = {"sec": 1.0, "second": 1.0, "minute": 60.0, "hour": 3600.0, "day": 86400.0, "week": 604800.0}

@@ -4,19 +4,19 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import members as member_orders
-from pgctl.cli.orders import switchover
-from pgctl.cli.orders.members import LONGEST, Progress, RequestOutcome
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import switchover
+from pgctl.cli.operations.members import LONGEST, Progress, RequestOutcome
 from pgctl.cli.output import times
-from pgctl.errors import ExitCode, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.units import Seconds
 
 _BEGUN_WITHIN = 155.0
 _INTERVAL = Seconds(1.0)
@@ -36,7 +36,7 @@ def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime) ->
     """The progress of a member that was ordered to recover to that moment."""
     if not status.body:
         return RequestOutcome.UNKNOWN, f"does not answer ({status.problem or 'no reason known'})"
-    if job := member_orders.job(explanation):
+    if job := member_operations.job(explanation):
         return RequestOutcome.STARTED, job
     if not holds(status, to):
         told = _last_recovery(explanation).get("failed")
@@ -55,16 +55,16 @@ def _last_recovery(explanation: Mapping[str, object]) -> Mapping[str, object]:
 def order(context: CommandContext, member: Member, to: datetime) -> None:
     """Orders the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
     body = {"to": to.isoformat()}
-    result = member_orders.call(context, member, "POST", schema.RECOVER, body, _BEGUN_WITHIN)
+    result = member_operations.call(context, member, "POST", schema.RECOVER, body, _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} did not say whether it has begun", detail=result.text)
-    if result.outcome not in member_orders.SUCCESSFUL:
+    if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{member.name} did not begin, and is unchanged", detail=result.text)
 
 
 def wait(context: CommandContext, scope: str, member: Member, to: datetime) -> str:
     """Prints the member's progress until it has recovered, and returns its last text. Raises PgctlError, OutcomeUnknown."""
-    followed = member_orders.follow(context, [member], lambda status, explanation: read(status, explanation, to))
+    followed = member_operations.follow(context, [member], lambda status, explanation: read(status, explanation, to))
     result = followed[member.name]
     if result.outcome is RequestOutcome.FAILED:
         hint = f"The member tries again by itself. `pgctl reinit {scope} {member.name}` makes it a standby again."
@@ -82,8 +82,8 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
     heard = busy = context.clock.now()
     deadline = context.deadline(LONGEST)
     while True:
-        (explanation,) = member_orders.explain(context, member)
-        if job := member_orders.job(explanation):
+        (explanation,) = member_operations.explain(context, member)
+        if job := member_operations.job(explanation):
             context.print_progress(member.name, job)
         heard = context.clock.now() if explanation else heard
         last = _last_recovery(explanation)
@@ -104,7 +104,7 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
 
 def last_recovery(context: CommandContext, member: Member) -> str:
     """When the last recovery ended; empty if there was none."""
-    return str(_last_recovery(*member_orders.explain(context, member)).get("at", ""))
+    return str(_last_recovery(*member_operations.explain(context, member)).get("at", ""))
 
 
 def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: datetime, again: str) -> None:
@@ -145,7 +145,7 @@ def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
         if not missing:
             return
         for member in missing:
-            job = member_orders.job(*member_orders.explain(context, member))
+            job = member_operations.job(*member_operations.explain(context, member))
             context.print_progress(member.name, job or "; ".join(member.problems) or member.state)
         context.wait_for_change(now, _INTERVAL)
     raise OutcomeUnknown("the wait for the standbys timed out", hint="`pgctl list` shows how far they are.")

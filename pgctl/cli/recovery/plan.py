@@ -5,22 +5,22 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
+from pgctl.backup.rules import catalog as backup_lists
+from pgctl.backup.rules.catalog import Backup, BackupList, read_backups
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import members as member_orders
+from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import times
 from pgctl.cli.recovery import follow
-from pgctl.errors import PgctlError, UsageError
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
+from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, measured
 from pgctl.model.member import Member
-from pgctl.model.orders import backups as backup_lists
-from pgctl.model.orders.backups import Backup, BackupList
-from pgctl.model.orders.forecast import NO_WAIT, Forecast, WritesWait, measured
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.units import Wall, show_bytes, show_seconds
 from pgctl.rest import schema
-from pgctl.units import Wall, show_bytes, show_seconds
 
 _ARCHIVE_ANSWERS = 70.0
 
@@ -104,10 +104,10 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
     if leader is None:
         raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why; --only restores all the same.")
     body = {"to": to.isoformat(), "candidate": member.name, "dry_run": True}
-    result = member_orders.call(context, leader, "POST", schema.RECOVER, body)
-    if result.outcome not in member_orders.SUCCESSFUL:
+    result = member_operations.call(context, leader, "POST", schema.RECOVER, body)
+    if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{cluster.scope} cannot go back now", detail=f"{leader.name}: {result.text}")
-    (status,) = member_orders.ask_status(context, [leader])
+    (status,) = member_operations.ask_status(context, [leader])
     disk = json_values.fields(json_values.fields(status.body.get("pgctl")).get("disk"))
     free = json_values.integer(json_values.fields(disk.get("data")).get("free"))
     if free is not None and free < needed:
@@ -119,8 +119,8 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
 
 
 def _backups(context: CommandContext, member: Member) -> BackupList:
-    result = member_orders.call(context, member, "POST", schema.BACKUPS, timeout=_ARCHIVE_ANSWERS)
-    found = schema.read_backups(result.body) if result.status == 200 else None
+    result = member_operations.call(context, member, "POST", schema.BACKUPS, timeout=_ARCHIVE_ANSWERS)
+    found = read_backups(result.body) if result.status == 200 else None
     if found is None:
         why = "its agent is too old for this" if result.status == 501 else result.text
         raise PgctlError(f"{member.name} did not list its backups", detail=why)

@@ -11,12 +11,12 @@ from pgctl.config import dcs_url, load, machine, table
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.errors import ConfigError, UsageError
 from pgctl.model import addresses
+from pgctl.primitives.errors import ConfigError, UsageError
+from pgctl.primitives.spelling import did_you_mean
 from pgctl.setup import authority, configuration, host, plan
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
-from pgctl.spelling import did_you_mean
 
 
 class Wanted(NamedTuple):

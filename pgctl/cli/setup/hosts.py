@@ -8,14 +8,14 @@ import click
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.config import privileges
-from pgctl.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
 from pgctl.model import addresses
 from pgctl.model.member import State
+from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
+from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, authority, configuration, etcd_members, host
 from pgctl.setup.facts import Host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Step, show
-from pgctl.units import Seconds
 
 LAYOUT = Layout()
 _UP_WITHIN = 120.0

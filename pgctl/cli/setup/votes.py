@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from contextlib import closing
 
 from pgctl.cli.context import CommandContext
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model.values.votes import Vote, describe
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from pgctl.setup import etcd_members
 from pgctl.setup.etcd_members import EtcdMembers
-from pgctl.units import Seconds
 
 _ANSWER_WITHIN = 2.0
 _LEAVE_WITHIN = Seconds(20.0)

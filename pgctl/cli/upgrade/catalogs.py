@@ -3,7 +3,7 @@
 Source: PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
 """
 
-from pgctl.model.orders.upgrade_objects import HAS_DATA, KINDS, OWN, OWN_TABLES
+from pgctl.upgrade.objects import HAS_DATA, KINDS, OWN, OWN_TABLES
 
 _OWN_COLUMNS = f"""FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
 WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND {OWN} AND a.attnum > 0 AND NOT a.attisdropped"""

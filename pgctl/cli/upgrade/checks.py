@@ -12,7 +12,7 @@ from pgctl.cli.doctor.checks import finding
 from pgctl.cli.doctor.reading import Fact, Severity
 from pgctl.cli.upgrade import databases, hosts
 from pgctl.cli.upgrade.reading import Reading
-from pgctl.model.orders.upgrade_objects import KINDS, Way
+from pgctl.upgrade.objects import KINDS, Way
 
 
 class Obstacle(NamedTuple):

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sized
 
 from pgctl.cli.doctor.reading import Fact
 from pgctl.cli.upgrade.reading import Database, Reading, Row
-from pgctl.model.orders.upgrade_objects import KEEPS_REPLICATION, KINDS, Kind, listed
 from pgctl.model.values.sql_names import quoted
-from pgctl.units import show_count
+from pgctl.primitives.units import show_count
+from pgctl.upgrade.objects import KEEPS_REPLICATION, KINDS, Kind, listed
 
 _CHECKS_GENERATED = 18
 """The first version that refuses UPDATE and DELETE where generated columns are part of the identity."""

@@ -6,8 +6,8 @@ The steps follow from the versions that are running, so the next run continues a
 from collections.abc import Mapping
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import members as member_orders
-from pgctl.cli.orders.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.model.values.votes import EtcdHost
@@ -22,7 +22,7 @@ Hosts = Mapping[str, EtcdHost]
 
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
     """Asks each member about the etcd on its host. The result is empty with an external store, and with older agents."""
-    results = member_orders.send(context, cluster.members, "POST", schema.RESTART_ETCD, {"dry_run": True}, _LOOK)
+    results = member_operations.send(context, cluster.members, "POST", schema.RESTART_ETCD, {"dry_run": True}, _LOOK)
     found = {result.member: _read_host(result) for result in results}
     return {name: each for name, each in sorted(found.items()) if each.installed or each.problem}
 
@@ -61,9 +61,9 @@ def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
         assert member is not None, "only members were asked"
         context.sent_requests[:] = [f"restart of etcd on {member.name}"]
         context.print_status(f"restarting etcd on {', then '.join(names)}")
-        answer = member_orders.call(context, member, "POST", schema.RESTART_ETCD, {"dry_run": False}, _RESTART)
+        answer = member_operations.call(context, member, "POST", schema.RESTART_ETCD, {"dry_run": False}, _RESTART)
         results.append(_result(answer))
-        context.print_message(member_orders.describe(results[-1]))
+        context.print_message(member_operations.describe(results[-1]))
         if results[-1].outcome not in SUCCESSFUL:
             break
     return results

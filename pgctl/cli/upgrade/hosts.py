@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from pgctl.cli.doctor.reading import Fact
 from pgctl.cli.upgrade.reading import Reading
-from pgctl.model.orders.upgrade_objects import listed
-from pgctl.model.upgrade import PLUGINS, TRUSTED_PLUGINS, HostReport
 from pgctl.model.values.sql_names import quoted
-from pgctl.units import show_bytes, show_count, show_version
+from pgctl.primitives.units import show_bytes, show_count, show_version
+from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
+from pgctl.upgrade.objects import listed
 
 IN_PLACE_ROOM = 512 * 1024**2
 """Bytes for the new catalogs. The data itself is not copied."""

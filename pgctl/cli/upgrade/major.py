@@ -6,13 +6,14 @@ from pgctl.cli.upgrade import checks, hosts, way_back
 from pgctl.cli.upgrade.checks import Obstacle
 from pgctl.cli.upgrade.reading import Reading
 from pgctl.model.cluster import Cluster
+from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, poolers_wait
 from pgctl.model.health import is_leading, is_streaming
 from pgctl.model.member import Member
-from pgctl.model.orders import live_upgrade
-from pgctl.model.orders.forecast import NO_WAIT, Forecast, WritesWait, poolers_wait
-from pgctl.model.orders.upgrade_objects import Way
-from pgctl.model.upgrade import LIVE, HostReport, Step, UpgradePlan
-from pgctl.units import show_bytes, show_seconds, show_version
+from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.primitives.units import show_bytes, show_seconds, show_version
+from pgctl.upgrade.host_report import HostReport
+from pgctl.upgrade.objects import Way
+from pgctl.upgrade.rules import parts as live_upgrade
 
 _COPIED_A_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""

@@ -3,16 +3,16 @@
 from collections.abc import Iterable, Mapping
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import members as member_orders
-from pgctl.cli.orders.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.orders.monitor import ClusterMonitor
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.session import Login
 from pgctl.cli.upgrade import afterwards, major
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.errors import ExitCode, PgctlError
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import BACK, IN_PLACE, Step, UpgradePlan
+from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest import schema
 
 _LOOK_AGAIN = 5.0
@@ -44,7 +44,7 @@ def _ask(
     """Sends a request to the leader's agent. Raises PgctlError when there is no leader."""
     if cluster.leader_member is None:
         raise PgctlError("there is no leader, so nothing was changed", hint="`pgctl list` shows the members.")
-    return member_orders.call(context, cluster.leader_member, method, schema.UPGRADE, body, within)
+    return member_operations.call(context, cluster.leader_member, method, schema.UPGRADE, body, within)
 
 
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
@@ -103,7 +103,7 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the way back ended by itself
         for line in afterwards.tend(context, cluster, login, statistics=False):
             context.print_message(line)
-    return member_orders.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
+    return member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
 
 
 def _end_way_back(context: CommandContext, cluster: Cluster) -> Cluster:

@@ -6,13 +6,12 @@ The plan follows from the servers' current state, so the next run continues an i
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.model import health
+from pgctl.model import forecast, health
 from pgctl.model.cluster import Cluster
+from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
-from pgctl.model.orders import forecast
-from pgctl.model.orders.forecast import Forecast
-from pgctl.model.upgrade import HostReport
-from pgctl.units import show_version
+from pgctl.primitives.units import show_version
+from pgctl.upgrade.host_report import HostReport
 
 Hosts = Mapping[str, HostReport | str]
 

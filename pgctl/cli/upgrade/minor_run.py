@@ -1,15 +1,15 @@
 """Carries out a minor upgrade. Each server restarts once all others are healthy, and the leader's by a switchover."""
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import leader_restart
-from pgctl.cli.orders import members as member_orders
-from pgctl.cli.orders.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import leader_restart
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.upgrade import minor, read
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
+from pgctl.primitives.units import Instant
 from pgctl.rest import schema
-from pgctl.units import Instant
 
 _STREAMS_WITHIN = 120.0
 """Seconds for a standby that has started to stream again, and to catch up."""
@@ -29,10 +29,10 @@ def run(context: CommandContext, cluster: Cluster, plan: minor.Plan) -> list[Mem
         elif member.name in {result.member for result in results}:
             result = MemberResult(member.name, RequestOutcome.FAILED, "it restarted, and runs the former programs still")
         else:
-            member_orders.announce_restart(context, member.name, plan.names[1:])
+            member_operations.announce_restart(context, member.name, plan.names[1:])
             result = _restart(context, cluster, member)
         results.append(result)
-        context.print_message(member_orders.describe(result))
+        context.print_message(member_operations.describe(result))
         if result.outcome not in SUCCESSFUL:
             break
         cluster = context.read_cluster(cluster.scope)
@@ -41,12 +41,12 @@ def run(context: CommandContext, cluster: Cluster, plan: minor.Plan) -> list[Mem
 
 
 def _restart(context: CommandContext, cluster: Cluster, member: Member) -> MemberResult:
-    longest = member_orders.longest_restart(cluster.settings, cluster.settings.primary_start_timeout)
+    longest = member_operations.longest_restart(cluster.settings, cluster.settings.primary_start_timeout)
     if member.name == cluster.leader_name:
         until = Instant(context.clock.now() + longest)
         moved = leader_restart.restart(context, cluster.scope, member, until)
         return moved or MemberResult(member.name, RequestOutcome.ALREADY, "it does not lead any more")
-    result = member_orders.call(context, member, "POST", schema.RESTART, {}, longest)
+    result = member_operations.call(context, member, "POST", schema.RESTART, {}, longest)
     if result.outcome is not RequestOutcome.DONE:
         return result
     if missing := _await_all(context, cluster.scope, member):
@@ -59,7 +59,7 @@ def _await_all(context: CommandContext, scope: str, member: Member) -> str:
     deadline = context.deadline(_STREAMS_WITHIN)
     while True:
         cluster = context.read_cluster(scope)
-        (status,) = member_orders.ask_status(context, [member])
+        (status,) = member_operations.ask_status(context, [member])
         streams = member.tags.nostream or status.body.get("replication_state") == "streaming"
         problems = health.problems(cluster)
         if streams and not problems:

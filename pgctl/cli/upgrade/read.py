@@ -3,17 +3,17 @@
 from collections.abc import Callable, Mapping, Sequence
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import members as member_orders
+from pgctl.cli.operations import members as member_operations
 from pgctl.cli.session import NEEDS_PASSWORD, Login, Session, SqlError
 from pgctl.cli.target import server_addresses
 from pgctl.cli.upgrade import catalogs
 from pgctl.cli.upgrade.reading import Database, Reading, Row
-from pgctl.errors import PgctlError, UsageError
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
-from pgctl.model.upgrade import HostReport
+from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import schema
+from pgctl.upgrade.host_report import HostReport, read_host_report
 
 _AGENT = 305.0
 """Seconds for an agent's answer. The agent's own limit is 120."""
@@ -100,12 +100,12 @@ def read_hosts(context: CommandContext, cluster: Cluster, to: int | None = None)
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
     members = sorted(health.with_silent(cluster), key=lambda member: member.name)
     body: Mapping[str, object] = {} if to is None else {"to": to}
-    results = member_orders.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT)
+    results = member_operations.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT)
     return {result.member: _report(result) for result in results}
 
 
-def _report(result: member_orders.MemberResult) -> HostReport | str:
+def _report(result: member_operations.MemberResult) -> HostReport | str:
     if result.status == 501:
         return "it runs Patroni, or an older pgctl"
-    report = schema.read_host_report(result.body) if result.status == 200 else None
+    report = read_host_report(result.body) if result.status == 200 else None
     return report or result.text or str(result.outcome)

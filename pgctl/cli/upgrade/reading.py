@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from pgctl.model.upgrade import HostReport
+from pgctl.upgrade.host_report import HostReport
 
 
 class Row(NamedTuple):

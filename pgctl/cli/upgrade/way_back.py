@@ -4,9 +4,10 @@ from collections.abc import Collection, Iterator, Mapping
 
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.model.cluster import Cluster
-from pgctl.model.orders import live_upgrade
-from pgctl.model.orders.forecast import Forecast, WritesWait, poolers_wait
-from pgctl.model.upgrade import HostReport, Step, UpgradePlan
+from pgctl.model.forecast import Forecast, WritesWait, poolers_wait
+from pgctl.model.upgrade import Step, UpgradePlan
+from pgctl.upgrade.host_report import HostReport
+from pgctl.upgrade.rules import parts
 
 
 def wanted(cluster: Cluster, asked: bool | None) -> bool:
@@ -44,7 +45,7 @@ def roomy(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
 def forecast(cluster: Cluster, with_room: Collection[str] = ()) -> Forecast:
     """Returns the forecast of a return. `with_room` are the members that have room for another copy."""
     plan, leader = cluster.upgrade, cluster.leader_name or ""
-    copies = live_upgrade.able_to_copy(cluster, (leader, plan.keeper), with_room)
+    copies = parts.able_to_copy(cluster, (leader, plan.keeper), with_room)
     others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
     late = f"Its data are copied to {', '.join(others)}"
     steps = (
@@ -59,7 +60,7 @@ def forecast(cluster: Cluster, with_room: Collection[str] = ()) -> Forecast:
     )
     loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
     missing = "" if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.way_back(cluster) or _NONE
-    problems = tuple(filter(None, (missing, live_upgrade.stops_writes(cluster, copies))))
+    problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies))))
     return Forecast("return", steps if plan.keeper else (), WritesWait("about as long as in a switchover"), loss, problems)
 
 

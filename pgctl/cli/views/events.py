@@ -6,7 +6,7 @@ from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model import events
 from pgctl.model.events import LEADER_CHANGES, Event, Journal, Refused
 from pgctl.model.values.json_values import timestamp
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 _COLUMNS = (
     "At",

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from pgctl.model.values import json_values
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 Explanation = Mapping[str, object]
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.units import show_bytes
+from pgctl.primitives.units import show_bytes
 
 _LONGEST_PROBLEM = 48
 """Characters. This leaves room for the names in a line of 80."""

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents import member as member_documents
@@ -19,8 +18,9 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.units import Seconds
 
 BUDGET = Seconds(2.0)
 """The time limit for the agent, and again for the members, as the store has used up --timeout by now."""

@@ -18,16 +18,16 @@ from urllib.parse import quote, urlencode
 
 from consul import base
 
-from pgctl.clock import Clock
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.consul import messages
 from pgctl.dcs.consul.messages import Listing, Operation
 from pgctl.dcs.consul.options import ConsulOptions
 from pgctl.dcs.endpoints import Endpoints
-from pgctl.errors import NoReply, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.net import Http
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, StoreUnreachable
+from pgctl.primitives.net import Http
+from pgctl.primitives.units import Instant, Seconds
 
 T = TypeVar("T")
 

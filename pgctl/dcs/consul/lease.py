@@ -4,13 +4,13 @@ import contextlib
 import logging
 from typing import NamedTuple
 
-from pgctl.clock import Clock
 from pgctl.dcs.client_errors import LeaseGone, Refusal, RequestOutcome
 from pgctl.dcs.consul import messages
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.lease_turn import Grant, GrantedLease
-from pgctl.errors import PgctlError, StoreUnreachable
-from pgctl.units import Instant, Seconds, show_seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import PgctlError, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds, show_seconds
 
 NODE = "pgctl-sessions"
 """The catalog node that holds the sessions. It has no agent, so no agent can remove it."""

@@ -12,10 +12,10 @@ from typing import NamedTuple
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.errors import NoReply, NotSent
 from pgctl.model.cluster import Revision
 from pgctl.model.values.json_values import fields, number, rows
-from pgctl.units import Seconds
+from pgctl.primitives.errors import NoReply, NotSent
+from pgctl.primitives.units import Seconds
 
 Operation = Mapping[str, object]
 Listing = tuple[object, object]

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from pgctl.errors import ConfigError
 from pgctl.model import addresses
 from pgctl.model.values import json_values
-from pgctl.net import Tls
-from pgctl.units import parse_bool
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.net import Tls
+from pgctl.primitives.units import parse_bool
 
 _PORT = 8500
 

@@ -8,15 +8,15 @@ import logging
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.consul.client import ConsulClient
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model import addresses
 from pgctl.model.documents import member as member_document
 from pgctl.model.member import Member
 from pgctl.model.values import json_values
-from pgctl.units import Instant, Seconds, parse_bool
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds, parse_bool
 
 _LOG = logging.getLogger(__name__)
 _ROLES = {"primary": ("primary", "master"), "replica": ("replica",), "standby_leader": ("standby-leader",)}

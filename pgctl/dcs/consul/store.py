@@ -49,7 +49,6 @@ reader.
 import threading
 from collections.abc import Mapping
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
 from pgctl.dcs.consul import messages
@@ -59,9 +58,10 @@ from pgctl.dcs.consul.lease import ConsulLease, Sessions
 from pgctl.dcs.consul.service import ConsulService
 from pgctl.dcs.lease_turn import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Rejected, Snapshot, WriteResult
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _LONGEST_QUERY = 15.0
 _SHORTEST_QUERY = 0.6

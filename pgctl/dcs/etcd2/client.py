@@ -19,16 +19,16 @@ from urllib.parse import quote, urlencode
 
 import etcd
 
-from pgctl.clock import Clock
 from pgctl.dcs import client_errors, etcd_options
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.model.cluster import Revision
 from pgctl.model.values.json_values import fields, number
-from pgctl.net import Http, Stream, basic
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
+from pgctl.primitives.net import Http, Stream, basic
+from pgctl.primitives.units import Instant, Seconds
 
 _NO_V2 = "Start etcd with --enable-v2 (3.4 and 3.5 have it), or use the section etcd3."
 _LOGIN = "Look at etcd.username and etcd.password, and at what that user's roles allow."

@@ -23,7 +23,6 @@ import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_options, keys, store
 from pgctl.dcs.endpoints import Finder
@@ -31,9 +30,10 @@ from pgctl.dcs.etcd2.client import ComparedWrite, Etcd2Client, Etcd2Node
 from pgctl.dcs.lease_turn import LEASE_ENDED, LeaseTurn
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
 from pgctl.dcs.streams import Opened, Streams
-from pgctl.errors import NoReply, OutcomeUnknown, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 
 @dataclass(frozen=True, slots=True)

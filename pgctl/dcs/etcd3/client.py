@@ -10,17 +10,17 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
-from pgctl.clock import Clock
 from pgctl.dcs import etcd_options
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.model.values.json_values import fields
-from pgctl.net import Http, Stream, json_body
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
+from pgctl.primitives.net import Http, Stream, json_body
+from pgctl.primitives.units import Instant, Seconds
 
 _LOG = logging.getLogger(__name__)
 _KNOCK_WITHIN = 1.0

@@ -12,9 +12,9 @@ from typing import NamedTuple
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.errors import NoReply, NotSent
 from pgctl.model.cluster import Revision
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import NoReply, NotSent
 
 Document = Mapping[str, object]
 mapping, number, rows = json_values.fields, json_values.number, json_values.rows

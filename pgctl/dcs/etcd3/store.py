@@ -9,7 +9,6 @@ import contextlib
 import math
 from collections.abc import Mapping
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_options, keys, store
 from pgctl.dcs.client_errors import LeaseGone
@@ -20,10 +19,11 @@ from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
 from pgctl.dcs.streams import Opened, Streams
-from pgctl.errors import NoReply, PgctlError
 from pgctl.model.cluster import Revision
 from pgctl.model.values.json_values import number
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, PgctlError
+from pgctl.primitives.units import Instant, Seconds
 
 _REVOKE_WITHIN = Seconds(1.0)
 _RECENT = 1 / 12

@@ -15,7 +15,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
-from pgctl.clock import Clock
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.endpoints import Endpoints
@@ -23,12 +22,13 @@ from pgctl.dcs.kubernetes import credentials, exec_plugin
 from pgctl.dcs.kubernetes.credentials import KubernetesAccess
 from pgctl.dcs.kubernetes.exec_plugin import PluginCredential
 from pgctl.dcs.kubernetes.kubeconfig import Section
-from pgctl.errors import ConfigError, NoReply, NotSent, StoreUnreachable
 from pgctl.model import addresses
 from pgctl.model.values import json_values
 from pgctl.model.values.json_values import fields, rows
-from pgctl.net import Http, Response, Stream, json_body
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ConfigError, NoReply, NotSent, StoreUnreachable
+from pgctl.primitives.net import Http, Response, Stream, json_body
+from pgctl.primitives.units import Instant, Seconds
 
 _LOG = logging.getLogger(__name__)
 

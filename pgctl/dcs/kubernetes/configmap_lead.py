@@ -20,8 +20,8 @@ from pgctl.dcs.kubernetes import layout as layouts
 from pgctl.dcs.kubernetes.layout import LEADER_ON_CONFIGMAP, ObjectMetadata
 from pgctl.dcs.kubernetes.objects import KubernetesObjects, ObjectChange
 from pgctl.dcs.store import Rejected
-from pgctl.errors import PgctlError
-from pgctl.units import Instant
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Instant
 
 
 class ConfigMapLead:

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field, replace
 from pgctl.dcs.kubernetes import exec_plugin, kubeconfig
 from pgctl.dcs.kubernetes.exec_plugin import ExecPlugin, PluginCredential
 from pgctl.dcs.kubernetes.kubeconfig import Entry, Section
-from pgctl.errors import ConfigError
 from pgctl.model import addresses
-from pgctl.net import Tls, basic
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.net import Tls, basic
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 _FOR_PLUGINS = "client.authentication.k8s.io/exec"

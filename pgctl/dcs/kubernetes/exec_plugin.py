@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 from pgctl.config import privileges, variables
 from pgctl.dcs.kubernetes import kubeconfig
 from pgctl.dcs.kubernetes.kubeconfig import Entry
-from pgctl.errors import ConfigError, StoreUnreachable
 from pgctl.model.values import json_values
-from pgctl.units import Seconds, Wall
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.units import Seconds, Wall
 
 _GROUP = "client.authentication.k8s.io/"
 _VERSIONS = (f"{_GROUP}v1", f"{_GROUP}v1beta1")

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pgctl.config import privileges, text_files, yaml_text
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 Section = Mapping[str, Any]
 

@@ -24,7 +24,6 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from pgctl.clock import Clock
 from pgctl.dcs import keys, store
 from pgctl.dcs.kubernetes import layout as layouts
 from pgctl.dcs.kubernetes import objects
@@ -33,9 +32,10 @@ from pgctl.dcs.kubernetes.layout import ObjectMetadata, StoredKey
 from pgctl.dcs.kubernetes.objects import KubernetesObjects, ObjectChange
 from pgctl.dcs.lease_turn import LEASE_ENDED, Grant, LeaseTurn
 from pgctl.dcs.store import Applied, Rejected, WriteResult
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 Subsets = Callable[[Instant], list[object] | None]
 """Given a deadline, returns the subsets for the leader's Endpoints, or None to leave them unchanged."""

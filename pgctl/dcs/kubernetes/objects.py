@@ -13,16 +13,16 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 from urllib.parse import quote
 
-from pgctl.clock import Clock
 from pgctl.dcs import keys
 from pgctl.dcs.kubernetes import layout as layouts
 from pgctl.dcs.kubernetes.client import Document, KubernetesClient, KubernetesRefusal
 from pgctl.dcs.kubernetes.layout import Layout, ObjectMetadata, ObjectRef, StoredKey
 from pgctl.dcs.kubernetes.observed import ObservedCluster
 from pgctl.dcs.store import Rejected
-from pgctl.errors import StoreUnreachable
 from pgctl.model.values.json_values import fields, number, rows
-from pgctl.units import Instant
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant
 
 _ATTEMPTS = 20
 """Conflicts with other writers before the store is reported as too busy."""

@@ -25,7 +25,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.dcs.kubernetes.layout import Layout, ObjectMetadata, ObjectRef, StoredKey, public_name
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 
 
 class ObservedObject(NamedTuple):

@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.layout import Layout
-from pgctl.errors import ConfigError
 from pgctl.model.documents import member as member_documents
 from pgctl.model.member import State
-from pgctl.units import parse_bool
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import parse_bool
 
 _BUILDING = (
     State.INITIALIZING, State.RUNNING_CUSTOM_BOOTSTRAP, State.STARTING_AFTER_CUSTOM_BOOTSTRAP, State.CREATING_REPLICA

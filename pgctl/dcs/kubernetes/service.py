@@ -18,13 +18,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
-from pgctl.clock import Clock
 from pgctl.dcs import keys
 from pgctl.dcs.kubernetes.client import Document, KubernetesClient, KubernetesRefusal
 from pgctl.dcs.kubernetes.layout import Layout, ObjectMetadata
-from pgctl.errors import StoreUnreachable
 from pgctl.model.values.json_values import fields, rows
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _LOG = logging.getLogger(__name__)
 _CONTROLLERS_MARK = "endpoints.kubernetes.io/last-change-trigger-time"

@@ -13,7 +13,6 @@ import contextlib
 import logging
 from collections.abc import Mapping
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
 from pgctl.dcs.kubernetes import layout as layouts
@@ -28,10 +27,11 @@ from pgctl.dcs.kubernetes.options import Labels
 from pgctl.dcs.kubernetes.service import EndpointsServices, LeaderSlice
 from pgctl.dcs.kubernetes.watch import KubernetesWatch
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
-from pgctl.errors import PgctlError, StoreUnreachable
 from pgctl.model.cluster import Revision
 from pgctl.model.values.json_values import fields
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import PgctlError, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _LOG = logging.getLogger(__name__)
 _AROUND_WITHIN = Seconds(1.0)

@@ -10,15 +10,15 @@ import queue
 import threading
 from functools import partial
 
-from pgctl.clock import Clock
 from pgctl.dcs.kubernetes import objects
 from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal, Throttled
 from pgctl.dcs.kubernetes.observed import ObservedCluster
 from pgctl.dcs.store import ReadingComparison
 from pgctl.dcs.streams import OPEN_WITHIN, Opened, Streams
-from pgctl.errors import NoReply, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import NoReply, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _GONE = 410
 

@@ -17,11 +17,11 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgctl import file_versions
-from pgctl.clock import Clock
 from pgctl.dcs import retry
-from pgctl.errors import OutcomeUnknown, PgctlError, StoreUnreachable
-from pgctl.units import Instant, Seconds
+from pgctl.primitives import file_versions
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _APPLICATION_ID = 0x70676374  # "pgct": marks a store of pgctl
 _VERSION = 1

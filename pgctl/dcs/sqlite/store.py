@@ -9,16 +9,16 @@ import random
 import threading
 from collections.abc import Mapping
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.sqlite.file import StoreFile
 from pgctl.dcs.store import Applied, Item, Listener, Snapshot, WriteResult
-from pgctl.errors import ConfigError
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Instant, Seconds
 
 _LOOK_EVERY = 0.1
 """Seconds between polls of a watch. SQLite does not notify other processes of a change."""

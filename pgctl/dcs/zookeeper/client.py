@@ -23,9 +23,9 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.protocol.states import KeeperState
 from kazoo.retry import KazooRetry
 
-from pgctl.clock import Clock
-from pgctl.errors import StoreUnreachable
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _LEAVE_WITHIN = 2.0
 _SHORTEST_CONNECT = 2.0

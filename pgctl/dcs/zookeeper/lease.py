@@ -23,11 +23,11 @@ import threading
 from collections.abc import Mapping
 from typing import Any
 
-from pgctl.clock import Clock
 from pgctl.dcs.lease_turn import Grant, GrantedLease
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.errors import StoreUnreachable
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _RELAY = 1.0
 """Seconds within which a server reports a session's sign of life to the ensemble's leader."""

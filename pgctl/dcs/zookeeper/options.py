@@ -5,9 +5,9 @@ from typing import Any
 
 from kazoo.security import ACL, make_acl
 
-from pgctl.errors import ConfigError
 from pgctl.model import addresses
-from pgctl.units import parse_bool
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import parse_bool
 
 _PORT = 2181
 _RIGHTS = ("read", "write", "create", "delete", "admin", "all")

@@ -24,8 +24,8 @@ from kazoo.exceptions import (
 from kazoo.handlers.threading import KazooTimeoutError
 
 from pgctl.dcs.zookeeper.client import ZookeeperConnection, hint_for, reason_of
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Instant
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant
 
 NEGATIVE_ANSWERS = (NoNodeError, NodeExistsError, BadVersionError, NotEmptyError)
 """Complete answers that say no: nothing was changed."""

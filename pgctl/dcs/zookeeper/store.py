@@ -14,7 +14,6 @@ the end of synchronous mode.
 import threading
 from collections.abc import Mapping
 
-from pgctl.clock import Clock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
 from pgctl.dcs.lease_turn import Grant, LeasedStore
@@ -23,9 +22,10 @@ from pgctl.dcs.zookeeper import options as zookeeper_options
 from pgctl.dcs.zookeeper import tree
 from pgctl.dcs.zookeeper.lease import ZookeeperLease
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 
 _READER_TIMEOUT = Seconds(20.0)
 _READ_WITHIN = Seconds(5.0)

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 from pgctl.dcs import keys
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant
 
 _DIRECTORIES = frozenset({"", "members", "optime"})
 _FORMER = ".leases"

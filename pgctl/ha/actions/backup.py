@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.failover import successors
 from pgctl.ha.replication import upstream as upstreams
@@ -14,8 +14,8 @@ from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 
 
-def take_lead_to_recover(view: View) -> Plan:
-    return replace(lead_actions.take_leader_key(view), reason=str(view.server.to_recover))
+def acquire_lock_to_recover(view: View) -> Plan:
+    return replace(lead_actions.acquire_lock(view), reason=str(view.server.to_recover))
 
 
 def recover(view: View) -> Plan:
@@ -24,13 +24,13 @@ def recover(view: View) -> Plan:
     conf = replace(upstreams.primary_conf(view), timelines=upstreams.known_timelines(view))
     job = RecoverBackup(timeline=timeline, conf=conf)
     claim = timeline_claim.claim(view, timeline)
-    return Plan((*claim, *upkeep.fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
+    return Plan((*claim, *reconcile.fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
 
 
 def let_others_lead(view: View) -> Plan:
     names = successors.substitutes_for_backup(view)
     known = all(view.stored.sync.lists(name) for name in names)
-    return wait(view) if known else upkeep.add(wait(view), lead_actions.name_successors(view, names))
+    return wait(view) if known else reconcile.add(wait(view), lead_actions.name_successors(view, names))
 
 
 def wait(view: View) -> Plan:

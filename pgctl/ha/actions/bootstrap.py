@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import creation as creation_facts
 from pgctl.ha.facts import server as server_facts
@@ -26,7 +26,7 @@ def bootstrap(view: View) -> Plan:
     claim = WriteInitialize("", view.stored.revision("initialize"))
     conf = replace(upstreams.primary_conf(view), postgresql=_bootstrap_postgresql(view))
     job = StartJob(Bootstrap(conf=conf))
-    return Plan((claim, *upkeep.fence(view, armed=False), job), _bootstrapping(view, True))
+    return Plan((claim, *reconcile.fence(view, armed=False), job), _bootstrapping(view, True))
 
 
 def copy_remote(view: View) -> Plan:

@@ -6,7 +6,7 @@ One function for each action: (view) → plan. None removes anything that a rule
 from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import divergence
 from pgctl.ha.replication import upstream as upstreams
@@ -14,7 +14,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import ReinitOrder, View
+from pgctl.ha.types.view import ReinitRequest, View
 
 
 def copy_slots(view: View) -> Plan:
@@ -38,7 +38,7 @@ def rewind(view: View) -> Plan:
 
 def rebuild(view: View) -> Plan:
     """Removes the data directory, clones it again, and says why."""
-    origin, ordered = upstreams.source(view), isinstance(view.order, ReinitOrder)
+    origin, ordered = upstreams.source(view), isinstance(view.member_request, ReinitRequest)
     why = "ordered by an operator" if ordered else _why_rebuild(view)
     own_wal, conf = divergence.holds_own_wal(view), upstreams.standby_conf(view)
     if view.missing_wal and not ordered:  # the method that made the last copy would bring the same one: this brings its WAL
@@ -65,7 +65,7 @@ def wait_for_operator(view: View) -> Plan:
         fault = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
     said = f"{fault} ({why}); to give it a new copy, run `pgctl reinit {scope} {view.me}`"
     told = replace(view, memory=view.memory._replace(needs_operator=said))
-    plan = upkeep.following(told) if view.missing_wal else upkeep.quiet(told)
+    plan = reconcile.following(told) if view.missing_wal else reconcile.quiet(told)
     return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=why, alarm=True)
 
 

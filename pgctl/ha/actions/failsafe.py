@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.retries import Retries
@@ -24,7 +24,7 @@ def lead_on(view: View) -> Plan:
     accepted = view.failsafe_answers.accepted if view.failsafe_answers is not None else ()
     arranged = _slots(view, {slot_name(name): int(at) for name, at in accepted if at}, leading=True)
     names = ", ".join(name for name, _ in accepted)
-    return replace(upkeep.quiet(view), effects=(*failsafe.extend_lead(view), *arranged), wake_in=lead_actions.SOON,
+    return replace(reconcile.quiet(view), effects=(*failsafe.extend_lease(view), *arranged), wake_in=lead_actions.SOON,
                    reason=f"agreed: {names}" if names else "no other member could lead")  # fmt: skip
 
 
@@ -34,7 +34,7 @@ def follow_on(view: View) -> Plan:
     return replace(lead_actions.wait_soon(view), effects=_slots(view, positions, leading=False))
 
 
-def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> upkeep.Effects:
+def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
     """Creates physical slots and advances all, by the last reading of the DCS and newer positions. Drops none."""
     last = view.memory.cluster
     if last is None:
@@ -43,15 +43,15 @@ def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> upkeep
     view = replace(view, cluster=known)
     physical = slot_changes.plan(view, leading=leading, may_drop=False)
     logical = logical_slots.plan(view, upstreams.leader_upstream(view))
-    return upkeep.slot_effects(
+    return reconcile.slot_effects(
         SlotPlan(create=physical.create, advance=physical.advance), LogicalPlan(advance=logical.advance)
     )
 
 
 def lead_on_and_wait(view: View) -> Plan:
     return replace(
-        upkeep.quiet(view),
-        effects=failsafe.extend_lead(view),
+        reconcile.quiet(view),
+        effects=failsafe.extend_lease(view),
         wake_in=lead_actions.SOON,
         reason=view.recall(Retries).last_failure,
     )
@@ -60,7 +60,7 @@ def lead_on_and_wait(view: View) -> Plan:
 def lead_on_and_start(view: View) -> Plan:
     """The primary has crashed meanwhile: starts it again."""
     plan = lead_actions.restart_in_place(view)
-    return replace(plan, effects=(*failsafe.extend_lead(view), *plan.effects))
+    return replace(plan, effects=(*failsafe.extend_lease(view), *plan.effects))
 
 
 def report_refusals(view: View) -> Plan:
@@ -74,4 +74,4 @@ def report_promise(view: View) -> Plan:
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     left = failsafe.promise_left(view)
     reason = f"{leader or 'before this start'}, for {left:.1f}s more" if left else f"{', '.join(held)} says so"
-    return replace(upkeep.following(view), reason=reason, wake_in=lead_actions.SOON)
+    return replace(reconcile.following(view), reason=reason, wake_in=lead_actions.SOON)

@@ -6,10 +6,10 @@ server can take writes, and disarmed only when it cannot. The lease is given up 
 
 from dataclasses import replace
 
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
-from pgctl.ha.actions import timeline_claim, upkeep
-from pgctl.ha.failover import candidates, crash_recovery, failsafe, recovering, successors, switchover
+from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, successors, switchover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.request import Handover
@@ -33,12 +33,12 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import RestartOrder, View
+from pgctl.ha.types.view import RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 SOON = 0.5
 """Seconds until the next look while the agent waits for something that sends no event."""
@@ -46,49 +46,49 @@ SOON = 0.5
 
 def start(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
     """Starts a job that cannot make the server writable. Disarms the fence first, unless the lead goes on."""
-    guarded = upkeep.arm_fence(view) if keep_fence else upkeep.fence(view, armed=False)
+    guarded = reconcile.arm_fence(view) if keep_fence else reconcile.fence(view, armed=False)
     return Plan((*guarded, StartJob(job)), reason=reason)
 
 
 def go_on(view: View) -> Plan:
-    return Plan((*upkeep.arm_fence(view), *upkeep.publish(view)))
+    return Plan((*reconcile.arm_fence(view), *reconcile.publish(view)))
 
 
 def wait_soon(view: View) -> Plan:
-    return replace(upkeep.quiet(view), wake_in=SOON, wake_on_members=True)
+    return replace(reconcile.quiet(view), wake_in=SOON, wake_on_members=True)
 
 
 def wait_for_retry(view: View) -> Plan:
     left = max(0.05, view.recall(Retries).retry_at - view.now)
     failure = view.recall(Retries).last_failure.partition("  hint: ")[0]  # which stands among the member's problems
-    return replace(upkeep.quiet(view), wake_in=left, reason=f"{failure}; next try in {left:.1f}s")
+    return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {left:.1f}s")
 
 
 # --- the lead -------------------------------------------------------------------------------------------------------
 
 
-def take_leader_key(view: View) -> Plan:
+def acquire_lock(view: View) -> Plan:
     """Takes the leader key, if nothing that the decision rests on has changed since it was read.
 
     This arms the fence; the next cycle compares again (`fence_armed` None). A handover that failed is over.
     """
-    held = HoldLease(upkeep.guard(view), writable=view.server.phase is Phase.PRIMARY)
+    held = HoldLease(reconcile.guard(view), writable=view.server.phase is Phase.PRIMARY)
     return Plan((held,), view.memory._replace(fence_armed=None).put(Handover()), wake_in=0.0)
 
 
-def take_lead(view: View) -> Plan:
+def take_over(view: View) -> Plan:
     """Takes the leader key and promotes the server. Creates the slots for the future standbys before they connect. No member
     of a standby cluster is promoted.
     """
     if remote_primary.section(view) is not None:
-        return standby_cluster_actions.take_standby_lead(view)
+        return standby_cluster_actions.take_over_standby_cluster(view)
     change = slot_changes.plan(view, leading=True)
     ahead = SlotPlan(create=change.create, notes=logical_slots.warning(view))
-    arranged: upkeep.Effects = (SetSlots(ahead),) if ahead != SlotPlan() else ()
+    arranged: reconcile.Effects = (SetSlots(ahead),) if ahead != SlotPlan() else ()
     memory = view.memory._replace(fence_armed=None).put(Handover(), wanted_slots.retained(view))
     if view.settings.synchronous:
-        return upkeep.add(sync_actions.take_lead_with_sync(view, HoldLease(upkeep.guard(view)), memory), *arranged)
-    held = (HoldLease(upkeep.guard(view)), *upkeep.close_replaced_request(view))
+        return reconcile.add(sync_actions.take_over_with_sync(view, HoldLease(reconcile.guard(view)), memory), *arranged)
+    held = (HoldLease(reconcile.guard(view)), *reconcile.close_replaced_request(view))
     return Plan((*held, *timeline_claim.claim_and_promote(view), *arranged), memory)
 
 
@@ -101,7 +101,7 @@ def adopt(view: View) -> Plan:
     keys = {key: view.stored.revision(key) for key in ("sync", "failover")}
     open_ = view.server.phase is not Phase.STANDBY
     held = HoldLease(keys, arm=open_, writable=open_)
-    return Plan((held, *upkeep.repair_records(view)), view.memory._replace(fence_armed=None), wake_in=0.0)
+    return Plan((held, *reconcile.repair_records(view)), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
 def reclaim(view: View) -> Plan:
@@ -116,26 +116,26 @@ def reclaim(view: View) -> Plan:
 
 def release(view: View) -> Plan:
     """Gives up the lead. The server is stopped, or never was a primary of this cluster."""
-    effects = (ReleaseLease(view.stored.revision("leader")), *upkeep.fence(view, armed=False))
+    effects = (ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
     return Plan(effects, view.memory.put(Handover()), wake_in=SOON, reason=view.recall(Retries).last_failure)
 
 
 def close_failover_request(view: View) -> Plan:
     why = successors.refusal(view) or ""
-    plan = upkeep.leading(view) if view.server.phase is Phase.PRIMARY else upkeep.quiet(view)
-    return upkeep.add(plan, *failover_requests.close(view, why), reason=why)
+    plan = reconcile.leading(view) if view.server.phase is Phase.PRIMARY else reconcile.quiet(view)
+    return reconcile.add(plan, *failover_requests.close(view, why), reason=why)
 
 
 def lead(view: View) -> Plan:
     """All is well: upkeep, and another look when a scheduled request is due."""
-    plan = upkeep.leading(view)
+    plan = reconcile.leading(view)
     return replace(plan, wake_in=min(filter(None, (failover_requests.wait_for(view), plan.wake_in)), default=None))
 
 
 def lead_soon(view: View) -> Plan:
     """The same, with another look in a moment."""
     reason = successors.explain(view, view.stored.failover_request)
-    return replace(upkeep.leading(view), wake_in=SOON, reason=reason)
+    return replace(reconcile.leading(view), wake_in=SOON, reason=reason)
 
 
 # --- stopping -------------------------------------------------------------------------------------------------------
@@ -166,7 +166,7 @@ def start_standby(view: View) -> Plan:
     plan = start(view, StartStandby(conf=upstream))
     if sync_release.release_needed(view):
         # Commits wait for this server: the leader is told at once that it is gone, not by a silence.
-        plan = replace(plan, effects=(*upkeep.publish(view), *plan.effects))
+        plan = replace(plan, effects=(*reconcile.publish(view), *plan.effects))
     return replace(plan, reason=f"following {upstream.upstream.name}" if upstream.upstream else "without an upstream")
 
 
@@ -184,7 +184,7 @@ def start_primary(view: View) -> Plan:
     """Starts the primary again, and closes the request of a switchover that failed: one outage is enough."""
     failed = failover_requests.handing_over(view)
     closed = failover_requests.close(view, f"{switchover.why_failed(view)}, and starts again") if failed else ()
-    guarded = (*upkeep.fence(view, armed=True), *next_step.rewrite_sync(view), *closed)
+    guarded = (*reconcile.fence(view, armed=True), *next_step.rewrite_sync(view), *closed)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
     return Plan((*guarded, StartJob(job)), view.memory.put(Handover()))
 
@@ -195,7 +195,7 @@ def restart(view: View) -> Plan:
 
 def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     """Starts the server again, as a primary or as a standby; `at_once` if it serves no clients."""
-    order = view.order if isinstance(view.order, RestartOrder) else RestartOrder(0)
+    order = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
     conf = upstreams.primary_conf(view) if primary else upstreams.standby_conf(view)
     timeout = order.timeout or view.settings.primary_start_timeout or 300
     stop = (view.settings.primary_stop_timeout if primary else 0) or timeout
@@ -211,7 +211,7 @@ def wait_for_server(view: View) -> Plan:
     return wait_for_retry(view) if standing else wait_soon(view)
 
 
-def give_up_lead(view: View) -> Plan:
+def give_way(view: View) -> Plan:
     """Gives up the lead, and does not take it again at once. If no member in `/sync` could take over, names others there."""
     plan = release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
@@ -228,11 +228,11 @@ def name_successors(view: View, names: tuple[str, ...]) -> WriteSync:
 def let_substitutes_lead(view: View) -> Plan:
     """Names them in `/sync` once the server here has replayed all that it has."""
     plan, replayed = follow_soon(view), view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
-    return upkeep.add(plan, name_successors(view, successors.substitutes(view))) if replayed else plan
+    return reconcile.add(plan, name_successors(view, successors.substitutes(view))) if replayed else plan
 
 
 def release_to_newer_data(view: View) -> Plan:
-    return replace(release(view), reason=recovering.describe(view))
+    return replace(release(view), reason=awaited.describe(view))
 
 
 def step_down(view: View) -> Plan:
@@ -254,7 +254,8 @@ def stop_stuck(view: View) -> Plan:
 
 def cancel_to_give_way(view: View) -> Plan:
     return replace(
-        upkeep.add(upkeep.quiet(view), CancelJob("another member can lead")), reason=crash_recovery.why_give_way(view) or ""
+        reconcile.add(reconcile.quiet(view), CancelJob("another member can lead")),
+        reason=crash_recovery.why_give_way(view) or "",
     )
 
 
@@ -262,53 +263,53 @@ def cancel_to_give_way(view: View) -> Plan:
 
 
 def cancel(view: View) -> Plan:
-    return upkeep.add(upkeep.quiet(view), CancelJob("the lease is lost"))
+    return reconcile.add(reconcile.quiet(view), CancelJob("the lease is lost"))
 
 
 def interrupt(view: View) -> Plan:
     """Failsafe mode continues meanwhile. The end of the job starts the next cycle."""
     agreed = view.failsafe_answers is not None and not view.failsafe_answers.refused
-    extended = failsafe.extend_lead(view) if agreed else ()
-    return Plan((*extended, CancelJob("the server needs the agent"), *upkeep.publish(view)), wake_in=SOON)
+    extended = failsafe.extend_lease(view) if agreed else ()
+    return Plan((*extended, CancelJob("the server needs the agent"), *reconcile.publish(view)), wake_in=SOON)
 
 
 def cancel_bootstrap(view: View) -> Plan:
     """The cluster exists: this member hung for long, or the store had lost everything. The new server here has no fence."""
-    return upkeep.add(upkeep.quiet(view), CancelJob("this cluster exists already"))
+    return reconcile.add(reconcile.quiet(view), CancelJob("this cluster exists already"))
 
 
 def cancel_for_reinit(view: View) -> Plan:
-    return upkeep.add(upkeep.quiet(view), CancelJob("a reinitialize was ordered with force"))
+    return reconcile.add(reconcile.quiet(view), CancelJob("a reinitialize was ordered with force"))
 
 
 def wait_ineligible(view: View) -> Plan:
     blocker = candidates.own_blocker(view)
-    return replace(upkeep.following(view), reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
+    return replace(reconcile.following(view), reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
 
 
 def wait_for_rivals(view: View) -> Plan:
     names, sync = ", ".join(candidates.rivals(view)), view.stored.sync
     reason = f"{names} should lead instead" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
-    return replace(upkeep.following(view), reason=reason, wake_in=SOON)
+    return replace(reconcile.following(view), reason=reason, wake_in=SOON)
 
 
 def wait_for_recovering(view: View) -> Plan:
     since = view.began(view.recall(Vacancy).awaiting_since)
-    plan = upkeep.following(replace(view, memory=view.memory.put(view.recall(Vacancy)._replace(awaiting_since=since))))
-    return replace(plan, reason=recovering.describe(view), wake_in=SOON)
+    plan = reconcile.following(replace(view, memory=view.memory.put(view.recall(Vacancy)._replace(awaiting_since=since))))
+    return replace(plan, reason=awaited.describe(view), wake_in=SOON)
 
 
 def ask_again(view: View) -> Plan:
     names = ", ".join(candidates.unaware_members(view))
-    return replace(upkeep.following(view), reason=names, wake_in=0.05)
+    return replace(reconcile.following(view), reason=names, wake_in=0.05)
 
 
 def follow(view: View) -> Plan:
     leader = view.stored.leader_name
     unsettled = view.server.replication_state != "streaming"
-    plan = upkeep.following(view)
+    plan = reconcile.following(view)
     return replace(plan, reason=f"leader {leader}", wake_in=1.0 if unsettled else None, wake_on_members=unsettled)
 
 
 def follow_soon(view: View) -> Plan:
-    return replace(upkeep.following(view), wake_in=SOON, wake_on_members=True)
+    return replace(reconcile.following(view), wake_in=SOON, wake_on_members=True)

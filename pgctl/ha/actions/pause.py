@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
+from pgctl.ha.actions import reconcile
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
-from pgctl.ha.actions import upkeep
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
@@ -13,7 +13,7 @@ from pgctl.ha.failover import switchover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
-from pgctl.ha.types.effects import RefuseOrder, ReleaseLease
+from pgctl.ha.types.effects import RefuseRequest, ReleaseLease
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 
@@ -22,13 +22,13 @@ def leave(view: View) -> Plan:
     """Disarms the fence, and keeps leader key and member key. Still points a standby at a new leader, and applies changed
     settings.
     """
-    if server_facts.has_leader_key(view) and server_facts.primary(view):
-        return upkeep.leading(view)
-    if server_facts.has_leader_key(view) and cluster_facts.has_leader_role(view):
+    if server_facts.holds_lock(view) and server_facts.primary(view):
+        return reconcile.leading(view)
+    if server_facts.holds_lock(view) and cluster_facts.has_leader_role(view):
         return standby_cluster_actions.keep(view)
     if server_facts.standby(view):
-        return upkeep.following(view)
-    return Plan((*upkeep.fence(view, armed=False), *upkeep.publish(view)))
+        return reconcile.following(view)
+    return Plan((*reconcile.fence(view, armed=False), *reconcile.publish(view)))
 
 
 def leave_soon(view: View) -> Plan:
@@ -37,16 +37,16 @@ def leave_soon(view: View) -> Plan:
 
 def start_again(view: View) -> Plan:
     """Starts the leader's server as a primary, all others as standbys."""
-    leads = server_facts.has_leader_key(view) and not cluster_facts.standby_cluster(view)
+    leads = server_facts.holds_lock(view) and not cluster_facts.standby_cluster(view)
     primary = leads and divergence.was_primary(view.server.control)
     plan = lead_actions.restart_as(view, primary=primary, at_once=True)
     return replace(plan, effects=(*next_step.rewrite_sync(view), *plan.effects)) if primary else plan
 
 
-def refuse_order(view: View) -> Plan:
+def refuse_request(view: View) -> Plan:
     why = job_facts.why_impossible(view) or ""
     plan = leave(view) if view.cluster is not None else lead_actions.wait_soon(view)
-    return replace(upkeep.add(plan, RefuseOrder(why)), reason=why)
+    return replace(reconcile.add(plan, RefuseRequest(why)), reason=why)
 
 
 def close_failover_request(view: View) -> Plan:
@@ -56,4 +56,4 @@ def close_failover_request(view: View) -> Plan:
 
 
 def release(view: View) -> Plan:
-    return Plan((ReleaseLease(view.stored.revision("leader")), *upkeep.fence(view, armed=False)))
+    return Plan((ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False)))

@@ -6,7 +6,7 @@ fence, and can give up the lead without a stop, a promotion or a new timeline.
 
 from dataclasses import replace
 
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover import successors
 from pgctl.ha.failover.request import Handover
@@ -28,7 +28,7 @@ from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 from pgctl.model.server_config import StopMode
 from pgctl.model.sync import SyncState
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 STAND_DOWN_WITHIN = 300.0
 """Seconds for the shutdown of a primary whose cluster becomes a standby cluster. No client waits for writes."""
@@ -37,10 +37,10 @@ EAGER = 10.0
 """Seconds for which a silent remote primary is tried every second; after that, once in a loop_wait."""
 
 
-def take_standby_lead(view: View) -> Plan:
+def take_over_standby_cluster(view: View) -> Plan:
     """Takes the leader key, and does nothing else."""
-    held = HoldLease(upkeep.guard(view), arm=False)
-    return Plan((*upkeep.fence(view, armed=False), held, *upkeep.close_replaced_request(view)), wake_in=0.0)
+    held = HoldLease(reconcile.guard(view), arm=False)
+    return Plan((*reconcile.fence(view, armed=False), held, *reconcile.close_replaced_request(view)), wake_in=0.0)
 
 
 def stop_primary(view: View) -> Plan:
@@ -63,7 +63,7 @@ def start(view: View) -> Plan:
     conf = upstreams.standby_conf(view)
     job = StartStandby(conf=conf, archive_first=divergence.was_primary(view.server.control))
     followed = f"following {conf.upstream.name}" if conf.upstream else "from the archive"
-    return Plan((*upkeep.fence(view, armed=False), StartJob(job)), reason=followed)
+    return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=followed)
 
 
 def copy_remote(view: View) -> Plan:
@@ -72,7 +72,7 @@ def copy_remote(view: View) -> Plan:
     why = _lacks_wal(view) or f"the data here has diverged from {_address(view)}"
     own_wal = divergence.holds_own_wal(view)
     job = Rebuild(source=remote_primary.upstream(view, slot=True), conf=conf, why=why, own_wal=own_wal)
-    return Plan((*upkeep.fence(view, armed=False), StartJob(job)), reason=why)
+    return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=why)
 
 
 def give_up(view: View) -> Plan:
@@ -85,11 +85,11 @@ def give_up(view: View) -> Plan:
 
 def close_failover_request(view: View) -> Plan:
     why = successors.refusal(view) or ""
-    return upkeep.add(keep(view), *failover_requests.close(view, why), reason=why)
+    return reconcile.add(keep(view), *failover_requests.close(view, why), reason=why)
 
 
 def wait_for_server(view: View) -> Plan:
-    return replace(upkeep.quiet(view), wake_in=1.0, reason=_lacks_wal(view), alarm=bool(view.missing_wal))
+    return replace(reconcile.quiet(view), wake_in=1.0, reason=_lacks_wal(view), alarm=bool(view.missing_wal))
 
 
 def wait_for_remote(view: View) -> Plan:
@@ -118,22 +118,22 @@ def _why_unfed(view: View) -> str:
 
 def keep(view: View) -> Plan:
     """Keeps the cluster's keys, the upstream, and the slots of cascading standbys, and looks again when a request is due."""
-    reported, memory = upkeep.report(view, callbacks.STANDBY_LEADER)
+    reported, memory = reconcile.report(view, callbacks.STANDBY_LEADER)
     effects = (
-        *upkeep.fence(view, armed=False),
-        *upkeep.repair_records(view),
+        *reconcile.fence(view, armed=False),
+        *reconcile.repair_records(view),
         *_left_behind(view),
-        *(upkeep.close_fulfilled_request(view) or _taken_back(view)),
-        *upkeep.conf(view, upstreams.standby_conf(view)),
-        *upkeep.replication_slots(view, leading=True),
-        *upkeep.topology(view),
+        *(reconcile.close_fulfilled_request(view) or _taken_back(view)),
+        *reconcile.conf(view, upstreams.standby_conf(view)),
+        *reconcile.replication_slots(view, leading=True),
+        *reconcile.topology(view),
         *((WriteSync(SyncState(), view.stored.revision("sync")),) if view.stored.sync.active else ()),
         *reported,
     )
     return Plan(effects, memory.put(Handover()), wake_in=failover_requests.wait_for(view) or None)
 
 
-def _left_behind(view: View) -> upkeep.Effects:
+def _left_behind(view: View) -> reconcile.Effects:
     """`/history` without the timelines that this cluster left when it went back to its remote's.
 
     No member is on them any more. If they stayed, a promoted cluster would take all of its members for too old to lead.
@@ -144,7 +144,7 @@ def _left_behind(view: View) -> upkeep.Effects:
     return (WriteHistory(timeline, history, view.settings.max_timelines_history),)
 
 
-def _taken_back(view: View) -> upkeep.Effects:
+def _taken_back(view: View) -> reconcile.Effects:
     """Closes a request for which this member gave up the lead, if no other member took it."""
     if not failover_requests.handing_over(view):
         return ()

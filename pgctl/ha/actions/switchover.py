@@ -4,11 +4,11 @@ WAL.
 `failover.switchover` says who that is, and why.
 """
 
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import preferred, successors, switchover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.reporting import member_key
-from pgctl.ha.types.effects import OrderSwitchover, ReleaseLease, StartJob, WriteStatus
+from pgctl.ha.types.effects import ReleaseLease, RequestSwitchover, StartJob, WriteStatus
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
@@ -30,19 +30,19 @@ def step_aside(view: View) -> Plan:
     request = view.stored.failover_request or FailoverRequest()
     timeout, back = view.settings.stop_timeout, request.restored_to
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, timeout=timeout, keep=bool(back))
-    effects = (*upkeep.arm_fence(view), *upkeep.history(view), StartJob(stop))
+    effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
     # Without a candidate the successor is known only after the shutdown, so the journal names none here.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", back to {back}" if back else "")
     return Plan(effects, view.memory.put(Handover(successors.chosen(view))), reason=reason)
 
 
-def return_lead(view: View) -> Plan:
+def switch_to_preferred(view: View) -> Plan:
     """Upkeep, and an order for a switchover that the next cycle carries out."""
     member = preferred.successor(view)
     assert member is not None
-    request = FailoverRequest(view.me, member.name, by=preferred.ORDERED_BY)
-    order = OrderSwitchover(request, view.stored.revision("failover"))
-    return upkeep.add(upkeep.leading(view), order, wake_in=0.0, reason=f"to {member.name}")
+    request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
+    order = RequestSwitchover(request, view.stored.revision("failover"))
+    return reconcile.add(reconcile.leading(view), order, wake_in=0.0, reason=f"to {member.name}")
 
 
 def hand_over(view: View) -> Plan:
@@ -50,7 +50,9 @@ def hand_over(view: View) -> Plan:
     if not switchover.complete_successors(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
         return _offer(view)
     given = ReleaseLease(view.stored.revision("leader"))
-    return Plan((given, *upkeep.fence(view, armed=False)), wake_in=LOOK_AFTERWARDS, reason=f"for {switchover.target(view)}")
+    return Plan(
+        (given, *reconcile.fence(view, armed=False)), wake_in=LOOK_AFTERWARDS, reason=f"for {switchover.target(view)}"
+    )
 
 
 def _offer(view: View) -> Plan:
@@ -60,4 +62,4 @@ def _offer(view: View) -> Plan:
     memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))
     known = view.cluster is not None and view.cluster.status.optime == final.optime
     said = () if known else (WriteStatus(final),)
-    return Plan((*upkeep.arm_fence(view), *said), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
+    return Plan((*reconcile.arm_fence(view), *said), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)

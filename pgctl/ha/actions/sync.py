@@ -4,7 +4,7 @@ replication before a stop.
 
 from dataclasses import replace
 
-from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.sync import next_step
@@ -22,11 +22,11 @@ AT_ONCE = 0.05
 """Seconds until the next look: a server reads its configuration within a few milliseconds."""
 
 
-def take_lead_with_sync(view: View, hold: HoldLease, memory: Memory) -> Plan:
+def take_over_with_sync(view: View, hold: HoldLease, memory: Memory) -> Plan:
     """Takes the key, then writes `/sync`; then promotes the server, or first sets the names that it needs."""
     state = sync_promotion.promotion_sync_state(view)
     names = next_step.names_for(view, state)
-    taken = (hold, *upkeep.close_replaced_request(view), WriteSync(state, view.stored.revision("sync")))
+    taken = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.stored.revision("sync")))
     if not names:
         return Plan((*taken, *timeline_claim.claim_and_promote(view)), memory)
     return Plan((*taken, *_configured(view, names)), memory, AT_ONCE)
@@ -49,8 +49,8 @@ def prepare_promotion(view: View) -> Plan:
 
 def _promote(view: View) -> Plan:
     warning = SlotPlan(notes=logical_slots.warning(view))
-    warned: upkeep.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
-    taken = (*upkeep.fence(view, armed=True), *upkeep.close_replaced_request(view), *next_step.rewrite_sync(view))
+    warned: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
+    taken = (*reconcile.fence(view, armed=True), *reconcile.close_replaced_request(view), *next_step.rewrite_sync(view))
     return Plan((*taken, *timeline_claim.claim_and_promote(view), *warned))
 
 
@@ -60,8 +60,8 @@ def prepare_and_promote(view: View) -> Plan:
     return _promote(view) if ready else prepare_promotion(view)
 
 
-def _configured(view: View, names: str) -> upkeep.Effects:
-    return upkeep.conf(view, replace(upstreams.standby_conf(view), sync_names=names))
+def _configured(view: View, names: str) -> reconcile.Effects:
+    return reconcile.conf(view, replace(upstreams.standby_conf(view), sync_names=names))
 
 
 def request_sync_release(view: View) -> Plan:
@@ -69,5 +69,5 @@ def request_sync_release(view: View) -> Plan:
     since = view.began(view.recall(ReleaseRequest).since)
     timeout = sync_release.release_timeout(view.settings, backup=bool(view.server.to_recover))
     left = max(AT_ONCE, since + timeout - view.now)
-    plan = upkeep.quiet(replace(view, memory=view.memory.put(ReleaseRequest(since=since))))
+    plan = reconcile.quiet(replace(view, memory=view.memory.put(ReleaseRequest(since=since))))
     return replace(plan, wake_in=left, reason=f"for at most {left:.0f} s")

@@ -11,7 +11,7 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncState
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 def to_be_recovered(view: View) -> bool:

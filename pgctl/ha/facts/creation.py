@@ -7,7 +7,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
 from pgctl.model.member import Member, Role, State
-from pgctl.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_seconds
 
 BOOTSTRAP_STATES = (
     State.INITIALIZING,

@@ -3,11 +3,11 @@
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import crash_recovery, recovering
+from pgctl.ha.failover import awaited, crash_recovery
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import ReinitRequest, RestartRequest, View
 from pgctl.model.server import Phase
 
 
@@ -43,22 +43,22 @@ def bootstrapping(view: View) -> bool:
 @fact("the job affects only this copy of the data", "the job must not be interrupted")
 def job_interruptible(view: View) -> bool:
     job = view.job.job if view.job else None
-    return job is not None and not isinstance(job, Bootstrap | Promote) and not server_facts.has_leader_key(view)
+    return job is not None and not isinstance(job, Bootstrap | Promote) and not server_facts.holds_lock(view)
 
 
 @fact("a forced reinitialize is ordered", "no forced reinitialize is ordered")
 def reinit_forced(view: View) -> bool:
-    return isinstance(view.order, ReinitOrder) and view.order.force
+    return isinstance(view.member_request, ReinitRequest) and view.member_request.force
 
 
 @fact("a reinitialize is ordered", "no reinitialize is ordered")
-def reinit_ordered(view: View) -> bool:
-    return isinstance(view.order, ReinitOrder)
+def reinit_requested(view: View) -> bool:
+    return isinstance(view.member_request, ReinitRequest)
 
 
 @fact("a restart is ordered", "no restart is ordered")
-def restart_ordered(view: View) -> bool:
-    return isinstance(view.order, RestartOrder)
+def restart_requested(view: View) -> bool:
+    return isinstance(view.member_request, RestartRequest)
 
 
 # --- orders -----------------------------------------------------------------------------------------------------------
@@ -85,7 +85,7 @@ def _why_in_doubt(view: View) -> str | None:
         return None
     if own_data.stale(view):
         return "its data is an older copy, and lacks WAL that it wrote as the leader"
-    silent = ", ".join(peer.name for peer in recovering.awaited(view)) if view.stored.synchronous else ""
+    silent = ", ".join(peer.name for peer in awaited.awaited(view)) if view.stored.synchronous else ""
     return f"its data may be an older copy, and {silent} has not told how much WAL it has" if silent else None
 
 
@@ -96,14 +96,14 @@ def data_in_doubt(view: View) -> bool:
 
 def why_impossible(view: View) -> str | None:
     """Why an ordered restart or copy is not possible, and what to do instead; None if waiting may help."""
-    if restart_ordered(view) and (doubt := _why_in_doubt(view)):
+    if restart_requested(view) and (doubt := _why_in_doubt(view)):
         return f"{doubt}; after `pgctl resume` the members find out which of them is to lead"
     if view.cluster is None:
         return _why_impossible_without_store(view)
     reinit = f"`pgctl reinit {view.cluster.scope} {view.me}`"
-    if isinstance(view.order, ReinitOrder) and not cluster_facts.leader_can_be_copied(view):
+    if isinstance(view.member_request, ReinitRequest) and not cluster_facts.leader_can_be_copied(view):
         return cluster_facts.leader_can_be_copied.why_not(view)
-    if not isinstance(view.order, RestartOrder):
+    if not isinstance(view.member_request, RestartRequest):
         return None
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return f"there is no data that a server could start on; {reinit} makes a copy"
@@ -117,11 +117,11 @@ def why_impossible(view: View) -> str | None:
 def _why_impossible_without_store(view: View) -> str | None:
     """Only the start of a primary is refused. Other orders are carried out now, or once the store is back."""
     would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
-    if not isinstance(view.order, RestartOrder) or not would_lead or view.lease.left(view.now) > 0:
+    if not isinstance(view.member_request, RestartRequest) or not would_lead or view.lease.left(view.now) > 0:
         return None
     return "it would start as a primary, and the store, which knows whether another member leads, cannot be read"
 
 
 @fact("what is ordered cannot be done now", "nothing is ordered that could not be done")
-def order_impossible(view: View) -> bool:
+def member_request_impossible(view: View) -> bool:
     return why_impossible(view) is not None

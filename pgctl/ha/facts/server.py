@@ -19,7 +19,7 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model.data_verdict import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 MAX_REBUILDS = 3
 MAX_REWINDS = 3
@@ -210,7 +210,7 @@ def starting_too_long(view: View) -> bool:
 
 
 @fact("this member has the leader key", "this member does not have the leader key", show_leader)
-def has_leader_key(view: View) -> bool:
+def holds_lock(view: View) -> bool:
     return view.leads
 
 
@@ -233,14 +233,12 @@ def another_leads(view: View) -> bool:
     "the leader key needs to be taken over",
     "the leader key need not be taken over",
     lambda view: (
-        f"the lease on it lasts {show_seconds(view.lease.left(view.now))} more"
-        if has_leader_key(view)
-        else show_leader(view)
+        f"the lease on it lasts {show_seconds(view.lease.left(view.now))} more" if holds_lock(view) else show_leader(view)
     ),
 )
 def lease_unconfirmed(view: View) -> bool:
     """An earlier agent wrote the key, an answer was lost, or this member has led without the store meanwhile."""
-    return has_leader_key(view) and (not view.lease.held or view.lease.failsafe)
+    return holds_lock(view) and (not view.lease.held or view.lease.failsafe)
 
 
 @fact("the lease or the leader key is lost", "the lease is not known to be lost", show_lease)
@@ -291,7 +289,7 @@ def needed_for_commits(view: View) -> bool:
 
 @fact("this standby must stop", "nothing asks this standby to stop")
 def about_to_stop(view: View) -> bool:
-    ordered = view.order is not None
+    ordered = view.member_request is not None
     needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
     return view.server.phase is Phase.STANDBY and (ordered or needed)
 

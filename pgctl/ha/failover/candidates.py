@@ -28,7 +28,7 @@ from pgctl.model.election import Blocker, Election, Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.units import show_seconds
+from pgctl.primitives.units import show_seconds
 
 RIVAL_GRACE = 3.0
 """Seconds that a member with more WAL has to acquire the leader lock, if this one is as good by `/sync`."""

@@ -24,7 +24,7 @@ from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
 from pgctl.model.settings import Settings
-from pgctl.units import Instant, show_seconds
+from pgctl.primitives.units import Instant, show_seconds
 
 MAX_STARTS = 3
 CRASHES, SPAN = 3, 300.0

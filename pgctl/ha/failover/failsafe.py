@@ -45,12 +45,12 @@ from typing import NamedTuple
 from pgctl.ha import vacancy
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.types.effects import AskMembers, ExtendLead
+from pgctl.ha.types.effects import AskMembers, ExtendLease
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Revision
 from pgctl.model.failsafe import Ping
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 DUE = 2 / 3
 """Of the ttl: with less than this left of the lease the members are asked."""
@@ -121,10 +121,10 @@ def members_to_ask(view: View) -> AskMembers | None:
     return AskMembers(others, Ping(host.name, host.conn_url, host.api_url, wanted_slots.positions(view), view.settings.ttl))
 
 
-def extend_lead(view: View) -> tuple[ExtendLead, ...]:
+def extend_lease(view: View) -> tuple[ExtendLease, ...]:
     """If all members accepted in one round, this member leads until a ttl after it was sent."""
     return (
-        (ExtendLead(Instant(view.failsafe_answers.sent + view.settings.ttl)),) if view.failsafe_answers is not None else ()
+        (ExtendLease(Instant(view.failsafe_answers.sent + view.settings.ttl)),) if view.failsafe_answers is not None else ()
     )
 
 

@@ -17,9 +17,9 @@ from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
-from pgctl.units import Instant, show_bytes, show_seconds
+from pgctl.primitives.units import Instant, show_bytes, show_seconds
 
-ORDERED_BY = "the tag preferred_leader"
+REQUESTED_BY = "the tag preferred_leader"
 """In the order, and so in the journal."""
 FIT_FOR = 10
 """How many `ttl` the member must have been fit without a break."""
@@ -66,7 +66,7 @@ def observe(view: View) -> Preferred:
     return last if last.name == member.name else Preferred(member.name, view.now)
 
 
-def hindrance(view: View) -> str | None:
+def why_not_now(view: View) -> str | None:
     """Why there is no switchover to the preferred leader now, as far as the cluster shows; None if there may be one."""
     member, since = successor(view), view.recall(Preferred).since
     if member is None:
@@ -90,7 +90,7 @@ def _chosen(view: View) -> bool:
     """Whether an operator has ordered the last switchover to this member. That order wins."""
     events = view.stored.journal.events
     last = next((event for event in reversed(events) if event.what in ("switchover", "failover", "promotion")), None)
-    if last is None or last.what != "switchover" or last.by == ORDERED_BY:
+    if last is None or last.what != "switchover" or last.by == REQUESTED_BY:
         return False
     return last.target == view.me and last.rule == _ON_REQUEST
 
@@ -98,6 +98,6 @@ def _chosen(view: View) -> bool:
 def _tries(view: View) -> int:
     """How many switchovers the tag has ordered within a day, fulfilled or not."""
     events = view.stored.journal.events
-    mine = [event for event in events if event.by == ORDERED_BY and event.what in ("switchover", "unfulfilled")]
+    mine = [event for event in events if event.by == REQUESTED_BY and event.what in ("switchover", "unfulfilled")]
     times = (json_values.timestamp(event.at)[0] for event in mine)
     return sum(at is not None and view.wall - at.timestamp() < _DAY for at in times)

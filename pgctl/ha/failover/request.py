@@ -5,7 +5,7 @@ from typing import NamedTuple
 from pgctl.ha.types.effects import CloseFailoverRequest
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import View
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 GRACE = 10.0
 """Seconds that the requested member has to take the lead, once there is no leader, before others may."""

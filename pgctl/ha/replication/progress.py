@@ -5,7 +5,7 @@ from typing import NamedTuple
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 class Progress(NamedTuple):

@@ -52,7 +52,7 @@ def source(view: View) -> Upstream | None:
     leader = cluster.leader_member
     if leader is None:
         return remote_primary.upstream(view, slot=True) if cluster.leader is None else None
-    from_leader = view.order is not None and getattr(view.order, "from_leader", False)
+    from_leader = view.member_request is not None and getattr(view.member_request, "from_leader", False)
     tagged = [
         member
         for member in cluster.members

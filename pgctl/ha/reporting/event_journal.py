@@ -132,7 +132,7 @@ def _until_open(view: View, event: Event) -> Event:
 
 def _ordered_by(view: View, cluster: Cluster) -> str:
     """Who ordered the present settings, if this agent took that order."""
-    order = view.config_order
+    order = view.config_request
     return order.by if order is not None and order.document == cluster.config else ""
 
 

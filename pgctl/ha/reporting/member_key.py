@@ -14,7 +14,7 @@ from pgctl.model import replay, sync
 from pgctl.model.cluster import Status
 from pgctl.model.member import Member, Role, State
 from pgctl.model.server import Phase
-from pgctl.units import show_bytes
+from pgctl.primitives.units import show_bytes
 
 _OF_PHASE = {
     Phase.PRIMARY: State.RUNNING,

@@ -16,7 +16,7 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model.events import MAX_RECENT_EVENTS, Event, Refused
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 LONGEST = 300
 """Characters of a failure that are stored. Every cycle reads them, and the log has the whole text."""
@@ -84,7 +84,11 @@ def _of_upgrade(view: View, taken: Event) -> Event:
 
 def _event(view: View, job: Job) -> Event:
     """What is known of a job when it begins."""
-    order = view.order if view.order is not None and isinstance(job, view.order.fulfilled_by) else None
+    order = (
+        view.member_request
+        if view.member_request is not None and isinstance(job, view.member_request.fulfilled_by)
+        else None
+    )
     event = Event("", job.event, view.me, by=order.by if order else job.by)
     request = view.stored.failover_request
     due = request is not None and failover_requests.due(view)

@@ -8,7 +8,7 @@ target another member leads then, if one can. Otherwise correct the settings in 
 
 from pgctl.ha.actions import backup, lead
 from pgctl.ha.facts import backup as backup_facts
-from pgctl.ha.facts import server, succession
+from pgctl.ha.facts import leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
@@ -22,26 +22,26 @@ BACKUP = (
     rule(
         "backup.10",
         "there is no leader, and a backup was restored here: take the lead, to recover it",
-        [server.leaderless, backup_facts.meant_to_lead, succession.free_to_lead],
-        backup.take_lead_to_recover,
+        [server.leaderless, backup_facts.meant_to_lead, leadership.free_to_lead],
+        backup.acquire_lock_to_recover,
     ),
     rule(
         "backup.25",
         "the backup cannot be recovered to the end of its WAL, and another member can take over: give up the lead",
-        [server.has_leader_key, backup_facts.recovery_hopeless, succession.successor_available],
-        lead.give_up_lead,
+        [server.holds_lock, backup_facts.recovery_hopeless, leadership.successor_available],
+        lead.give_way,
     ),
     common.wait_after_failure("backup.30"),
     rule(
         "backup.35",
         "the lease is about to end: wait until it is renewed or lost",
-        [server.has_leader_key, server.lease_nearly_out],
+        [server.holds_lock, server.lease_nearly_out],
         lead.wait_soon,
     ),
     rule(
         "backup.40",
         "this member leads, and a backup was restored here: recover it as configured",
-        [server.has_leader_key, backup_facts.recovery_due],
+        [server.holds_lock, backup_facts.recovery_due],
         backup.recover,
     ),
     rule(

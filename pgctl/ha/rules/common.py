@@ -1,7 +1,7 @@
 """Rules that several tables have in common, each with an id of its own there."""
 
 from pgctl.ha.actions import bootstrap, data, lead, switchover, sync
-from pgctl.ha.facts import backup, cluster, creation, jobs, server, succession
+from pgctl.ha.facts import backup, cluster, creation, jobs, leadership, server
 from pgctl.ha.types.rule import Rule, rule
 
 
@@ -21,11 +21,11 @@ def release_backup(id: str) -> Rule:
 
 def reinitialize(id: str) -> Rule:
     sentence = "a reinitialize is ordered: replace the data by a new copy"
-    return rule(id, sentence, [jobs.reinit_ordered, cluster.leader_can_be_copied], data.rebuild)
+    return rule(id, sentence, [jobs.reinit_requested, cluster.leader_can_be_copied], data.rebuild)
 
 
 def restart(id: str) -> Rule:
-    return rule(id, "a restart is ordered: restart the server", [jobs.restart_ordered, server.up], lead.restart)
+    return rule(id, "a restart is ordered: restart the server", [jobs.restart_requested, server.up], lead.restart)
 
 
 def finish_bootstrap(id: str) -> Rule:
@@ -35,13 +35,13 @@ def finish_bootstrap(id: str) -> Rule:
 
 def hand_over(id: str) -> Rule:
     sentence = "the server was stopped to hand over the lead: give it up once another member has all WAL"
-    when = [server.handing_over, server.cleanly_stopped, succession.successor_expected]
+    when = [server.handing_over, server.cleanly_stopped, leadership.successor_expected]
     return rule(id, sentence, when, switchover.hand_over)
 
 
 def close_request(id: str) -> Rule:
     sentence = "the requested switchover or failover is not possible: close the request, and say why"
-    return rule(id, sentence, [succession.request_impossible], lead.close_failover_request)
+    return rule(id, sentence, [leadership.request_impossible], lead.close_failover_request)
 
 
 def rewind(id: str) -> Rule:

@@ -12,7 +12,7 @@ CUT = (
     rule(
         "cut.05",
         "a restart of the standby here is ordered: restart the server",
-        [jobs.restart_ordered, server.standby, ~jobs.data_in_doubt],
+        [jobs.restart_requested, server.standby, ~jobs.data_in_doubt],
         lead.restart,
     ),
     rule(
@@ -20,7 +20,7 @@ CUT = (
         "a restart is ordered in a pause, and the standby serves no clients: start it again",
         [
             cluster.paused,
-            jobs.restart_ordered,
+            jobs.restart_requested,
             jobs.serves_nobody,
             ~jobs.was_primary,
             ~cluster.foreign_data,
@@ -31,8 +31,8 @@ CUT = (
     rule(
         "cut.08",
         "the order cannot be carried out in a pause without the store: say why",
-        [cluster.paused, jobs.order_impossible],
-        pause.refuse_order,
+        [cluster.paused, jobs.member_request_impossible],
+        pause.refuse_request,
     ),
     rule(
         "cut.10",

@@ -5,7 +5,7 @@ If the server does not start, the agent keeps its data and tries again, after lo
 server's log say why it failed.
 """
 
-from pgctl.ha.actions import data, lead, upkeep
+from pgctl.ha.actions import data, lead, reconcile
 from pgctl.ha.facts import backup, cluster, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
@@ -16,7 +16,7 @@ DOWN = (
         "down.07",
         "the store has older settings than the copy here: write the copy back",
         [cluster.newer_settings_here],
-        upkeep.restore_settings,
+        reconcile.restore_settings,
     ),
     common.reinitialize("down.22"),
     common.wait_after_failure("down.25"),
@@ -53,5 +53,5 @@ DOWN = (
         lead.start_standby,
     ),
     rule("down.70", "the server is down: start it as a standby", [server.server_down], lead.start_standby),
-    rule("down.90", "the data directory cannot be used: wait for an operator", [], upkeep.quiet),
+    rule("down.90", "the data directory cannot be used: wait for an operator", [], reconcile.quiet),
 )

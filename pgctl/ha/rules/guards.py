@@ -7,7 +7,7 @@ restart or replace it.
 A guard reports under the id of the present situation, if it has one for it, and otherwise under its first.
 """
 
-from pgctl.ha.actions import lead, upkeep
+from pgctl.ha.actions import lead, reconcile
 from pgctl.ha.facts import backup, cluster, jobs, server
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import HoldLease
@@ -61,7 +61,7 @@ def useless_data(view: View) -> bool:
 
 
 def release_for_data(view: View) -> Plan:
-    return upkeep.add(lead.release(view), reason=_why_useless(view))
+    return reconcile.add(lead.release(view), reason=_why_useless(view))
 
 
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
@@ -78,7 +78,7 @@ def keep_lock(view: View) -> Plan:
     """The lock may have expired during the outage. While the members' promises stand, no other can acquire it."""
     if view.leads:
         return lead.reclaim(view)
-    held = HoldLease(upkeep.guard(view), writable=server.primary(view))
+    held = HoldLease(reconcile.guard(view), writable=server.primary(view))
     return Plan((held,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
@@ -92,7 +92,7 @@ GUARDS = (
     rule(
         "lame.05 empty.10 alien.10 upgrade.50 paused.05 backup.15",
         "this member holds the leader lock, and its data cannot serve the cluster: release the lock",
-        [server.has_leader_key, useless_data, ~jobs.busy],
+        [server.holds_lock, useless_data, ~jobs.busy],
         release_for_data,
     ),
     # A leader compares its data with the others' only while its server is down.

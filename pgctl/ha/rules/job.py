@@ -9,7 +9,7 @@ interrupted first (`job.40`).
 """
 
 from pgctl.ha.actions import failsafe, lead, switchover
-from pgctl.ha.facts import creation, jobs, server, succession
+from pgctl.ha.facts import creation, jobs, leadership, server
 from pgctl.ha.types.rule import rule
 
 JOB = (
@@ -46,13 +46,13 @@ JOB = (
     rule(
         "job.25",
         "the primary has been starting for too long, and another member can take over: cancel the start",
-        [jobs.primary_start_overdue, succession.successor_available],
+        [jobs.primary_start_overdue, leadership.successor_available],
         lead.cancel_to_give_way,
     ),
     rule(
         "job.26",
         "the promotion takes too long, and another member could take writes at once: cancel it",
-        [succession.promotion_overdue],
+        [leadership.promotion_overdue],
         lead.cancel_to_give_way,
     ),
     rule(
@@ -61,8 +61,8 @@ JOB = (
         [
             server.handing_over,
             server.nearly_stopped,
-            server.has_leader_key,
-            succession.successor_expected,
+            server.holds_lock,
+            leadership.successor_expected,
         ],
         switchover.hand_over,
     ),
@@ -75,7 +75,7 @@ JOB = (
     rule(
         "job.80",
         "a job runs beside the primary: continue as the leader",
-        [~jobs.busy, server.has_leader_key, server.primary, ~server.watchdog_failed],
+        [~jobs.busy, server.holds_lock, server.primary, ~server.watchdog_failed],
         lead.lead,
     ),
     rule(

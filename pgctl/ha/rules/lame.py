@@ -6,7 +6,7 @@ that has all WAL. A standby that was started while the store was away is stopped
 """
 
 from pgctl.ha.actions import data, lead, standby_cluster
-from pgctl.ha.facts import cluster, server, succession
+from pgctl.ha.facts import cluster, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
@@ -21,14 +21,14 @@ LAME = (
     rule(
         "lame.19",
         "the data here may be an older copy, and a member that is not up yet may have more WAL: give up the lead",
-        [succession.recovering_member_awaited],
+        [leadership.recovering_member_awaited],
         lead.release_to_newer_data,
     ),
     rule(
         "lame.20",
         "the server does not come up, or not for long, and another member can take over: give up the lead",
-        [server.recovery_failed, succession.successor_available],
-        lead.give_up_lead,
+        [server.recovery_failed, leadership.successor_available],
+        lead.give_way,
     ),
     common.wait_after_failure("lame.25"),
     rule(

@@ -5,7 +5,7 @@ lead on request. It shuts the server down if it cannot renew the lease.
 """
 
 from pgctl.ha.actions import lead, switchover, sync
-from pgctl.ha.facts import jobs, server, succession
+from pgctl.ha.facts import jobs, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
@@ -19,13 +19,13 @@ LEAD = (
     rule(
         "lead.30",
         "the server does not answer, or does not come up in time while another member can take over: stop it",
-        [succession.server_stuck],
+        [leadership.server_stuck],
         lead.stop_stuck,
     ),
     rule(
         "lead.36",
         "the server is still a standby, and `/sync` names another leader: give up the lead",
-        [server.standby, succession.sync_names_another_leader],
+        [server.standby, leadership.sync_names_another_leader],
         lead.release,
     ),
     rule(
@@ -44,21 +44,21 @@ LEAD = (
     rule(
         "lead.65",
         "another leader is requested, and a standby is still catching up: wait a moment",
-        [succession.successor_catching_up],
+        [leadership.successor_catching_up],
         lead.lead_soon,
     ),
     rule(
         "lead.70",
         "another leader is requested, and can take over: shut the primary down to hand over",
-        [succession.asked_to_hand_over],
+        [leadership.asked_to_hand_over],
         switchover.step_aside,
     ),
-    rule("lead.80", "a restart is ordered: restart the server", [jobs.restart_ordered], lead.restart),
+    rule("lead.80", "a restart is ordered: restart the server", [jobs.restart_requested], lead.restart),
     rule(
         "lead.85",
         "the preferred leader has been fit for long, and nothing here would be interrupted: order a switchover to it",
-        [succession.lead_may_return],
-        switchover.return_lead,
+        [leadership.preferred_leader_due],
+        switchover.switch_to_preferred,
     ),
     rule("lead.90", "all is well", [], lead.lead),
 )

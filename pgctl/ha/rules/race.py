@@ -6,14 +6,14 @@ what it lacks.
 """
 
 from pgctl.ha.actions import failsafe, lead, standby_cluster
-from pgctl.ha.facts import cluster, server, succession
+from pgctl.ha.facts import cluster, leadership, server
 from pgctl.ha.types.rule import rule
 
 RACE = (
     rule(
         "race.15",
         "the server is a primary, and another member was promoted meanwhile: stop it",
-        [server.primary, succession.cluster_moved_on],
+        [server.primary, leadership.cluster_moved_on],
         lead.stop_now,
     ),
     rule(
@@ -26,73 +26,73 @@ RACE = (
         "race.20",
         "there is no leader, and the server here is a primary: take the lead",
         [server.primary],
-        lead.take_leader_key,
+        lead.acquire_lock,
     ),
     rule(
         "race.25",
         "a leader without the store has been promised the lead: wait",
-        [server.standby, succession.led_without_store],
+        [server.standby, leadership.led_without_store],
         failsafe.report_promise,
     ),
     rule(
         "race.27",
         "the store has lost its keys, and the former leader may still take writes: wait until its lease ends",
-        [succession.former_leader_may_take_writes],
+        [leadership.former_leader_may_take_writes],
         lead.follow_soon,
     ),
     rule(
         "race.30",
         "another member is asked to lead, and still has time: wait",
-        [succession.another_asked_to_lead],
+        [leadership.another_asked_to_lead],
         lead.follow_soon,
     ),
     rule(
         "race.40",
         "this member is asked to lead, and is fit: take the lead",
-        [succession.asked_to_lead, server.standby, succession.eligible_on_request],
-        lead.take_lead,
+        [leadership.asked_to_lead, server.standby, leadership.eligible_on_request],
+        lead.take_over,
     ),
     rule(
         "race.50",
         "this member may not take the lead",
-        [server.standby, ~succession.eligible],
+        [server.standby, ~leadership.eligible],
         lead.wait_ineligible,
     ),
     rule(
         "race.60",
         "another primary still answers: wait for it to stop",
-        [server.standby, succession.another_primary_answers],
+        [server.standby, leadership.another_primary_answers],
         lead.follow_soon,
     ),
     rule(
         "race.70",
         "a member has not yet noticed that the leader is gone: ask again",
-        [server.standby, succession.members_unaware],
+        [server.standby, leadership.members_unaware],
         lead.ask_again,
     ),
     rule(
         "race.75",
         "a member that is not up yet may have more WAL: wait for it",
-        [server.standby, succession.recovering_member_awaited],
+        [server.standby, leadership.recovering_member_awaited],
         lead.wait_for_recovering,
     ),
     rule(
         "race.77",
         "the data here is an older copy, and a member that `/sync` does not name has more WAL: let it lead",
-        [succession.substitute_unlisted],
+        [leadership.substitute_unlisted],
         lead.let_substitutes_lead,
     ),
     rule(
         "race.80",
         "another member is ahead, or votes are missing: wait",
-        [server.standby, succession.outvoted],
+        [server.standby, leadership.outvoted],
         lead.wait_for_rivals,
     ),
     rule(
         "race.85",
         "take the lead: no candidate has more WAL, and the quorum agrees",
         [server.standby],
-        lead.take_lead,
+        lead.take_over,
     ),
     rule("race.90", "the server is not ready: wait", [], lead.follow_soon),
 )

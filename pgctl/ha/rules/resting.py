@@ -5,7 +5,7 @@ down and rewinds data, a new copy, or a failover to this member. Without a leade
 """
 
 from pgctl.ha.actions import data, lead, pause
-from pgctl.ha.facts import cluster, jobs, server, succession
+from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
@@ -14,43 +14,43 @@ RESTING = (
         "resting.30",
         "there is no leader, and the server here is a primary: take the lead",
         [server.leaderless, server.primary, ~cluster.foreign_data],
-        lead.take_leader_key,
+        lead.acquire_lock,
     ),
     rule(
         "resting.40",
         "there is no leader, and this member is asked to: take the lead",
-        [server.leaderless, succession.asked_to_lead, server.standby, succession.eligible_on_request],
-        lead.take_lead,
+        [server.leaderless, leadership.asked_to_lead, server.standby, leadership.eligible_on_request],
+        lead.take_over,
     ),
     rule(
         "resting.50",
         "a restart of the primary is ordered, and there is no leader: take the lead, then start it",
         [
-            jobs.restart_ordered,
+            jobs.restart_requested,
             server.leaderless,
             jobs.serves_nobody,
             jobs.was_primary,
             ~server.handed_over_recently,
-            ~succession.cluster_moved_on,
+            ~leadership.cluster_moved_on,
             ~cluster.standby_cluster,
             ~cluster.foreign_data,
             ~jobs.data_in_doubt,
         ],
-        lead.take_leader_key,
+        lead.acquire_lock,
     ),
     common.release_from_commits("resting.72"),
     common.release_backup("resting.73"),
     rule(
         "resting.75",
         "a restart is ordered: restart the server",
-        [jobs.restart_ordered, server.up, ~jobs.data_in_doubt],
+        [jobs.restart_requested, server.up, ~jobs.data_in_doubt],
         lead.restart,
     ),
     rule(
         "resting.77",
         "a restart is ordered, and the data has diverged from the leader's: rewind it, and start the server",
         [
-            jobs.restart_ordered,
+            jobs.restart_requested,
             cluster.diverged_from_leader,
             cluster.told_apart_by_rewind,
             server.rewindable,
@@ -61,7 +61,7 @@ RESTING = (
         "resting.78",
         "a restart is ordered, and the server serves no clients: start it again",
         [
-            jobs.restart_ordered,
+            jobs.restart_requested,
             jobs.serves_nobody,
             ~cluster.foreign_data,
             ~cluster.diverged_from_leader,
@@ -79,8 +79,8 @@ RESTING = (
     rule(
         "resting.88",
         "the order cannot be carried out now: say why",
-        [jobs.order_impossible],
-        pause.refuse_order,
+        [jobs.member_request_impossible],
+        pause.refuse_request,
     ),
     rule("resting.90", "paused: leave the server as it is", [], pause.leave),
 )

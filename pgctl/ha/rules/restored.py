@@ -7,7 +7,7 @@ goes back.
 
 from dataclasses import replace
 
-from pgctl.ha.actions import lead, upkeep
+from pgctl.ha.actions import lead, reconcile
 from pgctl.ha.facts import server
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.rules import common
@@ -23,7 +23,7 @@ def start(view: View) -> Plan:
 
 def keep(view: View) -> Plan:
     """Leaves the server at its moment for reading, and keeps its configuration up to date."""
-    effects = (*upkeep.fence(view, armed=False), *upkeep.conf(view, conf(view)), *upkeep.publish(view))
+    effects = (*reconcile.fence(view, armed=False), *reconcile.conf(view, conf(view)), *reconcile.publish(view))
     return Plan(effects, reason=view.server.restored_to)
 
 

@@ -4,7 +4,7 @@ The cluster's other members follow this one. If the remote primary sends nothing
 """
 
 from pgctl.ha.actions import data, lead, standby_cluster
-from pgctl.ha.facts import cluster, jobs, server, succession
+from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.types.rule import rule
 
 STANDBY_LEAD = (
@@ -37,16 +37,16 @@ STANDBY_LEAD = (
     rule(
         "standby_lead.60",
         "the requested switchover or failover is not possible: close the request, and say why",
-        [succession.request_impossible],
+        [leadership.request_impossible],
         standby_cluster.close_failover_request,
     ),
     rule(
         "standby_lead.70",
         "another leader is requested, and can take over: give up the lead",
-        [succession.asked_to_hand_over],
+        [leadership.asked_to_hand_over],
         standby_cluster.give_up,
     ),
-    rule("standby_lead.75", "a restart is ordered: restart the server", [jobs.restart_ordered], lead.restart),
+    rule("standby_lead.75", "a restart is ordered: restart the server", [jobs.restart_requested], lead.restart),
     rule(
         "standby_lead.80",
         "replay waits for a restart with the remote primary's higher setting: restart the server",

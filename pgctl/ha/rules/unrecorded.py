@@ -6,7 +6,7 @@ every member whose data may be newer.
 """
 
 from pgctl.ha.actions import bootstrap, lead
-from pgctl.ha.facts import cluster, creation, server, succession
+from pgctl.ha.facts import cluster, creation, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
@@ -25,7 +25,7 @@ UNRECORDED = (
             server.standby,
             cluster.standby_cluster,
             creation.free_to_bootstrap,
-            succession.free_to_lead,
+            leadership.free_to_lead,
         ],
         lead.adopt,
     ),

@@ -39,7 +39,7 @@ from pgctl.model.server_config import (
     has_failover_slots,
     logical_slot_method,
 )
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 COPY_AGAIN_AFTER = 300.0
 """Seconds between two restarts to copy a slot, successful or not."""

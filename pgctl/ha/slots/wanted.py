@@ -17,7 +17,7 @@ from pgctl.model.server import Slot
 from pgctl.model.server_config import WantedSlot
 from pgctl.model.settings import Settings
 from pgctl.model.values.merge import SLOTS
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 PHYSICAL, LOGICAL = "physical", "logical"
 

@@ -17,7 +17,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, WalSender
 from pgctl.model.sync import cut, parse_sync_names
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 class SyncEvidence(NamedTuple):

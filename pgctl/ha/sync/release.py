@@ -13,7 +13,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import State, Tags
 from pgctl.model.settings import Settings
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 class ReleaseRequest(NamedTuple):

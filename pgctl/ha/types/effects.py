@@ -24,7 +24,7 @@ from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstr
 from pgctl.model.sync import SyncState
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.upgrade import UpgradePlan
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 A = TypeVar("A")
 
@@ -199,7 +199,7 @@ class WriteFailsafe(Request[Answer]):
     revision: Revision
 
 
-class OrderSwitchover(Request[Answer]):
+class RequestSwitchover(Request[Answer]):
     """Writes `/failover`, as an operator's order does."""
 
     request: FailoverRequest
@@ -288,7 +288,7 @@ class MoveFence(Request[Answer]):
     armed: bool
 
 
-class ExtendLead(Request[Answer]):
+class ExtendLease(Request[Answer]):
     """Every member has promised not to lead before `deadline`: until then this member leads on without the store.
 
     Moves the lease and all guards; refused when the lease is over by the own clock, or the fence has begun to act.
@@ -297,7 +297,7 @@ class ExtendLead(Request[Answer]):
     deadline: Instant
 
 
-class RefuseOrder(Request[Answer]):
+class RefuseRequest(Request[Answer]):
     """Refuses an order to this member at once, with the reason, and drops it."""
 
     reason: str

@@ -30,7 +30,7 @@ class Job:
     """
 
     rule: str = ""
-    order: int = 0
+    request_id: int = 0
     """The number of the operator's request that it fulfils, if any."""
     by: str = ""
     """Who asked for it, if not by a request to this member."""

@@ -20,7 +20,7 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import LogicalResult
 from pgctl.model.settings import Settings
 from pgctl.model.timeline import TimelineHistory
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ class JobState:
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class MemberRequest:
     """An operator's request to this member. A job of one of the kinds in `fulfilled_by` carries it out."""
 
     id: int
@@ -83,7 +83,7 @@ class Order:
 
 
 @dataclass(frozen=True, slots=True)
-class RestartOrder(Order):
+class RestartRequest(MemberRequest):
     """Its conditions were checked when it came in."""
 
     timeout: float | None = None
@@ -91,13 +91,13 @@ class RestartOrder(Order):
 
 
 @dataclass(frozen=True, slots=True)
-class ReinitOrder(Order):
+class ReinitRequest(MemberRequest):
     force: bool = False
     from_leader: bool = False
     fulfilled_by = (Rebuild, Clone)
 
 
-class ConfigOrder(NamedTuple):
+class ConfigRequest(NamedTuple):
     """The settings that this agent was last ordered to store, and by whom."""
 
     document: Mapping[str, object]
@@ -160,14 +160,14 @@ class View:
     """What a stop of this primary would interrupt; empty: nothing; None: unknown."""
     job: JobState | None = None
     lease: Lease = Lease()
-    order: Order | None = None
+    member_request: MemberRequest | None = None
     promise: Promise | None = None
     """What this member has promised a leader without the store."""
     failsafe_answers: FailsafeAnswers | None = None
     """What the members answered this leader, which cannot reach the store."""
     logical: LogicalResult | None = None
     """What the work on logical slots has found so far."""
-    config_order: ConfigOrder | None = None
+    config_request: ConfigRequest | None = None
     forgotten: frozenset[str] = frozenset()
     """Members that an operator has told this leader to forget: it keeps nothing for them."""
     memory: Memory = Memory()

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from pgctl.model.member import Tags
 from pgctl.model.values import json_values
-from pgctl.units import parse_bool, parse_int
+from pgctl.primitives.units import parse_bool, parse_int
 
 _FLAGS = ("clonefrom", "nofailover", "noloadbalance", "nosync", "nostream", "preferred_leader")
 _TWINS = {"nofailover": "failover_priority", "nosync": "sync_priority"}

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import Any, Final, TypeVar
 
 from pgctl.model.lsn import Lsn
-from pgctl.units import Wall, parse_bool
+from pgctl.primitives.units import Wall, parse_bool
 
 R = TypeVar("R")
 

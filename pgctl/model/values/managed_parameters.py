@@ -7,7 +7,7 @@ not set them. Pure.
 from collections.abc import Callable
 from typing import NamedTuple
 
-from pgctl.units import parse_bool, parse_bytes, parse_int
+from pgctl.primitives.units import parse_bool, parse_bytes, parse_int
 
 _MOST = 262143
 """MAX_BACKENDS. It is PostgreSQL's limit for these parameters, except max_locks_per_transaction."""

@@ -6,8 +6,8 @@ It is for checking what a person wrote; `postgresql.options` reads the values.
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from pgctl import spelling
 from pgctl.model.values import hba_lines, managed_parameters, parameter_names, poolers
+from pgctl.primitives import spelling
 
 SHAPES: dict[str, tuple[type, ...]] = {
     "text": (str, int, float),

@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Any, NamedTuple
 
 from pgctl.model.values import json_values, postgresql_section
-from pgctl.units import parse_bool, parse_bytes, parse_int, parse_seconds
+from pgctl.primitives.units import parse_bool, parse_bytes, parse_int, parse_seconds
 
 
 class SyncMode(StrEnum):

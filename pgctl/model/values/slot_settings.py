@@ -6,9 +6,9 @@ a member that runs Patroni would drop that slot. Entries already in the DCS are 
 
 from collections.abc import Iterator, Mapping
 
-from pgctl import spelling
 from pgctl.model.values import postgresql_section
 from pgctl.model.values.setting_types import shown
+from pgctl.primitives import spelling
 
 _CHOICES = {"type": ("physical", "logical"), "cluster_type": ("primary", "standby")}
 _LOGICAL = ("database", "plugin")

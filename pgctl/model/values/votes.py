@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pgctl.units import show_bytes
+from pgctl.primitives.units import show_bytes
 
 
 class Vote(NamedTuple):

@@ -12,12 +12,12 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
-from pgctl.errors import ServerError, explained
+from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
-from pgctl.model.orders.backups import Backup
 from pgctl.postgresql import files
 from pgctl.postgresql.backups import incremental
 from pgctl.postgresql.backups.source import Ask, Source
+from pgctl.primitives.errors import ServerError, explained
 
 _SIZE = re.compile(r'"Size": (\d+)')
 _IDENTIFIER = re.compile(r'"System-Identifier": (\d+)')

@@ -8,12 +8,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePath
 
-from pgctl.errors import ServerError
+from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
-from pgctl.model.orders.backups import Backup
 from pgctl.model.values import json_values
 from pgctl.postgresql import run
 from pgctl.postgresql.backups.source import Ask, Source
+from pgctl.primitives.errors import ServerError
 
 _OURS = frozenset({"command", "no_params", "keep_data", "no_leader"})
 

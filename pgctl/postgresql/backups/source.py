@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from pgctl.model.orders.backups import Backup
+from pgctl.backup.rules.catalog import Backup
 
 Ask = Callable[[Sequence[str]], tuple[str, ...]]
 """Runs a program, and returns the lines that it printed. Raises ServerError when it fails."""

@@ -7,7 +7,6 @@ import logging
 from collections.abc import Mapping
 from contextlib import suppress
 
-from pgctl.errors import ServerError
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import conninfo, files, version
 from pgctl.postgresql import options as pg_options
@@ -16,6 +15,7 @@ from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import cluster_timelines, reserved_timelines
+from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 

@@ -10,11 +10,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.errors import ServerError, explained
 from pgctl.model.member import RejectedParameter
 from pgctl.postgresql import files
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.config import verdict
+from pgctl.primitives.errors import ServerError, explained
 
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_][\w$.]*)(?:\s*=\s*|\s+)('(?:[^'\\]|\\.|'')*'|[^\s'#]+)\s*(?:#.*)?\Z")
 _PLACE = re.compile(r'in file ".*" line (\d+)')

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
 
-from pgctl import file_versions
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
+from pgctl.primitives import file_versions
 
 ALONE = {
     "primary_conninfo": "",

@@ -9,10 +9,10 @@ import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model import settings as settings_table
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.postgresql import files
+from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 

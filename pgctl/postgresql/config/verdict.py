@@ -8,11 +8,11 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from pgctl import spelling
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import managed_parameters
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.options import Options
+from pgctl.primitives import spelling
 
 _MESSAGE = re.compile(r"\b(LOG|WARNING|ERROR|DETAIL|HINT|FATAL):\s+(.*)")
 _RANGE = re.compile(r"(\S+)(?: \S+)? is outside the valid range .*\((\S+)(?: \S+)? \.\. (\S+)(?: \S+)?\)\Z")

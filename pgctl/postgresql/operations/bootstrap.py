@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.config.sections import BootstrapSection
-from pgctl.errors import ServerError
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.values import json_values
 from pgctl.postgresql import conninfo, files, run
@@ -20,6 +19,7 @@ from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.process import parameter_check, start
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection, roles
+from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from pgctl.config.sections import Credentials
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql import conninfo, files, programs, run, version
 from pgctl.postgresql import options as pg_options
@@ -25,6 +24,7 @@ from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import timeline_history
+from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 

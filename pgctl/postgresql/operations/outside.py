@@ -14,13 +14,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl import file_versions
-from pgctl.errors import ServerError
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data, set_aside, staging
 from pgctl.postgresql.wal import segments
-from pgctl.units import Wall
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 

@@ -19,7 +19,6 @@ import signal
 from collections.abc import Callable
 from contextlib import suppress
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
@@ -27,7 +26,8 @@ from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import reserved_timelines, segments
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 _NUDGE = Seconds(0.02)
 _ORDER = "promote"

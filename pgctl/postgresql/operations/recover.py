@@ -14,8 +14,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.errors import ServerError
-from pgctl.model.orders.backups import Backup
+from pgctl.backup.rules.catalog import Backup
 from pgctl.model.server import ControlData
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files
@@ -26,7 +25,8 @@ from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.operations import restored, script, staging, tablespaces
 from pgctl.postgresql.operations.recovery_backup import Restore
 from pgctl.postgresql.wal import segments
-from pgctl.units import Instant, show_bytes
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, show_bytes
 
 log = logging.getLogger(__name__)
 

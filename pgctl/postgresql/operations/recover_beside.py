@@ -6,7 +6,6 @@ The old data are kept. They are put back if the agent dies before the new ones a
 import logging
 from pathlib import Path
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
@@ -17,6 +16,7 @@ from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.operations.recovery_backup import Restore
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 

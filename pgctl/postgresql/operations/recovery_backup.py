@@ -10,9 +10,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.errors import NotBegun, ServerError
-from pgctl.model.orders import backups as backup_lists
-from pgctl.model.orders.backups import Backup
+from pgctl.backup.rules import catalog as backup_lists
+from pgctl.backup.rules.catalog import Backup
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
@@ -21,7 +20,8 @@ from pgctl.postgresql.backups.source import Source
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
 from pgctl.postgresql.sql import connection
-from pgctl.units import Seconds, show_bytes
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Seconds, show_bytes
 
 log = logging.getLogger(__name__)
 

@@ -8,9 +8,9 @@ import os
 import shutil
 from pathlib import Path
 
-from pgctl.errors import explained
 from pgctl.postgresql import files
 from pgctl.postgresql.process import rewinding
+from pgctl.primitives.errors import explained
 
 log = logging.getLogger(__name__)
 

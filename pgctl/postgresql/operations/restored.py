@@ -19,7 +19,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from pgctl.errors import ServerError, explained
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.postgresql import files
@@ -28,7 +27,8 @@ from pgctl.postgresql.process import controldata, parameter_check, start
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import reserved_timelines
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError, explained
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

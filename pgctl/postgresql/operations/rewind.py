@@ -11,7 +11,6 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.server import ControlData
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, version
@@ -25,6 +24,7 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import rewinding
 from pgctl.postgresql.sql import connection, queries, roles
 from pgctl.postgresql.wal import archive, waldump
+from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 

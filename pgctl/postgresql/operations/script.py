@@ -8,9 +8,9 @@ import os
 import re
 from collections.abc import Mapping, Sequence
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import ServerError
 
 _SIZES = re.compile(r"\s*(\d+/\d+ kB \(\d+%\))")
 

@@ -9,10 +9,10 @@ import os
 import shutil
 from pathlib import Path
 
-from pgctl.errors import NotBegun, explained
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data
-from pgctl.units import Wall
+from pgctl.primitives.errors import NotBegun, explained
+from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data
+from pgctl.primitives.errors import ServerError
 
 NAME = ".pgctl-clone"
 

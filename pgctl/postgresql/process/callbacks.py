@@ -6,11 +6,11 @@ children; only on_reload leaves other callbacks alone.
 
 import logging
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance, script_environment
 from pgctl.postgresql.options import Options
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

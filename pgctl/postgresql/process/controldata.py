@@ -5,12 +5,12 @@ Source: PostgreSQL 15, pg_controldata.
 
 from contextlib import suppress
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import ServerError
 
 _LIMIT = 5.0
 _SIZE = 512

@@ -8,12 +8,12 @@ import logging
 import ssl
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import start, start_errors
 from pgctl.postgresql.sql import connection
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 

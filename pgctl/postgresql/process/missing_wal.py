@@ -18,7 +18,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import segments
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 _WAITS = "SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval'"
 _SIZE = "SELECT pg_size_bytes(current_setting('wal_segment_size')), pg_walfile_name(pg_current_wal_flush_lsn())"

@@ -15,7 +15,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model.member import RejectedParameter
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files, programs
@@ -25,7 +24,8 @@ from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.config.own_file import Line
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

@@ -13,14 +13,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from pgctl import linux
-from pgctl.clock import Clock
-from pgctl.errors import ServerError
 from pgctl.model.server import ControlData, Postmaster
 from pgctl.model.server_config import StopMode
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
-from pgctl.units import Instant, show_seconds
+from pgctl.primitives import linux
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, show_seconds
 
 log = logging.getLogger(__name__)
 

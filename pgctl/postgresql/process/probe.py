@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from pgctl.errors import ServerError
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
 from pgctl.postgresql import files
@@ -21,7 +20,8 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, SessionRefused
 from pgctl.postgresql.wal import segments, waldump
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 _WAL_END_WITHIN = 1.0
 """Seconds for pg_waldump, which prints the last pages."""

@@ -9,9 +9,9 @@ WAL with these data. A rewind from it may change fewer blocks, and leave some ch
 
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model.timeline import Parting
 from pgctl.postgresql import files
+from pgctl.primitives.errors import ServerError
 
 BEGINS = "need to copy"
 """Part of pg_rewind's last line before it changes anything."""

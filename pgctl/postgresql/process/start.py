@@ -10,15 +10,15 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from pgctl import linux
-from pgctl.errors import ServerError, StillEnding
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files, run
 from pgctl.postgresql.config import parameters, paths
 from pgctl.postgresql.instance import Instance, child_environment
 from pgctl.postgresql.process import controldata, rewinding, server_log, start_errors
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.units import Instant, Seconds, Wall
+from pgctl.primitives import linux
+from pgctl.primitives.errors import ServerError, StillEnding
+from pgctl.primitives.units import Instant, Seconds, Wall
 
 log = logging.getLogger(__name__)
 

@@ -6,7 +6,7 @@ Source: PostgreSQL 15, 19.3.1 Server Start-up Failures.
 import re
 from dataclasses import dataclass
 
-from pgctl.errors import ServerError
+from pgctl.primitives.errors import ServerError
 
 _MESSAGE = re.compile(r"\b(FATAL|PANIC|LOG|ERROR|HINT|DETAIL|CONTEXT|WARNING):\s+(.*)")
 _EXPLAINS = re.compile(r"could not|error|must be|invalid|unrecognized|outside the valid range|already exists")

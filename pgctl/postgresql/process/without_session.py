@@ -9,7 +9,6 @@ import re
 from contextlib import suppress
 from dataclasses import replace
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData, Phase, Postmaster, ServerState
@@ -18,7 +17,8 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import NoAnswer, QueryFailed, SessionRefused
 from pgctl.postgresql.wal import segments, waldump
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 _NOT_YET = "57P03"
 """cannot_connect_now: it starts, recovers after a crash, or shuts down."""

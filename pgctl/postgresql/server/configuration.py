@@ -7,7 +7,6 @@ import logging
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pgctl.errors import ServerError
 from pgctl.model.member import RejectedParameter, nothing
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import options as pg_options
@@ -16,7 +15,8 @@ from pgctl.postgresql.config import requirements, verdict
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
 from pgctl.postgresql.process import dry_run, parameter_check
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 

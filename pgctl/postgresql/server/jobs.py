@@ -5,7 +5,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from pgctl.config.sections import BootstrapSection
-from pgctl.errors import ServerError
 from pgctl.model.member import State
 from pgctl.model.server import ControlData
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
@@ -24,7 +23,8 @@ from pgctl.postgresql.slots import copy as slot_copy
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.wal import archive
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 if TYPE_CHECKING:
     from pgctl.postgresql.upgrade.in_place import DataUpgrade

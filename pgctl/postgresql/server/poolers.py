@@ -9,13 +9,13 @@ import logging
 from collections.abc import Iterable
 from contextlib import ExitStack
 
-from pgctl.errors import ServerError
 from pgctl.model.values.poolers import Pooler
 from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

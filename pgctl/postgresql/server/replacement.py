@@ -7,7 +7,6 @@ stopped server's data or beside a running server. For the job thread.
 import logging
 from datetime import datetime
 
-from pgctl.errors import ServerError
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
@@ -18,6 +17,7 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server.running import RunningServer
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.postgresql.upgrade import place
+from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 

@@ -7,18 +7,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Self
 
-from pgctl.clock import Clock
+from pgctl.backup.rules.catalog import BackupList
 from pgctl.config.sections import PostgresSection
-from pgctl.errors import ServerError
 from pgctl.model import timeline as timelines
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import RejectedParameter
-from pgctl.model.orders.backups import BackupList
 from pgctl.model.server import LastBackup, Phase, Positions, ServerState
 from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, Upstream
 from pgctl.model.timeline import TimelineHistory
-from pgctl.model.upgrade import HostReport
 from pgctl.postgresql import programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import recovery_backup
@@ -35,7 +32,10 @@ from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.wal import cluster_timelines, same_log, waldump
 from pgctl.postgresql.wal import timeline_history as timeline_histories
-from pgctl.units import Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
+from pgctl.upgrade.host_report import HostReport
 
 _ANSWER = 5.0
 """Seconds for a query on the cycle's session. A timeout closes that session, and a new one may not be available."""

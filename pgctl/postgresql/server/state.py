@@ -12,7 +12,7 @@ from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.upgrade import place
 from pgctl.postgresql.wal import timeline_history
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 
 
 class StateReader:

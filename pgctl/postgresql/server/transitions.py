@@ -2,8 +2,8 @@
 
 from enum import StrEnum
 
-from pgctl.errors import ServerError
 from pgctl.model.server import RUNNING, Phase
+from pgctl.primitives.errors import ServerError
 
 
 class Operation(StrEnum):

@@ -16,7 +16,6 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import LogicalSlotMethod, ServerConfig, Upstream, logical_slot_method
@@ -24,6 +23,7 @@ from pgctl.postgresql import files, version
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import segments
+from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 

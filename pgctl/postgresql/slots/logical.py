@@ -13,7 +13,6 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Slot
@@ -26,7 +25,8 @@ from pgctl.postgresql.slots import synced as synced_slots
 from pgctl.postgresql.slots.physical import Step
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

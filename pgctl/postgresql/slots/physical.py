@@ -7,7 +7,6 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.server_config import SlotPlan, Upstream
 from pgctl.model.values.sql_names import quoted
@@ -15,7 +14,8 @@ from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 

@@ -11,12 +11,12 @@ import logging
 from collections.abc import Sequence
 from contextlib import ExitStack
 
-from pgctl.errors import ServerError
 from pgctl.model.server import Slot
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 

@@ -15,15 +15,15 @@ from typing import Any
 import psycopg2
 import psycopg2.extensions as ext
 
-from pgctl.clock import Clock
 from pgctl.config.sections import Credentials
-from pgctl.errors import ServerError
 from pgctl.model import addresses
 from pgctl.model.server_config import Upstream
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import conninfo, listening, run
 from pgctl.postgresql.instance import Instance
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 Row = tuple[Any, ...]
 

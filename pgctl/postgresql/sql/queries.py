@@ -4,8 +4,6 @@ import logging
 from collections.abc import Mapping
 from typing import Any
 
-from pgctl.clock import Clock
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, Positions, Slot, WalSender
@@ -13,7 +11,9 @@ from pgctl.model.values import json_values
 from pgctl.postgresql import version
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

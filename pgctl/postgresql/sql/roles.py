@@ -4,11 +4,11 @@ Source: PostgreSQL 15, pg_rewind, Notes (the four functions).
 """
 
 from pgctl.config.sections import Credentials, PostgresSection
-from pgctl.errors import ServerError
 from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql import version
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 _FOR_REWIND = (
     "pg_catalog.pg_ls_dir(text, boolean, boolean)",

@@ -10,7 +10,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import ServerConfig
@@ -23,7 +22,8 @@ from pgctl.postgresql.upgrade.definitions import Definitions, Recorded
 from pgctl.postgresql.upgrade.in_place import DataUpgrade
 from pgctl.postgresql.upgrade.publisher import Published
 from pgctl.postgresql.upgrade.sessions import Open
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 DEFINITIONS = "pgctl.definitions.json"
 

@@ -7,12 +7,12 @@ the same for the subscriber that will lead.
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pgctl.errors import ServerError
 from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.upgrade import rows
 from pgctl.postgresql.upgrade.rows import Table
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 Sessions = Mapping[str, Connection]
 

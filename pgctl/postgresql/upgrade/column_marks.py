@@ -7,12 +7,12 @@ halfway. In that case it is removed from a copy, which is not read before it is 
 
 from pathlib import Path
 
-from pgctl.errors import explained
 from pgctl.postgresql import programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.upgrade import sessions
 from pgctl.postgresql.upgrade.sessions import Open
-from pgctl.units import Instant
+from pgctl.primitives.errors import explained
+from pgctl.primitives.units import Instant
 
 HINT = "Upgrade live, without --in-place; or install a later minor version that knows it on every host."
 

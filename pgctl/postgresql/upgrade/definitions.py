@@ -15,11 +15,11 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
-from pgctl import file_versions
-from pgctl.errors import ServerError
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.upgrade.publisher import PUBLICATION
-from pgctl.units import Instant
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 _NAMED = 5
 ORDER_AGAIN = "Order the upgrade again, and change none meanwhile."

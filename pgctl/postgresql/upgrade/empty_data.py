@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 _LIKE_THE_OLD = """
 SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_encoding_to_char(encoding), datcollate, datctype,

@@ -9,17 +9,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from pgctl.clock import Clock
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
-from pgctl.model.orders.upgrade_objects import KINDS
 from pgctl.postgresql.run import Cancelled, never
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.upgrade import build, carried, definitions, publisher, rows, sessions, subscriber
 from pgctl.postgresql.upgrade.publisher import Published
 from pgctl.postgresql.upgrade.rows import Table
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
+from pgctl.upgrade.objects import KINDS
 
 _LOOK_AGAIN = Seconds(0.005)
 _COMPARISONS = 5

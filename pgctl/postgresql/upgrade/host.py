@@ -5,9 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model.member import RejectedParameter
-from pgctl.model.upgrade import PLUGINS, TRUSTED_PLUGINS, HostReport
 from pgctl.postgresql import files, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
@@ -15,7 +13,9 @@ from pgctl.postgresql.process import parameter_check
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.upgrade import column_marks, place, sessions, trial
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
 
 _STATE = """SELECT current_setting('server_version_num')::int, pg_is_in_recovery(),
   (SELECT sum(pg_database_size(oid))::bigint FROM pg_database)"""

@@ -14,11 +14,8 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
-from pgctl import file_versions
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.server import ControlData
-from pgctl.model.upgrade import PLUGINS
 from pgctl.postgresql import files, listening, programs
 from pgctl.postgresql.config import paths
 from pgctl.postgresql.instance import Instance
@@ -27,7 +24,10 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.upgrade import column_marks, empty_data, place, sessions, trial
 from pgctl.postgresql.wal import segments
-from pgctl.units import Instant, show_seconds
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Instant, show_seconds
+from pgctl.upgrade.host_report import PLUGINS
 
 log = logging.getLogger(__name__)
 

@@ -9,7 +9,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, programs
 from pgctl.postgresql.instance import Instance
@@ -20,7 +19,8 @@ from pgctl.postgresql.sql import connection
 from pgctl.postgresql.upgrade import build, definitions, place, publisher, sessions, subscriber
 from pgctl.postgresql.upgrade.handover import Handover
 from pgctl.postgresql.upgrade.sessions import Open
-from pgctl.units import Instant, Seconds, show_bytes
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Instant, Seconds, show_bytes
 
 _SIZE = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database"
 _WORKERS_WITHIN, _LOOK_AGAIN, _STEADY = 20.0, Seconds(0.1), 1.0

@@ -17,12 +17,12 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.units import Wall
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 

@@ -9,16 +9,16 @@ pg_createsubscriber, and 47.2 Logical Decoding Concepts.
 import hashlib
 from typing import NamedTuple
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
-from pgctl.model.orders.upgrade_objects import HAS_DATA, KINDS
 from pgctl.model.upgrade import SLOTS
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql.connection import Connection, QueryFailed, accepting
 from pgctl.postgresql.upgrade import sessions
 from pgctl.postgresql.upgrade.sessions import Open
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.objects import HAS_DATA, KINDS
 
 PUBLICATION = "pgctl_upgrade"
 _SLOT = "SELECT slot_name FROM pg_replication_slots WHERE slot_name = %s"

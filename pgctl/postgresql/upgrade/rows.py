@@ -7,9 +7,9 @@ lags then, so the counts may differ by the number of rows written meanwhile.
 from collections.abc import Callable
 from typing import NamedTuple
 
-from pgctl.clock import Clock
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant, Seconds
 
 _SMALL = 1024**2
 """Bytes up to which a table is compared as a whole."""

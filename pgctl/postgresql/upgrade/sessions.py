@@ -3,13 +3,13 @@
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
-from pgctl.errors import ServerError
-from pgctl.model.orders.upgrade_objects import Kind, listed
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.objects import Kind, listed
 
 Open = Callable[[str], Connection]
 """Opens a session in the named database; an empty name means the default one."""

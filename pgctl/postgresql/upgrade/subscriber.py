@@ -6,13 +6,13 @@ Source: PostgreSQL 17, 29.2 Subscription, 9.28.6 Replication Management Function
 from collections.abc import Callable, Iterable
 
 from pgctl.model import lsn as lsns
-from pgctl.model.orders.upgrade_objects import SUBSCRIPTION
 from pgctl.model.values import sql_names
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.upgrade import publisher, sessions
 from pgctl.postgresql.upgrade.publisher import Published
 from pgctl.postgresql.upgrade.sessions import Open
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.objects import SUBSCRIPTION
 
 _ALL = "SELECT subname FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
 _OURS = f"{_ALL} AND subname = '{SUBSCRIPTION}'"

@@ -13,8 +13,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from pgctl.errors import ServerError
-from pgctl.model.upgrade import HostReport
 from pgctl.postgresql import files, listening, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
@@ -22,7 +20,9 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.run import Finished, never
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.upgrade import empty_data, sessions
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.host_report import HostReport
 
 log = logging.getLogger(__name__)
 

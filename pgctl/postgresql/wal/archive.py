@@ -7,12 +7,12 @@ import logging
 import re
 from pathlib import Path
 
-from pgctl.errors import ServerError
 from pgctl.model.server import ControlData
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
-from pgctl.units import parse_bool
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import parse_bool
 
 log = logging.getLogger(__name__)
 

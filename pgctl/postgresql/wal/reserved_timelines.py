@@ -14,12 +14,12 @@ recovery_target_timeline. Source: PostgreSQL 15, timeline.c, findNewestTimeLine;
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive, cluster_timelines
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
 _ASK_WITHIN = 10.0

@@ -15,7 +15,6 @@ import os
 import re
 from contextlib import suppress
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
@@ -25,7 +24,8 @@ from pgctl.model.timeline import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import segments, timeline_history, waldump
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 _HEAD = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""

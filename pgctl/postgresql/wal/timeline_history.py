@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 
-from pgctl.errors import ServerError
 from pgctl.model import timeline as timelines
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import TimelineHistory
@@ -10,7 +9,8 @@ from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 
 def local(instance: Instance, timeline: int) -> TimelineHistory | None:

@@ -13,7 +13,6 @@ from bisect import bisect_left
 from contextlib import suppress
 from typing import NamedTuple
 
-from pgctl.errors import ServerError
 from pgctl.model import lsn as lsns
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
@@ -21,7 +20,8 @@ from pgctl.model.server import UNKNOWN_END, WalEnd
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 _COMMITS = re.compile(r"\s*Transaction/COMMIT\S*\s+(\d+)\s")
 _TOTAL = re.compile(r"\s*Total\s+\d+\s+.*?(\d+)\s+\[100%\]\s*\Z")

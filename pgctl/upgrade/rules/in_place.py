@@ -12,7 +12,7 @@ by the state of its own data.
 from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.replication import upstream as upstreams
@@ -23,8 +23,8 @@ from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import View
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.model.orders import live_upgrade
 from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.upgrade.rules import parts
 from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
 
 _ANY = 2**63
@@ -121,7 +121,7 @@ def general_blocker(view: View, found: UpgradePlan) -> str | None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.stored.failover_request is not None:
         return "a switchover or failover is requested"
-    return live_upgrade.stops_writes(view.stored, found.copies) or None
+    return parts.stops_writes(view.stored, found.copies) or None
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
@@ -130,7 +130,7 @@ def general_blocker(view: View, found: UpgradePlan) -> str | None:
 def give_up(view: View) -> Plan:
     """Gives up the upgrade while the server runs."""
     why = blocker(view) or ""
-    return upkeep.add(upkeep.leading(view), *_closed(view, why), reason=why, alarm=True)
+    return reconcile.add(reconcile.leading(view), *_closed(view, why), reason=why, alarm=True)
 
 
 def give_up_and_start(view: View) -> Plan:
@@ -149,19 +149,19 @@ def take_next_step(view: View) -> Plan:
     if not ready:
         return _prepare(view)
     if why := lagging(view):
-        return replace(upkeep.leading(view), wake_in=lead_actions.SOON, reason=f"it waits: {why}")
+        return replace(reconcile.leading(view), wake_in=lead_actions.SOON, reason=f"it waits: {why}")
     return _upgrade(view) if (found.step, found.new) == (Step.UPGRADING, ready) else _announce(view)
 
 
 def _prepare(view: View) -> Plan:
     found = view.stored.upgrade
-    return upkeep.add(upkeep.leading(view), StartJob(PrepareUpgrade(to=found.to)), reason=f"to PostgreSQL {found.to}")
+    return reconcile.add(reconcile.leading(view), StartJob(PrepareUpgrade(to=found.to)), reason=f"to PostgreSQL {found.to}")
 
 
 def _announce(view: View) -> Plan:
     """Writes into the plan which data will count, before anything stops."""
     known = view.stored.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
-    return upkeep.add(upkeep.leading(view), write(view, known), wake_in=0.0, reason="its data are prepared")
+    return reconcile.add(reconcile.leading(view), write(view, known), wake_in=0.0, reason="its data are prepared")
 
 
 def _upgrade(view: View) -> Plan:
@@ -183,8 +183,8 @@ def close(view: View) -> Plan:
     found = view.stored.upgrade
     lags = view.stored.initialize != found.new
     written = (WriteInitialize(found.new, view.stored.revision("initialize")),) if lags else ()
-    return upkeep.add(
-        upkeep.leading(view),
+    return reconcile.add(
+        reconcile.leading(view),
         *written,
         write(view, found._replace(step=Step.DONE)),
         wake_in=0.0,

@@ -18,7 +18,7 @@ plan, and by the data here, where to go on.
 from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.effects import (
     Answer,
@@ -129,21 +129,21 @@ def next_job(view: View) -> Job | None:
 
 def next_step(view: View) -> Plan:
     """The leader's next step, beside its upkeep."""
-    plan, found = upkeep.leading(view), view.stored.upgrade
+    plan, found = reconcile.leading(view), view.stored.upgrade
     if found.step == Step.UPGRADED:
         return in_place.close(view)
     why = None if found.fault else blocker(view)
     if why:
-        return upkeep.add(plan, with_fault(view, why), wake_in=0.0, reason=why, alarm=True)
+        return reconcile.add(plan, with_fault(view, why), wake_in=0.0, reason=why, alarm=True)
     if found.fault and done(view, UnpublishUpgrade):
-        return upkeep.add(plan, in_place.write(view, found._replace(step=Step.GIVEN_UP)), reason=found.fault)
+        return reconcile.add(plan, in_place.write(view, found._replace(step=Step.GIVEN_UP)), reason=found.fault)
     if found.step == Step.ORDERED and done(view, PublishUpgrade):
-        return upkeep.add(plan, in_place.write(view, found._replace(step=Step.PUBLISHED)))
+        return reconcile.add(plan, in_place.write(view, found._replace(step=Step.PUBLISHED)))
     job = next_job(view)
     if job is None or failure(view):
         waits_for = f"{', '.join(found.copying)} copies" if found.copying else f"{found.first} gets"
         return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {found.to}")
-    return upkeep.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
+    return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
 
 
 def build(view: View) -> Plan:
@@ -160,7 +160,7 @@ def follow(view: View) -> Plan:
     found, leader = view.stored.upgrade, upstreams.leader_upstream(view)
     if found.step == Step.PUBLISHED and done(view, FollowUpgrade):
         known = found._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
-        return upkeep.add(upkeep.quiet(view), in_place.write(view, known))
+        return reconcile.add(reconcile.quiet(view), in_place.write(view, known))
     settled = view.server.phase is Phase.PRIMARY and found.step == Step.FOLLOWING
     if settled or leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
@@ -171,27 +171,27 @@ def follow(view: View) -> Plan:
 def see_to_copy(view: View) -> Plan:
     """Makes the copy, removes it, or gives the upgrade up because it could not be made."""
     if copy_in_vain(view):
-        return upkeep.add(upkeep.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
+        return reconcile.add(reconcile.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
     return give_up(view) if failure(view) else _copy(view)
 
 
 def _copy(view: View) -> Plan:
     """Copies while the server goes on as a standby. The plan says whether there is a copy."""
-    found, plan = view.stored.upgrade, upkeep.following(view)
+    found, plan = view.stored.upgrade, reconcile.following(view)
     if (having := has_copy(view)) != (view.me in found.copied):
         others = tuple(name for name in found.copied if name != view.me)
         known = found._replace(copied=(*others, view.me) if having else others)
-        return upkeep.add(plan, in_place.write(view, known), wake_in=0.0)
+        return reconcile.add(plan, in_place.write(view, known), wake_in=0.0)
     member = view.stored.member(found.first)
     first = upstreams.upstream_of(view, member) if member is not None else None
     if first is None:
         return lead_actions.follow_soon(view)
     slotted = replace(first, slot=slot_name(view.me))  # also where none are used: it keeps what is written until then
-    return upkeep.add(plan, StartJob(CopyUpgrade(to=found.to, source=slotted)), reason=f"from {first.name}")
+    return reconcile.add(plan, StartJob(CopyUpgrade(to=found.to, source=slotted)), reason=f"from {first.name}")
 
 
 def stop_copying(view: View) -> Plan:
-    return upkeep.add(upkeep.quiet(view), CancelJob("the upgrade no longer needs it, or there is no leader"))
+    return reconcile.add(reconcile.quiet(view), CancelJob("the upgrade no longer needs it, or there is no leader"))
 
 
 def change_over(view: View) -> Plan:
@@ -214,5 +214,5 @@ def hand_over(view: View) -> Plan:
     ]
     if view.settings.synchronous:
         written.append(WriteSync(SyncState(found.first), view.stored.revision("sync")))
-    released = (ReleaseLease(view.stored.revision("leader")), *upkeep.fence(view, armed=False))
+    released = (ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
     return Plan((*written, *released), reason=f"to {found.first}")

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import changes
@@ -29,7 +29,7 @@ from pgctl.model.lsn import Lsn, lag
 from pgctl.model.server import Phase, Slot
 from pgctl.model.server_config import SlotPlan
 from pgctl.model.upgrade import Step, UpgradePlan
-from pgctl.units import Instant, show_bytes
+from pgctl.primitives.units import Instant, show_bytes
 from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade
 
@@ -108,15 +108,15 @@ def keep(view: View) -> Plan:
         later = replace(
             view, memory=view.memory.put(view.recall(Retries)._replace(retry_at=Instant(view.now + AGAIN_AFTER)))
         )
-        return upkeep.add(upkeep.quiet(later), *told, reason=why, alarm=True)
+        return reconcile.add(reconcile.quiet(later), *told, reason=why, alarm=True)
     if live.done(view, FollowUpgrade) and (found.back_step != Step.FOLLOWING or found.fault):
-        return upkeep.add(upkeep.quiet(view), in_place.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
+        return reconcile.add(reconcile.quiet(view), in_place.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
     if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
         return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
-        return upkeep.add(upkeep.quiet(view), *_drop_slots(view))
+        return reconcile.add(reconcile.quiet(view), *_drop_slots(view))
     if view.now < view.recall(Retries).retry_at:
-        return upkeep.quiet(view)
+        return reconcile.quiet(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
     conf = replace(upstreams.primary_conf(view), closed=True, discard_log=True, sync_names="")
@@ -150,17 +150,17 @@ def doubt(view: View) -> Plan:
     """
     found = view.stored.upgrade
     why = "it has made no progress for a minute"
-    return upkeep.add(upkeep.leading(view), in_place.write(view, found._replace(back_step="", fault=why)), reason=why)
+    return reconcile.add(reconcile.leading(view), in_place.write(view, found._replace(back_step="", fault=why)), reason=why)
 
 
 def end(view: View) -> Plan:
     """For the leader, beside its upkeep: writes down the reason, then removes what was kept."""
-    plan, found = upkeep.leading(view), view.stored.upgrade
+    plan, found = reconcile.leading(view), view.stored.upgrade
     if why := blocker(view):
         ended = found._replace(back_step=Step.GIVEN_UP, fault=why)
-        return upkeep.add(plan, in_place.write(view, ended), wake_in=0.0, reason=why, alarm=True)
+        return reconcile.add(plan, in_place.write(view, ended), wake_in=0.0, reason=why, alarm=True)
     if live.done(view, UnpublishUpgrade):
-        return upkeep.add(plan, in_place.write(view, found._replace(back="")))
+        return reconcile.add(plan, in_place.write(view, found._replace(back="")))
     if live.failure(view):
         return replace(plan, wake_in=lead_actions.SOON)
-    return upkeep.add(plan, StartJob(UnpublishUpgrade()))
+    return reconcile.add(plan, StartJob(UnpublishUpgrade()))

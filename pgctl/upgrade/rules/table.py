@@ -47,13 +47,13 @@ RULES = (
         "upgrade.20",
         "the data here have been upgraded, and there is no leader: take the lead",
         [facts.upgraded_here, server.leaderless],
-        lead.take_leader_key,
+        lead.acquire_lock,
     ),
     # With any other data of another version a guard has released the lock.
     rule(
         "upgrade.40",
         "this member leads, and its data have been upgraded: make them the cluster's",
-        [server.has_leader_key],
+        [server.holds_lock],
         in_place.commit,
     ),
     common.wait_after_failure("upgrade.60"),

@@ -24,10 +24,8 @@ from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.agent.workers.store_watcher import StoreWatcher
-from pgctl.clock import Clock, SystemClock
 from pgctl.config.sections import BootstrapSection, CtlSection, WatchdogSection
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.errors import ConfigError, ServerError
 from pgctl.ha.types.effects import HoldLease, MoveFence, PublishMember
 from pgctl.ha.types.view import Host
 from pgctl.model.failsafe import Promise
@@ -39,11 +37,13 @@ from pgctl.model.server_config import ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.settings import Settings
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
-from pgctl.net import Response
 from pgctl.postgresql.server import Server
+from pgctl.primitives.clock import Clock, SystemClock
+from pgctl.primitives.errors import ConfigError, ServerError
+from pgctl.primitives.net import Response
+from pgctl.primitives.units import Instant, Seconds, Wall
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
-from pgctl.units import Instant, Seconds, Wall
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
 
 SETTINGS = Settings(ttl=12)

@@ -5,7 +5,6 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from pgctl.agent.api.server import RestServer
-from pgctl.clock import SystemClock
 from pgctl.config.sections import RestSection
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
@@ -16,7 +15,8 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, PendingParameter
 from pgctl.model.server import DiskRoom, ServerState
 from pgctl.model.settings import Settings
-from pgctl.units import Instant, Wall
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import rest_services
 

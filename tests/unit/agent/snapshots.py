@@ -14,7 +14,7 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase, Postmaster, ServerState
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent.fakes import no_promise
 
 NOW = Instant(1000.0)

@@ -8,7 +8,7 @@ from pgctl.agent.api.handler import ApiOptions, RequestHandler
 from pgctl.config.sections import RestSection
 from pgctl.ha.types.jobs import Promote, Stop
 from pgctl.ha.types.view import JobState, View
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import rest_services
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pgctl.agent.api import routes
-from pgctl.agent.api.orders.request import AcceptedCommand
+from pgctl.agent.api.validation.request import AcceptedCommand
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
@@ -15,7 +15,7 @@ from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
 from pgctl.model.upgrade import UpgradePlan
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 from tests.unit.agent import snapshots
 from tests.unit.agent.snapshots import NOW, STANDBY_CLUSTER, WALL, cluster, primary, snapshot, standby
 

@@ -16,7 +16,7 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.unit.agent.snapshots import (
     END,
     NOW,

@@ -8,7 +8,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values.votes import Vote
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.unit.agent import snapshots
 from tests.unit.agent.snapshots import END, NOW, WALL, cluster, host, primary, snapshot, standby
 

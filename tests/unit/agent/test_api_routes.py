@@ -21,8 +21,8 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter, ScheduledRestart
 from pgctl.model.server import DiskRoom, Phase, ServerState, WalSender
 from pgctl.model.settings import Settings, SyncMode
+from pgctl.primitives.units import Instant
 from pgctl.rest import schema
-from pgctl.units import Instant
 from tests.unit.agent import snapshots
 from tests.unit.agent.snapshots import (
     END,

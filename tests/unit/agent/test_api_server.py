@@ -21,9 +21,7 @@ from pgctl.agent.api.access import Requester
 from pgctl.agent.api.connection import SLOWEST
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
-from pgctl.clock import Clock, SystemClock
 from pgctl.config.sections import Credentials, CtlSection, RestSection
-from pgctl.errors import ConfigError, PeerError
 from pgctl.ha.types.view import Host, View
 from pgctl.model import failsafe
 from pgctl.model.cluster import Cluster
@@ -33,8 +31,10 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase, Positions
 from pgctl.model.settings import Settings
+from pgctl.primitives.clock import Clock, SystemClock
+from pgctl.primitives.errors import ConfigError, PeerError
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import ApiCall, MemberClient
-from pgctl.units import Instant, Seconds
 from tests.contract.certificates import Authority
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, refuse_positions, rest_services

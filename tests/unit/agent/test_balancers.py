@@ -3,7 +3,7 @@
 import threading
 
 from pgctl.agent.shared.balancers import Balancers
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 from tests.unit.agent.fakes import PATIENCE
 
 NOW = Seconds(0)

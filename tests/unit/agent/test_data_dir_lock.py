@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.agent.system import data_dir_lock
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 
 def test_a_second_claim_is_refused_and_names_the_first(tmp_path: Path) -> None:

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.ha.types import effects
 from pgctl.ha.types.effects import (
     APPLIED,
@@ -48,7 +47,8 @@ from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import UpgradePlan
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome
 from tests.unit.agent.fakes import PATIENCE, FakeAgent
 
@@ -348,22 +348,22 @@ def test_what_all_members_promise_moves_lease_and_fence(agent: FakeAgent) -> Non
     agent.driver.perform(HoldLease())
     agent.clock.time += 6
     deadline = Instant(agent.clock.now() + 12)
-    assert agent.driver.perform(effects.ExtendLead(deadline)) == APPLIED
+    assert agent.driver.perform(effects.ExtendLease(deadline)) == APPLIED
     assert agent.lease.read().deadline == deadline and agent.lease.read().failsafe
     assert agent.fence.told[-1] == ("move", deadline, Seconds(2.0))
     agent.clock.time += 11
-    assert agent.driver.perform(effects.ExtendLead(Instant(agent.clock.now() + 12))).outcome is EffectOutcome.REJECTED
+    assert agent.driver.perform(effects.ExtendLease(Instant(agent.clock.now() + 12))).outcome is EffectOutcome.REJECTED
 
 
 def test_a_lead_by_promises_outlives_the_key_but_not_another_leader(agent: FakeAgent) -> None:
     agent.driver.perform(HoldLease())
-    agent.driver.perform(effects.ExtendLead(Instant(agent.clock.now() + 30)))
+    agent.driver.perform(effects.ExtendLease(Instant(agent.clock.now() + 30)))
     agent.clock.time += 13
     agent.driver.perform(effects.ReadCluster())
     assert leader_revision(agent) == 0 and agent.lease.read().failsafe
     assert agent.driver.perform(HoldLease()) == APPLIED
     assert agent.lease.read() == Lease(True, Instant(agent.clock.now() + 30), 5.0)  # without settings: the default ttl
-    agent.driver.perform(effects.ExtendLead(Instant(agent.clock.now() + 60)))
+    agent.driver.perform(effects.ExtendLease(Instant(agent.clock.now() + 60)))
     agent.clock.time += 31
     agent.write("leader", "b")
     agent.driver.perform(effects.ReadCluster())

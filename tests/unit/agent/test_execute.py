@@ -8,18 +8,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgctl.agent.api.orders.table import ORDERS
+from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands import going_back, results, scheduled_restart
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.backup.rules.jobs import Recover, RecoverOrder
+from pgctl.backup.rules.jobs import Recover, RecoverRequest
 from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.errors import ConfigError, ServerError
-from pgctl.ha.types.effects import CloseFailoverRequest, RefuseOrder
+from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.jobs import Clone, Rebuild, Restart, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, Host, JobState, ReinitOrder, RestartOrder, View
+from pgctl.ha.types.view import Decision, Host, JobState, ReinitRequest, RestartRequest, View
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents.cluster import read_upgrade, write_upgrade
 from pgctl.model.failover_request import FailoverRequest
@@ -31,9 +30,10 @@ from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.primitives.errors import ConfigError, ServerError
+from pgctl.primitives.units import Instant, Seconds, version_number
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
-from pgctl.units import Instant, Seconds, version_number
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
 from tests.unit.agent.fakes import FakeClock
 
@@ -118,7 +118,7 @@ class CommandClient:
             path,
             query or {},
             body or {},
-            ORDERS[method, path].act,
+            ROUTES[method, path].act,
             self.replies.append,
             Instant(now + limit),
             may_name_programs=may_name_programs,
@@ -128,8 +128,8 @@ class CommandClient:
 
     def restart_asked(self) -> int:
         """The number of the restart that the next cycle is told of; 0: none."""
-        asked = self.executor.current_order
-        return asked.id if isinstance(asked, RestartOrder) else 0
+        asked = self.executor.current_request
+        return asked.id if isinstance(asked, RestartRequest) else 0
 
     def finish_cycle(self, seen: View, job: JobState | None = None, reason: str = "") -> Reply | None:
         before = len(self.replies)
@@ -210,11 +210,11 @@ def test_a_recovery_is_answered_once_it_is_known_whether_it_can_be_done(client: 
     to = datetime(2025, 12, 31, tzinfo=UTC)
     for ended, ok, state, status in ((True, False, None, 503), (False, False, State.CREATING_REPLICA, 200)):
         assert client.order("POST", "/recover", {"to": to.isoformat()}) is None
-        asked = client.executor.current_order
-        assert isinstance(asked, RecoverOrder) and asked.to == to
-        job = JobState(Recover(to=to, order=asked.id), client.clock.now())
+        asked = client.executor.current_request
+        assert isinstance(asked, RecoverRequest) and asked.to == to
+        job = JobState(Recover(to=to, request_id=asked.id), client.clock.now())
         assert client.finish_cycle(replace(view(), job=job), job) is None, "it still looks for a backup"
-        assert client.executor.current_order is None
+        assert client.executor.current_request is None
         job = replace(job, ended=ended, ok=ok, state=state, message="there is no backup")
         reply = client.finish_cycle(replace(view(), job=job), job)
         assert reply is not None and reply.status == status
@@ -550,11 +550,11 @@ def test_a_restart_is_passed_on_until_its_job_began_and_answered_when_it_ended(c
     assert client.order("POST", "/restart", {"timeout": 60.0}) is None
     assert client.finish_cycle(view()) is None
     number = client.restart_asked()
-    running = done(Restart(order=number), ended=False)
+    running = done(Restart(request_id=number), ended=False)
     assert client.finish_cycle(view(), running) is None
     assert client.restart_asked() == 0
     assert client.order("POST", "/restart", {}) == Reply(503, "restart already in progress")
-    ended = done(Restart(order=number))
+    ended = done(Restart(request_id=number))
     assert client.finish_cycle(view(job=ended), ended) == Reply(200, "restarted successfully")
     assert client.finish_cycle(view(job=ended), ended) is None
 
@@ -567,7 +567,7 @@ def test_a_restart_is_passed_on_until_its_job_began_and_answered_when_it_ended(c
     ],
 )
 def test_a_restart_that_failed_says_why(message: str, text: str) -> None:
-    job = done(Restart(order=3), ok=False, message=message)
+    job = done(Restart(request_id=3), ok=False, message=message)
     assert results.restarted(job) == Reply(503, text)
 
 
@@ -583,33 +583,33 @@ def test_a_restart_that_no_rule_takes_up_is_answered_and_dropped(client: Command
     client.order("POST", "/restart", {})
     client.clock.time += 19.8
     assert client.finish_cycle(view()) == Reply(503, "the member is in no state to do this now")
-    assert client.executor.current_order is None
+    assert client.executor.current_request is None
 
 
 def test_an_order_that_a_rule_refuses_is_answered_at_once_with_the_reason(client: CommandClient) -> None:
     client.order("POST", "/restart", {})
-    assert client.executor.current_order is not None
-    refused = replace(decided(), effects=(RefuseOrder("there is no data"),))
+    assert client.executor.current_request is not None
+    refused = replace(decided(), effects=(RefuseRequest("there is no data"),))
     client.executor.answer_pending(view(), refused, None)
     assert client.replies[-1] == Reply(503, "there is no data")
-    assert client.executor.current_order is None
+    assert client.executor.current_request is None
 
 
 def test_conditions_of_an_immediate_restart(client: CommandClient) -> None:
     assert client.order("POST", "/restart", {"role": "replica"}) == Reply(503, "restart conditions are not satisfied")
-    assert client.executor.current_order is None
+    assert client.executor.current_request is None
 
 
 def test_a_reinitialize_is_answered_by_its_own_job_and_not_by_the_one_that_it_cancels(client: CommandClient) -> None:
     assert client.order("POST", "/reinitialize", {"force": True, "from_leader": False}) is None
-    order = client.executor.current_order
-    assert isinstance(order, ReinitOrder)
+    order = client.executor.current_request
+    assert isinstance(order, ReinitRequest)
     automatic = done(Rebuild(), ended=False)
     assert client.finish_cycle(view(job=automatic), automatic) is None
-    assert client.executor.current_order is order
-    begun = done(Rebuild(order=order.id), ended=False)
+    assert client.executor.current_request is order
+    begun = done(Rebuild(request_id=order.id), ended=False)
     assert client.finish_cycle(view(job=begun), begun) == Reply(200, "reinitialize started")
-    assert client.executor.current_order is None
+    assert client.executor.current_request is None
 
 
 # --- the schedule -----------------------------------------------------------------------------------------------------
@@ -681,7 +681,7 @@ def test_a_schedule_that_is_deleted_does_not_begin(client: CommandClient) -> Non
     assert client.order("DELETE", "/restart") == Reply(200, "scheduled restart deleted")
     client.clock.time += 6
     client.executor.begin_scheduled(view())
-    assert client.executor.current_order is None
+    assert client.executor.current_request is None
 
 
 def test_a_schedule_outlives_the_agent_that_took_it(client: CommandClient) -> None:
@@ -719,5 +719,5 @@ def test_what_the_server_cannot_take_is_not_stored() -> None:
 
 def test_each_order_of_the_table_is_carried_out_by_a_method() -> None:
     assert {
-        name for order in ORDERS.values() if (name := order.act) and not callable(getattr(CommandExecutor, name))
+        name for order in ROUTES.values() if (name := order.act) and not callable(getattr(CommandExecutor, name))
     } == set()

@@ -9,7 +9,7 @@ from pgctl.agent.exit_switchover import LONGEST, ExitSwitchover
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.types.effects import ReadCluster
 from pgctl.model.server import Phase
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import FakeAgent
 
 

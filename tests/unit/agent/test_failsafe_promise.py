@@ -8,11 +8,11 @@ import pytest
 from pgctl.agent.shared import failsafe_promise
 from pgctl.agent.shared.failsafe_promise import PromiseFile, SharedPromise
 from pgctl.agent.shared.lease import SharedLease
-from pgctl.errors import ServerError
 from pgctl.model import failsafe
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.settings import Settings
-from pgctl.units import Instant
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import FakePromiseFile
 
 NOW = Instant(1000.0)

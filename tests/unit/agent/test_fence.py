@@ -18,7 +18,7 @@ from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.guard import ASK, END, KILL, NOTHING
 from pgctl.agent.fencing.record import FenceRecord
 from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 from tests.unit.agent.fakes import PATIENCE, eventually
 
 POSTMASTER = """
@@ -298,7 +298,7 @@ def test_a_foreign_process_under_a_recycled_pid_is_left_alone(fenced: FencedServ
 AGENT = """
 import sys, time
 from pgctl.agent.fencing.fence import Fence
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 fence = Fence(sys.argv[1], sys.argv[2])
 fence.start()
 print(fence.armed, flush=True)
@@ -512,7 +512,8 @@ def test_it_is_built_on_few_modules_that_stand_alone() -> None:
         "pgctl.agent.fencing.signals",
         "pgctl.agent.shared",
         "pgctl.agent.shared.disk_record",
-        "pgctl.linux",
+        "pgctl.primitives",
+        "pgctl.primitives.linux",
     ]
 
 

@@ -13,7 +13,6 @@ from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.config.sections import BootstrapSection
-from pgctl.errors import NotBegun, ServerError, StillEnding
 from pgctl.ha.types.jobs import Bootstrap, Clone, Job, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState
 from pgctl.model.events import LostWal
@@ -23,7 +22,8 @@ from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
-from pgctl.units import Seconds
+from pgctl.primitives.errors import NotBegun, ServerError, StillEnding
+from pgctl.primitives.units import Seconds
 from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.ha.types.view import Lease
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 NOW = Instant(15)
 

@@ -15,7 +15,7 @@ from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, RenewLease
 from pgctl.model import settings
 from pgctl.model.member import Member, MemberName
 from pgctl.model.settings import Settings
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome, Fault
 from tests.unit.agent.fakes import PATIENCE, FakeAgent
 

@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.model.server_config import LogicalPlan, LogicalResult, Upstream
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, eventually, no_thread
 
 A = Upstream("a", "192.0.2.1", 5432)

@@ -9,7 +9,7 @@ import pytest
 
 from pgctl.agent.system import logs
 from pgctl.config.sections import LogSection
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 
 @pytest.fixture(autouse=True)

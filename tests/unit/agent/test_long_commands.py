@@ -8,14 +8,14 @@ import pytest
 
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.workers.long_commands import LongCommands
-from pgctl.errors import RequestRefused, ServerError
+from pgctl.backup.rules.catalog import Backup, BackupList, read_backups
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import RejectedParameter
-from pgctl.model.orders.backups import Backup, BackupList
 from pgctl.model.server_config import Upstream
-from pgctl.model.upgrade import HostReport
+from pgctl.primitives.errors import RequestRefused, ServerError
+from pgctl.primitives.units import Instant
 from pgctl.rest import schema
-from pgctl.units import Instant
+from pgctl.upgrade.host_report import HostReport, read_host_report
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread
 
 BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 42, "77"),))
@@ -52,9 +52,9 @@ def raises(error):
 
 def test_documents_are_read_back_as_they_were():
     asked = Asked(backups=lambda cancelled: BACKUPS, upgrade_report=lambda major, *_: REPORT if major == 17 else None)
-    assert schema.read_backups(asked.reply(schema.BACKUPS).body) == BACKUPS
-    assert schema.read_host_report(asked.reply(schema.UPGRADE_CHECK, {"to": 17}).body) == REPORT
-    for read in (schema.read_backups, schema.read_host_report):
+    assert read_backups(asked.reply(schema.BACKUPS).body) == BACKUPS
+    assert read_host_report(asked.reply(schema.UPGRADE_CHECK, {"to": 17}).body) == REPORT
+    for read in (read_backups, read_host_report):
         assert read("OK") is read('{"backups": []}') is read('{"a": 1}') is None
 
 

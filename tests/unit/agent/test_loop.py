@@ -9,14 +9,14 @@ import pytest
 from pgctl.agent import cycle_log
 from pgctl.agent.loop import Backoff
 from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.ha.actions import upkeep
+from pgctl.ha.actions import reconcile
 from pgctl.ha.types.effects import Answer, EffectOutcome
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Host, Lease, View
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase, ServerState
-from pgctl.units import Instant, Seconds, Wall
+from pgctl.primitives.units import Instant, Seconds, Wall
 from tests.inproc import CallOutcome, Fault, InprocStore
 from tests.unit.agent.fakes import PATIENCE, FakeClock, LoopingAgent, eventually
 
@@ -254,8 +254,8 @@ def test_a_synchronous_leader_glances_at_its_server_and_leaves_the_store_alone(t
     timed.write("initialize", "7000000000000000001")
     timed.write("config", '{"synchronous_mode": true}')
     timed.server.phase = Phase.PRIMARY
-    assert any(next_turn(timed) > 2 * upkeep.WATCH_EVERY for _ in range(10))
+    assert any(next_turn(timed) > 2 * reconcile.WATCH_EVERY for _ in range(10))
     decision = timed.published_state.read().decision
     assert decision is not None and decision.rule == "lead.90" and decision.watch_server
     timed.server.phase = Phase.HUNG
-    assert next_turn(timed) == pytest.approx(upkeep.WATCH_EVERY)
+    assert next_turn(timed) == pytest.approx(reconcile.WATCH_EVERY)

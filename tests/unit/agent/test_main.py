@@ -13,11 +13,11 @@ import yaml
 from pgctl.agent import main, wiring
 from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.agent.system import systemd
-from pgctl.clock import SystemClock
 from pgctl.config import local
-from pgctl.errors import ConfigError
 from pgctl.model.failsafe import Ping, Promise
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import PATIENCE, eventually
 
 

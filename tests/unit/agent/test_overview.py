@@ -20,7 +20,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.values.votes import Vote
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeMembers
 from tests.unit.agent.site import END, GB, LOCAL, Agent, answer, cluster

@@ -7,8 +7,8 @@ import pytest
 
 from pgctl.agent.workers import poolers
 from pgctl.agent.workers.poolers import PoolerWorker
-from pgctl.errors import ServerError
 from pgctl.model.values.poolers import Pooler
+from pgctl.primitives.errors import ServerError
 from tests.unit.agent.fakes import PATIENCE, FakeServer, eventually
 
 APP = Pooler("192.0.2.20", 6432, "app")

@@ -6,10 +6,10 @@ import pytest
 
 from pgctl.agent import reload
 from pgctl.agent.wiring import Agent
-from pgctl.clock import SystemClock
 from pgctl.config.sections import AgentSection, Configuration, CtlSection, PostgresSection, RestSection, StoreSection
-from pgctl.errors import ConfigError
 from pgctl.model.member import Tags
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError
 
 LAST = Configuration(
     AgentSection("a", "prod", "/run/a"), StoreSection("etcd3"), RestSection(), CtlSection(), PostgresSection("/data")

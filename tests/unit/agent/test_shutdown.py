@@ -8,7 +8,6 @@ import pytest
 from pgctl.agent import shutdown
 from pgctl.agent.driver import Driver
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.errors import ServerError
 from pgctl.ha.reporting.callbacks import Told
 from pgctl.ha.types.effects import ReadCluster
 from pgctl.ha.types.jobs import StartStandby
@@ -18,7 +17,8 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome, Fault, InprocStore
 from tests.unit.agent.fakes import FakeAgent, FakeLeaseRenewer
 

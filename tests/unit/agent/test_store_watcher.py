@@ -6,9 +6,9 @@ import pytest
 
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher, matters
-from pgctl.clock import SystemClock
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Seconds
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
 from tests.unit.agent.fakes import PATIENCE
 

@@ -4,7 +4,7 @@ import socket
 from pathlib import Path
 
 from pgctl.agent.system import systemd
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 def test_it_hears_each_state_and_a_reload_with_its_time(tmp_path: Path) -> None:

@@ -8,13 +8,13 @@ import pytest
 
 from pgctl.agent.driver import Driver
 from pgctl.agent.workers.timed_calls import StillRunning, TimedCalls
-from pgctl.errors import ServerError
 from pgctl.ha.types.effects import EffectOutcome, ReadCluster, ReadServer, StartJob, WriteConf
 from pgctl.ha.types.jobs import StartStandby, Stop
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.settings import Settings
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, FakeAgent, FakeClock, FakeServer, LoopingAgent
 from tests.unit.agent.test_driver import requests, sample
 

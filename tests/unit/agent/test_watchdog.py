@@ -8,7 +8,7 @@ from pgctl.agent.fencing import watchdog as watchdogs
 from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.fencing.watchdog_devices import FileDevice, LinuxDevice
 from pgctl.config.sections import WatchdogSection
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import FakeClock, FakeWatchdog, FakeWatchdogDevice, fake_watchdog
 
 TTL = 30.0

@@ -19,11 +19,11 @@ from typing import Any
 from click.testing import CliRunner, Result
 
 from pgctl.cli.program import cli
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Store
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Seconds
 
 Reply = tuple[int, object]
 Answer = Reply | Callable[[Mapping[str, object]], Reply]

@@ -7,8 +7,8 @@ import pytest
 import yaml
 
 from pgctl.cli.commands import edit_config
-from pgctl.errors import ConfigError
 from pgctl.model.member import RejectedParameter
+from pgctl.primitives.errors import ConfigError
 from pgctl.rest import schema
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 

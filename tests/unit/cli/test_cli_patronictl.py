@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from pgctl.cli.commands.look import query
-from pgctl.cli.commands.look.query import QueryResult
+from pgctl.cli.commands.inspect import query
+from pgctl.cli.commands.inspect.query import QueryResult
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.patronictl import ANSWERS, PatronictlContext
 from pgctl.cli.program import cli

@@ -5,22 +5,22 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pgctl.cli import options, target
-from pgctl.cli.commands.order import reinit
-from pgctl.cli.orders import switchover
-from pgctl.cli.orders.members import RequestOutcome
+from pgctl.cli.commands.control import reinit
+from pgctl.cli.operations import switchover
+from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views.cluster import MemberRow
-from pgctl.errors import PgctlError, UsageError
 from pgctl.model import health
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.events import Event, Journal
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags
 from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.units import Wall
 from pgctl.rest import schema
-from pgctl.units import Wall
 
 NOW = times.local_time(Wall(1903860000.0))
 

@@ -15,7 +15,7 @@ import psycopg2.extensions
 import pytest
 
 from pgctl.cli import session
-from pgctl.cli.commands.look import query
+from pgctl.cli.commands.inspect import query
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import Format
 from pgctl.cli.session import QueryResult

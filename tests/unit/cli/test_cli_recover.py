@@ -4,17 +4,17 @@ from datetime import UTC, datetime
 
 import pytest
 
+from pgctl.backup.rules.catalog import Backup
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders.members import RequestOutcome
+from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.recovery import follow, plan
 from pgctl.cli.recovery.plan import RecoveryPlan
-from pgctl.errors import OutcomeUnknown, PgctlError
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.orders.backups import Backup
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.sync import SyncState
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from tests.unit.agent.fakes import FakeClock
 
 TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)

@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 
 from pgctl.cli.context import local_user
-from pgctl.model.upgrade import HostReport
 from pgctl.rest import schema
+from pgctl.upgrade.host_report import HostReport, write_host_report
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed
 
 FILES = sorted(Path(__file__).with_name("sessions").glob("*.txt"))
@@ -54,7 +54,7 @@ def patroni(cluster: FakeCluster, *names: str) -> None:
 
 def answers(cluster: FakeCluster) -> None:
     """Agents of pgctl on hosts that run what is installed there."""
-    host = schema.write_host_report(HostReport("/usr/lib/postgresql/17/bin", 170005, ("/usr/lib/postgresql/17/bin",)))
+    host = write_host_report(HostReport("/usr/lib/postgresql/17/bin", 170005, ("/usr/lib/postgresql/17/bin",)))
     for name, agent in cluster.agents.items():
         sentence = "all is well" if name == "a" else "another member leads: follow it"
         rule = {"name": name, "rule": "lead.90" if name == "a" else "follow.90", "sentence": sentence, "since_s": 60}

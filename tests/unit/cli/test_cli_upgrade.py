@@ -7,18 +7,19 @@ from typing import Any
 
 import pytest
 
-from pgctl.cli.commands.order import upgrade
+from pgctl.cli.commands.control import upgrade
 from pgctl.cli.context import CommandContext
-from pgctl.cli.orders import members
+from pgctl.cli.operations import members
 from pgctl.cli.upgrade import checks, databases, major, major_run
 from pgctl.cli.upgrade.reading import Database, Reading, Row
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName, RejectedParameter
-from pgctl.model.orders.upgrade_objects import Way
-from pgctl.model.upgrade import LIVE, PLUGINS, HostReport, Step, UpgradePlan
+from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.values.votes import EtcdHost
 from pgctl.rest import schema
+from pgctl.upgrade.host_report import PLUGINS, HostReport, write_host_report
+from pgctl.upgrade.objects import Way
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
 
 GB = 1024**3
@@ -236,7 +237,7 @@ def installed(cluster: FakeCluster, *waiting: str, cured: bool = True) -> None:
 
         def report(_: object, name: str = name) -> tuple[int, object]:
             host = HostReport("/pg/15/bin", 150015, ("/pg/15/bin",), restart_changes=name in old)
-            return 200, schema.write_host_report(host)
+            return 200, write_host_report(host)
 
         def restart(_: object, name: str = name) -> tuple[int, object]:
             if cured:
@@ -311,7 +312,7 @@ def test_consumers_that_the_new_programs_would_not_serve_are_named(prod: FakeClu
     host = HostReport("/pg/15/bin", 150019, ("/pg/15/bin",), restart_changes=True)
     refusing = replace(host, rejected=(RejectedParameter(PLUGINS, "", "wal2json"),))
     for name in ("a", "b", "c"):
-        prod.agent(name).answers[ASKED] = (200, schema.write_host_report(refusing if name == "a" else host))
+        prod.agent(name).answers[ASKED] = (200, write_host_report(refusing if name == "a" else host))
     refused = prod.run("upgrade", "--force")
     assert refused.exit_code == 1 and restarts(prod) == []
     assert "edit-config prod -p output_plugin_libraries=pgoutput,test_decoding,wal2json" in refused.stderr, refused.output
@@ -384,7 +385,7 @@ KEPT = "/data/prod.pg15-20261218T140500"
 
 def keeping(cluster: FakeCluster) -> None:
     for name in ("a", "b", "c"):
-        report = schema.write_host_report(HostReport("/pg/17/bin", 170005, ("/x",), kept=(KEPT,) if name == "a" else ()))
+        report = write_host_report(HostReport("/pg/17/bin", 170005, ("/x",), kept=(KEPT,) if name == "a" else ()))
         cluster.agent(name).answers |= {ASKED: (200, report), ("DELETE", "/upgrade"): (200, "removed")}
     cluster.agent("c").answers[ASKED] = (503, "the server does not run")
 

@@ -16,7 +16,8 @@ from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents.cluster import write_upgrade
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.upgrade import LIVE, SLOTS, HostReport, Step, UpgradePlan
+from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
+from pgctl.upgrade.host_report import HostReport
 from tests.unit.cli.fake_cluster import FakeCluster
 
 KEPT = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)

@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.config import dcs_url
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 FILE: dict[str, object] = {
     "scope": "prod",

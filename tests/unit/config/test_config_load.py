@@ -11,9 +11,9 @@ import yaml
 
 from pgctl.config import load, local
 from pgctl.config.sections import Configuration, Credentials
-from pgctl.errors import ConfigError
 from pgctl.model import settings
 from pgctl.model.member import Tags
+from pgctl.primitives.errors import ConfigError
 
 BASE: dict[str, Any] = {
     "scope": "prod",

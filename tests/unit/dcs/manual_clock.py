@@ -1,6 +1,6 @@
 """A clock that is set by hand, for tests of leases to the second."""
 
-from pgctl.units import Instant, Seconds, Wall
+from pgctl.primitives.units import Instant, Seconds, Wall
 
 
 class ManualClock:

@@ -8,13 +8,13 @@ import pytest
 from kazoo import exceptions as kazoo
 from kazoo.handlers.threading import KazooTimeoutError
 
-from pgctl.clock import SystemClock
 from pgctl.dcs.consul import messages as consul_messages
 from pgctl.dcs.etcd2 import client as etcd2_client
 from pgctl.dcs.zookeeper import session
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.errors import NoReply, NotSent, OutcomeUnknown, PgctlError, StoreUnreachable
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Instant
 
 ANSWER, REFUSED, DOWN, UNKNOWN = "an answer", "refused", "not done", "unknown"
 

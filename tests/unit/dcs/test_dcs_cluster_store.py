@@ -5,10 +5,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import ABSENT, Applied, Rejected
-from pgctl.errors import ConfigError
 from pgctl.model.cluster import Leader, Revision, Status
 from pgctl.model.events import Event, Journal, Reported
 from pgctl.model.failover_request import FailoverRequest
@@ -16,7 +14,9 @@ from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Role, State
 from pgctl.model.sync import SyncState
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore, SharedStore
 
 SOON = Seconds(5)

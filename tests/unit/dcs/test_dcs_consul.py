@@ -13,9 +13,9 @@ from pgctl.dcs.consul import messages
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul import service as consul_service
 from pgctl.dcs.consul.messages import TtlBounds
-from pgctl.errors import ConfigError
 from pgctl.model.member import Member, MemberName
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Instant, Seconds
 from tests.unit.dcs.manual_clock import ManualClock
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from pgctl.dcs.etcd3.store import Etcd3Lease
 from pgctl.dcs.store import Applied
-from pgctl.errors import StoreUnreachable
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 from tests.unit.dcs.manual_clock import ManualClock
 
 TTL, SOON = Seconds(12), Seconds(5)

@@ -4,12 +4,12 @@ import json
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.errors import NotSent
-from pgctl.net import Response
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import NotSent
+from pgctl.primitives.net import Response
+from pgctl.primitives.units import Seconds
 
 A, B, LEARNER = "http://a:2379", "http://b:2379", "http://l:2379"
 SOON = Seconds(1)

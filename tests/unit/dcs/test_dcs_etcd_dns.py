@@ -10,11 +10,11 @@ import dns.resolver
 import dns.rrset
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_dns, factory
-from pgctl.errors import NotSent, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import NotSent, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract.services import wait_for
 
 

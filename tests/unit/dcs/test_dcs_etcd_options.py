@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.dcs import etcd_options
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 
 @pytest.mark.parametrize(

@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory, keys, retry
-from pgctl.errors import ConfigError
-from pgctl.units import Instant, Seconds, Wall
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Instant, Seconds, Wall
 
 
 @pytest.mark.parametrize(
@@ -48,8 +48,8 @@ def test_a_client_that_is_not_installed_is_said_with_the_extra_that_brings_it(
 ) -> None:
     code = (
         f"import sys; sys.modules['{library}'] = None\n"
-        "from pgctl.clock import SystemClock; from pgctl.config.sections import StoreSection\n"
-        "from pgctl.dcs import factory; from pgctl.errors import ConfigError\n"
+        "from pgctl.primitives.clock import SystemClock; from pgctl.config.sections import StoreSection\n"
+        "from pgctl.dcs import factory; from pgctl.primitives.errors import ConfigError\n"
         f"try: factory.open_store(StoreSection('{kind}', {{'{option}': 'a'}}), SystemClock())\n"
         "except ConfigError as error: print(error.message, error.hint, sep='\\n')"
     )
@@ -62,10 +62,10 @@ def test_a_client_that_is_not_installed_is_said_with_the_extra_that_brings_it(
 
 def test_the_embedded_store_does_not_bring_the_network_with_it() -> None:
     code = (
-        "import sys; from pgctl.clock import SystemClock; from pgctl.config.sections import StoreSection;"
+        "import sys; from pgctl.primitives.clock import SystemClock; from pgctl.config.sections import StoreSection;"
         "from pgctl.dcs import factory;"
         "factory.open_store(StoreSection('sqlite', {'path': '/nowhere/x'}), SystemClock()).close();"
-        "print([name for name in ('urllib3', 'pgctl.net', 'pgctl.dcs.etcd3') if name in sys.modules])"
+        "print([name for name in ('urllib3', 'pgctl.primitives.net', 'pgctl.dcs.etcd3') if name in sys.modules])"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "[]\n"

@@ -3,8 +3,8 @@
 import pytest
 
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
 from tests.unit.dcs.manual_clock import ManualClock
 

@@ -16,11 +16,11 @@ from pgctl.dcs.kubernetes.layout import Layout, ObjectMetadata, ObjectRef
 from pgctl.dcs.kubernetes.objects import WriteStamps
 from pgctl.dcs.kubernetes.observed import ObservedCluster
 from pgctl.dcs.kubernetes.options import LabelNames
-from pgctl.errors import ConfigError
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.sync import SyncState
-from pgctl.units import Instant, Seconds, Wall
+from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.units import Instant, Seconds, Wall
 
 MAPS = Layout("prod", False, {"application": "pg"}, "cluster-name")
 ENDPOINTS = Layout("prod", True, {"application": "pg"}, "cluster-name")

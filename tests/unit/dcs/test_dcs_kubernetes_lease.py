@@ -6,9 +6,9 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.client import KubernetesRefusal
 from pgctl.dcs.kubernetes.store import KubernetesStore
 from pgctl.dcs.store import ABSENT, COMPARISON_FAILED, Applied, Rejected
-from pgctl.errors import OutcomeUnknown
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.errors import OutcomeUnknown
+from pgctl.primitives.units import Seconds
 from tests.unit.dcs.manual_clock import ManualClock
 
 TTL = Seconds(30)

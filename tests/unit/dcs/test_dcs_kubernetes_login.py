@@ -7,8 +7,8 @@ import pytest
 
 from pgctl.dcs.kubernetes import credentials, exec_plugin
 from pgctl.dcs.kubernetes.exec_plugin import ExecPlugin
-from pgctl.errors import ConfigError, StoreUnreachable
-from pgctl.units import Seconds
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 
 V1 = "client.authentication.k8s.io/v1"
 SOON = Seconds(10)

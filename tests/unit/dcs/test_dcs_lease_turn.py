@@ -5,9 +5,9 @@ import pytest
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.lease_turn import LEASE_ENDED, Grant, GrantedLease
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Instant, Seconds
 from tests.unit.dcs.manual_clock import ManualClock
 
 TTL = Seconds(10)

@@ -19,15 +19,15 @@ from types import FrameType
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.sqlite import file as sqlite_file
 from pgctl.dcs.sqlite.store import SqliteStore
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.errors import ConfigError, StoreUnreachable
 from pgctl.model.cluster import Revision
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.units import Seconds
 
 SOON = Seconds(10)
 CLOCK = SystemClock()
@@ -246,10 +246,10 @@ def test_a_full_disk_is_said_and_ends_with_the_space(tmp_path: Path) -> None:
     """The limit on file size stands in for the disk: SQLite meets it where it would meet a full one."""
     code = """
 import resource, signal, sys
-from pgctl.clock import SystemClock
+from pgctl.primitives.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.sqlite.store import SqliteStore
-from pgctl.errors import StoreUnreachable, OutcomeUnknown
+from pgctl.primitives.errors import StoreUnreachable, OutcomeUnknown
 signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
 store = SqliteStore(StoreSection("sqlite", {"path": sys.argv[1]}, scope="prod"), SystemClock())
 store.put("config", "1", budget=5)

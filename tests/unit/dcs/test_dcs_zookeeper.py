@@ -11,15 +11,15 @@ from kazoo.security import make_acl
 from pgctl.dcs.zookeeper import client as zookeeper_client
 from pgctl.dcs.zookeeper import options as zookeeper_options
 from pgctl.dcs.zookeeper import tree
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 WITHOUT = """
 import sys
 sys.modules["kazoo"] = None
-from pgctl.clock import SystemClock
+from pgctl.primitives.clock import SystemClock
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 try:
     factory.open_store(StoreSection("zookeeper", {"hosts": ["h"]}, scope="prod"), SystemClock())
 except ConfigError as error:

@@ -11,7 +11,7 @@ from pgctl.ha.types.view import Host, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase, RestoredBackup, ServerState
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from tests.scenarios import reader, timeline_words
 
 

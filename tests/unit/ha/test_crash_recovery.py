@@ -16,7 +16,7 @@ from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings, SyncMode
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 
 ME = MemberName("a")
 

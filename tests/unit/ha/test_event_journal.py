@@ -14,7 +14,7 @@ from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteJournal
 from pgctl.ha.types.jobs import Bootstrap, Job, Promote, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import ConfigOrder, Host, JobState, RestartOrder, View
+from pgctl.ha.types.view import ConfigRequest, Host, JobState, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
@@ -27,7 +27,7 @@ from pgctl.model.server import Phase, Postmaster, ServerState
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
 
 AT = Wall(1_700_000_000.0)
@@ -294,12 +294,12 @@ def test_pause_and_settings_name_who_ordered_them_only_if_it_is_the_very_documen
     paused = {"ttl": 30, "pause": True}
     known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2, config=event_journal.digest({"ttl": 20})))
     seen = view(known=known, config=paused, pause=True, memory=Memory().put(JournaledConfig(document={"ttl": 20})))
-    asked = replace(seen, config_order=ConfigOrder(paused, "alice"))
+    asked = replace(seen, config_request=ConfigRequest(paused, "alice"))
     assert [(event.what, event.by, event.why) for event in news(asked)] == [
         ("pause", "alice", ""),
         ("settings", "alice", "ttl 20 -> 30"),
     ]
-    other = replace(seen, config_order=ConfigOrder({"ttl": 31}, "alice"))
+    other = replace(seen, config_request=ConfigRequest({"ttl": 31}, "alice"))
     assert [event.by for event in news(other)] == ["", ""]
 
 
@@ -311,7 +311,7 @@ def test_members_come_and_go() -> None:
 
 def test_a_restart_of_the_primary_says_how_long_it_took_and_who_asked() -> None:
     known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2))
-    asked = replace(view(known=known), order=RestartOrder(1, by="alice"))
+    asked = replace(view(known=known), member_request=RestartRequest(1, by="alice"))
     memory = did(asked, Restart(conf=StartPrimary().conf), 2.0, rule="lead.80", cut_off=100.5)
     found = news(view(known=known, memory=memory))
     assert [(event.what, event.by, event.refused, event.rule) for event in found] == [

@@ -14,7 +14,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 
 
 def test_a_name_is_one_fact() -> None:

@@ -5,13 +5,13 @@ from dataclasses import replace
 from pgctl.ha import decide
 from pgctl.ha.failover import failsafe
 from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.effects import ExtendLead, FailsafeAnswers, SetSlots
+from pgctl.ha.types.effects import ExtendLease, FailsafeAnswers, SetSlots
 from pgctl.ha.types.view import Lease, View
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import SlotPlan
 from pgctl.model.settings import Settings
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.scenarios import reader
 
 
@@ -66,7 +66,7 @@ slot gone at 0/5000000
     heard = FailsafeAnswers(Instant(view.now - 0.1), (("b", Lsn(0x5000060)), ("c", Lsn(0x5000050))))
     led = replace(view, failsafe_answers=heard, lease=Lease(True, Instant(view.now + 15)))
     effects = decide.decide(led, CORE).effects
-    assert effects[0] == ExtendLead(Instant(heard.sent + 30))
+    assert effects[0] == ExtendLease(Instant(heard.sent + 30))
     assert changes(led) == [SlotPlan(advance=(("c", Lsn(0x5000050)),))], "and none is dropped without the store"
 
 

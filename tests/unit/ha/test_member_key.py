@@ -18,7 +18,7 @@ from pgctl.model.member import MemberName, RejectedParameter, Role, State
 from pgctl.model.server import ControlData, Phase, RestoredBackup, ServerState
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 
 HOST = Host(MemberName("a"), "", "", "")
 LED = Cluster("c", Leader(MemberName("a"), Revision(1)))

@@ -16,7 +16,7 @@ from pgctl.model.member import Member, MemberName, State
 from pgctl.model.server import WalSender
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 
 AT = snapshots.END
@@ -41,13 +41,13 @@ def looked(view: View) -> View:
     return replace(view, memory=update_memory.update(view))
 
 
-def event(days_ago: float, by: str = preferred.ORDERED_BY, **fields: object) -> Event:
+def event(days_ago: float, by: str = preferred.REQUESTED_BY, **fields: object) -> Event:
     at = datetime.fromtimestamp((10 - days_ago) * DAY, UTC).isoformat()
     return Event(at, "switchover", "b", "a", "b", by=by)._replace(**fields)
 
 
 def test_a_member_that_has_been_fit_for_long_may_have_the_lead_back() -> None:
-    assert preferred.hindrance(looked(leading())) is None
+    assert preferred.why_not_now(looked(leading())) is None
 
 
 SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncState("a", ("c",))}
@@ -64,25 +64,25 @@ SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncS
 )
 def test_a_break_begins_the_wait_anew(view: View, why: str) -> None:
     broken = looked(view)
-    assert preferred.hindrance(broken) == why
+    assert preferred.why_not_now(broken) == why
     again = looked(replace(leading(), memory=broken.memory, now=Instant(1001.0)))
-    assert preferred.hindrance(again) == "b has been fit for 0s, of 5min to wait"
+    assert preferred.why_not_now(again) == "b has been fit for 0s, of 5min to wait"
 
 
 def test_the_lead_does_not_return_again_and_again() -> None:
     """Within a day; orders that came to nothing count, too, and those of others do not."""
     tries = (event(0.9), event(0.5), event(0.1, what="unfulfilled"))
-    assert preferred.hindrance(leading(*tries)) == "it was tried 3 times within a day"
-    assert preferred.hindrance(leading(event(1.1), *tries[1:])) is None
-    assert preferred.hindrance(leading(event(0.5, by="alice"), *tries[1:])) is None
+    assert preferred.why_not_now(leading(*tries)) == "it was tried 3 times within a day"
+    assert preferred.why_not_now(leading(event(1.1), *tries[1:])) is None
+    assert preferred.why_not_now(leading(event(0.5, by="alice"), *tries[1:])) is None
 
 
 def test_whom_an_operator_has_chosen_by_name_keeps_the_lead() -> None:
     """A switchover without a candidate was not a choice."""
     chosen = event(0.5, by="alice", source="b", target="a", rule="race.40")
-    assert preferred.hindrance(leading(chosen)) == "an operator has chosen a"
-    assert preferred.hindrance(leading(chosen._replace(rule="race.85"))) is None
-    assert preferred.hindrance(leading(chosen, event(0.4, by="", what="failover", rule="race.85", target="a"))) is None
+    assert preferred.why_not_now(leading(chosen)) == "an operator has chosen a"
+    assert preferred.why_not_now(leading(chosen._replace(rule="race.85"))) is None
+    assert preferred.why_not_now(leading(chosen, event(0.4, by="", what="failover", rule="race.85", target="a"))) is None
 
 
 def test_a_member_that_never_leads_is_not_preferred() -> None:

@@ -7,7 +7,7 @@ from pgctl.ha.types.view import Host, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase, ServerState
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 
 
 def test_a_copy_that_lacks_wal_is_not_made_again_by_the_same_method():

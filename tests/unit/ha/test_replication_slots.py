@@ -17,7 +17,7 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase, Slot
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import PLACEHOLDER
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from tests.unit.agent import snapshots
 
 

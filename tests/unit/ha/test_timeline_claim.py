@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 
-from pgctl.ha.actions import timeline_claim, upkeep
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.types.effects import ClaimTimeline, StartJob, WriteHistory
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import Host, View
@@ -16,7 +16,7 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from tests.laws.views import views
 
 
@@ -72,7 +72,7 @@ def test_the_claim_comes_before_the_promotion_and_compares() -> None:
 def test_a_leader_raises_a_claim_that_its_timeline_has_passed(claimed: int, raised: bool) -> None:
     """PostgreSQL skips numbers that its archive has."""
     seen = view(claimed=TimelineClaim(claimed, "me"))
-    effects = upkeep.history(replace(seen, server=replace(seen.server, phase=Phase.PRIMARY, timeline=3)))
+    effects = reconcile.history(replace(seen, server=replace(seen.server, phase=Phase.PRIMARY, timeline=3)))
     assert (effects[0] == ClaimTimeline(TimelineClaim(3, "me"), Revision(8))) is raised
     assert isinstance(effects[-1], WriteHistory)
 

@@ -11,7 +11,7 @@ from pgctl.model.member import Member, MemberName, Role
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 from tests.unit.ha.test_event_journal import view
 
 A = MemberName("a")

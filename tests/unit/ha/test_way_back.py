@@ -8,7 +8,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName
 from pgctl.model.server import DiskRoom, Phase, ServerState, Slot
 from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
-from pgctl.units import Instant, Wall
+from pgctl.primitives.units import Instant, Wall
 from pgctl.upgrade.rules import rollback as way_back
 
 KEPT = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)
@@ -24,4 +24,4 @@ def test_what_is_kept_for_it_never_takes_more_room_than_is_left(free: int, ends:
     server = ServerState(Phase.PRIMARY, lsn=Lsn(200 * MB), slots=slots, disk=DiskRoom(0, 0, free * MB, 1000 * MB))
     cluster = Cluster("c", Leader(MemberName("b"), Revision(1)), upgrade=KEPT)
     view = View(Instant(1), Wall(1), Host(MemberName("b"), "", "", ""), server, cluster)
-    assert way_back.blocker(view) == ("a is 50 MB behind, and b has no room for as much again" if ends else "")
+    assert way_back.blocker(view) == ("a is 50 MB behind, and b has no room for as much again" if ends else None)

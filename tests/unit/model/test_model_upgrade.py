@@ -5,9 +5,9 @@ import pytest
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents.cluster import read_upgrade, write_upgrade
 from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.orders import live_upgrade
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import SLOTS, Step, UpgradePlan
+from pgctl.upgrade.rules import parts
 
 OLD, NEW = "7000000000000000001", "7000000000000000002"
 
@@ -35,11 +35,11 @@ def test_who_has_no_room_for_a_copy_is_upgraded_and_the_others_copy_it() -> None
     """Rather than one for which commits wait; and never one that may not lead."""
     fixed = member("e", tags=Tags(nofailover=True))
     cluster = Cluster("prod", members=(member("a"), member("b"), member("c"), member("d"), fixed))
-    assert live_upgrade.assign(cluster, "a") == ("b", ())
-    assert live_upgrade.assign(cluster, "a", ["a", "b", "c", "e", "gone"]) == ("d", ("b", "c", "e"))
+    assert parts.assign(cluster, "a") == ("b", ())
+    assert parts.assign(cluster, "a", ["a", "b", "c", "e", "gone"]) == ("d", ("b", "c", "e"))
     synchronous = cluster._replace(sync=SyncState("a", ("b",)))
-    assert live_upgrade.assign(synchronous, "a", "abcde") == ("c", ("b", "d", "e"))
-    assert live_upgrade.assign(Cluster("prod", members=(member("a"), fixed)), "a", "ae") == (None, ())
+    assert parts.assign(synchronous, "a", "abcde") == ("c", ("b", "d", "e"))
+    assert parts.assign(Cluster("prod", members=(member("a"), fixed)), "a", "ae") == (None, ())
 
 
 @pytest.mark.parametrize(

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives.clock import SystemClock
 
 
 @pytest.fixture

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
+from pgctl.backup.rules.catalog import Backup
 from pgctl.model.lsn import Lsn
-from pgctl.model.orders.backups import Backup
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.backups import sources
+from pgctl.primitives.errors import ServerError
 
 PLACE = Path("/data/new")
 RANGE = '{"Timeline": 2, "Start-LSN": "0/4000028", "End-LSN": "0/4000100"}'

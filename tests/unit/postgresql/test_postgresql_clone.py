@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone, script
+from pgctl.primitives.errors import ServerError
 
 
 @pytest.mark.parametrize(

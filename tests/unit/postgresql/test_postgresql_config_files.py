@@ -6,9 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import Credentials, PostgresSection
-from pgctl.errors import ServerError
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
@@ -16,6 +14,8 @@ from pgctl.postgresql.config import paths, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
 
 UPSTREAM = Upstream("beta", "10.0.0.2", 5433, "alpha")
 

@@ -5,12 +5,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql import conninfo
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
+from pgctl.primitives.clock import SystemClock
 
 ROLE = Credentials("replicator", "se:cr\\et", {"sslmode": "require", "sslnegotiation": "direct"})
 UPSTREAM = Upstream("beta", "10.0.0.2", 5433, "alpha")

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
-from pgctl.errors import ServerError
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
 
 OUTPUT = """\
 pg_control version number:            1300

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data as data_removal
+from pgctl.primitives.errors import ServerError
 
 
 def test_a_write_replaces_the_file_and_its_mode(tmp_path: Path) -> None:

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql import listening
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.listening import Listening
+from pgctl.primitives.clock import SystemClock
 
 PID_FILE = "77\n/data\n1700000000\n5432\n/tmp\n10.0.0.1\n  123 4\nready   \n"
 OPTIONS = '/bin/postgres "-D" "/data" "--listen_addresses=10.0.0.1,127.0.0.1" "--port=5432"\n'

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from pgctl.postgresql.operations import outside, remove_data
-from pgctl.units import Wall
+from pgctl.primitives.units import Wall
 
 NOW = Wall(1797602700)  # 2026-12-18 14:05:00 UTC
 LEFT = "left-20261218T140500"

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
+from pgctl.primitives.errors import ServerError
 
 
 def test_lines_come_in_the_order_in_which_they_count(tmp_path: Path) -> None:

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
-from pgctl.errors import ServerError
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import parameter_check
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 CLOCK = SystemClock()
 

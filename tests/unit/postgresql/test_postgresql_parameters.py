@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData
@@ -12,6 +11,7 @@ from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives.clock import SystemClock
 
 INSTANCE = Instance(PostgresSection("/data", ("10.0.0.1", "localhost"), 5433), "main", "alpha", SystemClock(), {})
 

@@ -15,7 +15,7 @@ from pgctl.config.sections import Credentials
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.server import poolers
-from pgctl.units import Seconds
+from pgctl.primitives.units import Seconds
 from tests.balancer import PGBOUNCER, needs_pgbouncer
 from tests.contract.services import free_ports
 from tests.unit.agent.fakes import eventually

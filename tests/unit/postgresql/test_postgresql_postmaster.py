@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from pgctl import linux
-from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server import Postmaster
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.units import Seconds
+from pgctl.primitives import linux
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import FakeClock
 
 CLOCK = SystemClock()

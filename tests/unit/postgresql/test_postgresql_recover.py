@@ -6,11 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
+from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
-from pgctl.errors import NotBegun, ServerError
 from pgctl.model.lsn import Lsn
-from pgctl.model.orders.backups import Backup
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
@@ -19,6 +17,8 @@ from pgctl.postgresql.config import recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import recover, recover_beside, remove_data, set_aside
 from pgctl.postgresql.operations.recovery_backup import Restore
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import NotBegun, ServerError
 
 TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 

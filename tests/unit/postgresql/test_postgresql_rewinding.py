@@ -2,10 +2,10 @@
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.model.timeline import Parting
 from pgctl.postgresql.operations import remove_data
 from pgctl.postgresql.process import rewinding
+from pgctl.primitives.errors import ServerError
 
 
 @pytest.fixture

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
-from pgctl.errors import ServerError
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance, child_environment, script_environment
 from pgctl.postgresql.process.callbacks import Callbacks
 from pgctl.postgresql.run import Finished
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
 
 CLOCK = SystemClock()
 ENVIRONMENT = {"PATH": "/usr/bin:/bin", "KUBERNETES_ROLE_LABEL": "cluster-role"}

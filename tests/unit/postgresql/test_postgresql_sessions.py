@@ -7,10 +7,10 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from pgctl.clock import SystemClock
-from pgctl.errors import ServerError
 from pgctl.postgresql.sql.connection import Connection, NoAnswer
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
 
 CLOCK = SystemClock()
 READY = b"R\0\0\0\x08\0\0\0\0S\0\0\0\x19client_encoding\0UTF8\0S\0\0\0\x17DateStyle\0ISO, MDY\0Z\0\0\0\x05I"

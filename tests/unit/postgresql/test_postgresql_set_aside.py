@@ -4,10 +4,10 @@ import os
 
 import pytest
 
-from pgctl.errors import NotBegun, ServerError
 from pgctl.postgresql.operations import remove_data, set_aside
 from pgctl.postgresql.upgrade import place
-from pgctl.units import Wall
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Wall
 
 NOW = Wall(1797602700)  # 2026-12-18 14:05:00 UTC
 

@@ -8,7 +8,7 @@ from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
 from pgctl.postgresql.process import postmaster, start
-from pgctl.units import Instant
+from pgctl.primitives.units import Instant
 
 
 def test_the_postmasters_command_line(instance: Instance) -> None:

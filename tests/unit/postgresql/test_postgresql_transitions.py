@@ -2,10 +2,10 @@
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.model.server import Phase
 from pgctl.postgresql.server import transitions
 from pgctl.postgresql.server.transitions import Operation
+from pgctl.primitives.errors import ServerError
 
 
 def test_every_operation_and_phase_stands_in_the_table() -> None:

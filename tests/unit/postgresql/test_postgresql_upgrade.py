@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config.sections import PostgresSection
-from pgctl.errors import NotBegun
-from pgctl.model.upgrade import HostReport
 from pgctl.postgresql import programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.upgrade import place, trial
-from pgctl.units import Instant
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import NotBegun
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.host_report import HostReport
 
 
 @pytest.fixture

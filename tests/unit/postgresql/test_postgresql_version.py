@@ -2,8 +2,8 @@
 
 import pytest
 
-from pgctl.errors import ServerError
 from pgctl.postgresql import version
+from pgctl.primitives.errors import ServerError
 
 
 def test_majors_are_read_from_both_spellings() -> None:

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from pgctl.config.sections import CtlSection
-from pgctl.errors import ConfigError, OutcomeUnknown, PeerError
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PeerError
+from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, MemberClient
-from pgctl.units import Seconds
 
 FOREVER = Seconds(3600)
 """A budget that no test outlasts."""

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 import pytest
 
 from pgctl.config.sections import CtlSection
-from pgctl.errors import PeerError
+from pgctl.primitives.errors import PeerError
+from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, MemberClient
-from pgctl.units import Seconds
 from tests.contract.certificates import Authority
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="needs the program openssl")

@@ -6,18 +6,18 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.clock import SystemClock
 from pgctl.config import build
 from pgctl.config.reader import Reader
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.errors import RequestRefused
-from pgctl.model.orders import join_tokens
+from pgctl.model import join_tokens
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import RequestRefused
+from pgctl.primitives.units import Seconds, Wall
 from pgctl.rest import certificates
 from pgctl.setup import admission, authority, configuration, host, renewal
 from pgctl.setup.admission import Admission
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File
-from pgctl.units import Seconds, Wall
 from tests.inproc import InprocStore, SharedStore
 from tests.unit.setup.test_setup_plan import MEMBER
 

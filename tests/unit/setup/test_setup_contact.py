@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from pgctl.errors import PeerError
+from pgctl.primitives.errors import PeerError
 from pgctl.setup import contact
 
 

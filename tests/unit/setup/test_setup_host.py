@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.errors import PgctlError
+from pgctl.primitives.errors import PgctlError
 from pgctl.setup.host import Worker
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File

@@ -7,7 +7,7 @@ import yaml
 
 from pgctl.cli.commands import dsn, setup
 from pgctl.config import check, dcs_url
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, plan, steps
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host

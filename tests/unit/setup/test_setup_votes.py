@@ -7,10 +7,10 @@ import pytest
 
 from pgctl.cli.doctor import checks
 from pgctl.cli.doctor.reading import Certificate, Host, Reading
-from pgctl.errors import StoreUnreachable
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName
 from pgctl.model.values.votes import Vote, describe, look, verdict
+from pgctl.primitives.errors import StoreUnreachable
 
 CA = "/etc/pgctl/ca.crt"
 

@@ -5,11 +5,11 @@ from dataclasses import replace
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
-from pgctl.errors import ServerError
 from pgctl.ha.types.jobs import Bootstrap, Clone, Owns, Rebuild, RecoverBackup, Rewind
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.model.timeline import TimelineHistory
+from pgctl.primitives.errors import ServerError
 
 
 def bootstrap(steps: Steps, job: Bootstrap) -> None:

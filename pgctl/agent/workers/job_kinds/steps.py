@@ -6,15 +6,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from pgctl.agent.workers.poolers import PoolerWorker
-from pgctl.clock import Clock
 from pgctl.config.sections import BootstrapSection
-from pgctl.errors import ServerError, StillEnding
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql.server import Server
-from pgctl.units import Instant, Seconds
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError, StillEnding
+from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 

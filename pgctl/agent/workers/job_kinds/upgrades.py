@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from pgctl.agent.workers.job_kinds.steps import Steps
-from pgctl.errors import ServerError
 from pgctl.ha.types.jobs import Owns
 from pgctl.model.server_config import StopMode
+from pgctl.primitives.errors import ServerError
 from pgctl.upgrade.rules.jobs import (
     BuildUpgrade,
     ChangeOver,

@@ -9,7 +9,7 @@ import pytest
 from pgctl.cli.demo import files
 from pgctl.cli.demo import plan as plans
 from pgctl.cli.demo.plan import Node, Plan
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 PASSWORDS = {"superuser": "s3", "replication": "r3", "rewind": "w3", "restapi": "a3"}
 

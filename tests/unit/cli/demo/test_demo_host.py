@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.cli.demo import host
-from pgctl.errors import ServerError
+from pgctl.primitives.errors import ServerError
 
 
 def _programs(directory: Path) -> str:

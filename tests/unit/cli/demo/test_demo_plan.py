@@ -8,7 +8,7 @@ import yaml
 
 from pgctl.cli.demo import plan as plans
 from pgctl.cli.demo.plan import KINDS, Node, Plan, StoreServer
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 PASSWORDS = {"superuser": "s3", "replication": "r3", "rewind": "w3", "restapi": "a3"}
 NODES = (Node("pg1", 5001, 8001), Node("pg2", 5002, 8002))

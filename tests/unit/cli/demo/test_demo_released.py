@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from pgctl.cli.demo import files
 from pgctl.cli.demo.plan import Node, Plan, StoreServer
 from pgctl.cli.program import cli
-from pgctl.errors import ConfigError
+from pgctl.primitives.errors import ConfigError
 
 RELEASED = Path(__file__).with_name("released")
 

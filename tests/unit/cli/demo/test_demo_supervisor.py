@@ -12,8 +12,8 @@ import pytest
 
 from pgctl.cli.demo import files, supervisor
 from pgctl.cli.demo.plan import Node, Plan
-from pgctl.clock import SystemClock
-from pgctl.units import Seconds
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.units import Seconds
 
 PASSWORDS = {"superuser": "s", "replication": "r", "rewind": "w", "restapi": "a"}
 CLOCK = SystemClock()

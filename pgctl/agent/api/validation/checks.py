@@ -1,0 +1,152 @@
+"""Checks the other orders: they are refused, with the texts that Patroni's clients know, or accepted as a command.
+
+They are judged by the published state; what needs a fresh reading of the store is judged once more when the command is
+carried out. Pure.
+"""
+
+from datetime import UTC, datetime
+
+from pgctl.agent.api import status as api_status
+from pgctl.agent.api.validation.request import (
+    AcceptedCommand,
+    ChangeRequest,
+    Refused,
+    accepted,
+    body_of,
+    cluster_of,
+    flag,
+)
+from pgctl.agent.shared.command_queue import Reply
+from pgctl.model import failsafe
+from pgctl.model.failsafe import Ping
+from pgctl.model.member import Role
+from pgctl.model.values import json_values
+
+BACKUPS_WITHIN = 65.0
+"""Seconds: the archive may be far away."""
+JOIN_WITHIN = 30.0
+"""Seconds: the store is asked, and a certificate is signed."""
+ETCD_WITHIN = 90.0
+"""Seconds: etcd reads all its data when it starts."""
+RECOVERY_BEGUN_WITHIN = 150.0
+"""Seconds: the archive is asked for its backups, and the leader archives what it has."""
+
+
+def config(change: ChangeRequest) -> AcceptedCommand:
+    return accepted(change, body_of(change, required=True))
+
+
+def pause(change: ChangeRequest) -> AcceptedCommand:
+    """Maintenance mode, on or off: the one setting that an operator may change."""
+    return accepted(change, {"pause": True if change.method == "POST" else None})
+
+
+def plain(change: ChangeRequest) -> AcceptedCommand:
+    """The body is ignored, whatever it is."""
+    return accepted(change, None)
+
+
+def reinitialize(change: ChangeRequest) -> AcceptedCommand:
+    body = body_of(change, required=False)
+    dashed = {name.replace("-", "_"): value for name, value in body.items()}
+    checked = {"force": flag(dashed, "force"), "from_leader": flag(dashed, "from_leader")}
+    cluster = cluster_of(change)
+    if cluster.leader is None:
+        raise Refused(503, "Cluster has no leader, can not reinitialize")
+    if cluster.leader.name == change.snapshot.view.me:
+        raise Refused(503, "I am the leader, can not reinitialize")
+    return accepted(change, checked)
+
+
+def switchover(change: ChangeRequest) -> AcceptedCommand:
+    """`/switchover` and `/failover`. Whether it is possible is checked with a fresh reading.
+
+    Before its first cycle is over the new agent of a leader knows no cluster yet.
+    """
+    body = body_of(change, required=True)
+    if change.snapshot.decision is not None:
+        cluster_of(change)
+    leader = json_values.name(body.get("leader"))
+    candidate = json_values.name(body.get("candidate")) or json_values.name(body.get("member"))
+    checked = {"leader": leader, "candidate": candidate}
+    if at := body.get("scheduled_at"):
+        return accepted(change, {**checked, "scheduled_at": at})
+    limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
+    action = "Switchover" if leader else "Failover"
+    return accepted(
+        change, checked, limit, f"{action} status unknown after {limit:.0f} seconds; operation may still be in progress"
+    )
+
+
+def forget(change: ChangeRequest) -> AcceptedCommand:
+    """Whether the member is gone is checked with a fresh reading."""
+    name = json_values.name(body_of(change, required=True).get("member"))
+    if name is None:
+        raise Refused(400, "member should be the name of the member to forget")
+    return accepted(change, {"member": name})
+
+
+def join(change: ChangeRequest) -> AcceptedCommand:
+    """A host wants to become a member. Its token is checked later, against the store."""
+    return accepted(change, body_of(change, required=True), JOIN_WITHIN)
+
+
+def recover(change: ChangeRequest) -> AcceptedCommand:
+    """Orders a member to restore the moment `to`, or the leader to hand over to a `candidate` that has restored it.
+
+    The member looks for a suitable backup before it changes anything.
+    """
+    body = body_of(change, required=True)
+    to, fault = json_values.timestamp(body.get("to"))
+    if to is None:
+        raise Refused(400, f"to should be a moment in ISO 8601, with its time zone{f': {fault}' if fault else ''}")
+    if to > datetime.fromtimestamp(change.wall, UTC):
+        raise Refused(422, "that moment has not come yet")
+    moment = to.astimezone(UTC).isoformat()
+    if candidate := json_values.name(body.get("candidate")):
+        limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
+        late = f"not done after {limit:.0f} seconds; it may still be in progress"
+        return accepted(change, {"to": moment, "candidate": candidate, "dry_run": flag(body, "dry_run")}, limit, late)
+    cluster = cluster_of(change)
+    if cluster.leader_name == change.snapshot.view.me and len(cluster.members) > 1:
+        raise Refused(503, "I am the leader: an earlier moment is restored on another member")
+    text = f"it has not begun after {RECOVERY_BEGUN_WITHIN:.0f} seconds, and may still"
+    return accepted(change, {"to": moment}, RECOVERY_BEGUN_WITHIN, text)
+
+
+def backups(change: ChangeRequest) -> AcceptedCommand:
+    return accepted(change, None, BACKUPS_WITHIN)
+
+
+def restart_etcd(change: ChangeRequest) -> AcceptedCommand:
+    return accepted(change, {"dry_run": flag(body_of(change, required=False), "dry_run")}, ETCD_WITHIN)
+
+
+def promise(change: ChangeRequest) -> Reply | Ping:
+    """A leader that cannot reach the store asks for a promise; it is refused if it is known not to lead.
+
+    A member that was started without the store does not know whether the mode is on. A promise is safe either way.
+    """
+    snapshot = change.snapshot
+    known = snapshot.cluster is not None
+    if known and not snapshot.view.settings.failsafe_mode:
+        return Reply(502, "failsafe_mode is disabled")
+    if not snapshot.view.store_problem and snapshot.view.cluster is None:
+        return Reply(503, "this member has not looked at its server yet")
+    ping = failsafe.read(body_of(change, required=True))
+    if ping is None:
+        raise Refused(400, "name, conn_url and api_url are required")
+    if not known and not ping.ttl:
+        return Reply(502, "this member has not read the store yet, and does not know for how long to promise")
+    if api_status.role(snapshot, change.now) in (Role.PRIMARY, Role.PROMOTED):
+        return Reply(500, "Running as a leader")
+    cluster = api_status.known_cluster(snapshot, change.now)
+    if cluster is not None and cluster.leader_name not in (None, ping.name):
+        return Reply(500, f"the store says that {cluster.leader_name} leads")
+    return ping
+
+
+def citus(change: ChangeRequest) -> Reply:
+    """Answered OK and ignored, as by any member that is not a Citus coordinator."""
+    body_of(change, required=True)
+    return Reply(200, "OK")

@@ -1,0 +1,96 @@
+"""Orders to change the cluster's settings. They are stored only if the members and the server here accept them."""
+
+import logging
+from collections.abc import Callable, Mapping
+
+from pgctl.agent.shared.command_queue import JSON, Command, Reply
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.dcs.store import Rejected
+from pgctl.ha.types.view import ConfigRequest
+from pgctl.model import settings
+from pgctl.model.member import RejectedParameter
+from pgctl.model.values import json_values, merge, postgresql_section, program_settings
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds, parse_bool
+from pgctl.rest import schema
+
+log = logging.getLogger(__name__)
+
+AskServer = Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]]
+"""Returns the parameters of a `postgresql` section that the local server rejects. Raises ServerError."""
+
+_NEEDS_AN_ACCOUNT = (
+    f"can run programs, read files or open the server to others, and {schema.ASKS_NO_LOGIN}. "
+    "Set restapi.authentication, use `pgctl edit-config`, or send it from the member's own host"
+)
+
+
+def change(
+    store: ClusterStore,
+    command: Command,
+    ask: AskServer,
+    budget: Callable[[], Seconds],
+    kept: Mapping[str, object] | None = None,
+) -> tuple[Reply, ConfigRequest | None]:
+    """Changes the settings. Returns the reply, and what was stored, if anything.
+
+    `kept` is this member's copy of the settings. A patch applies to it if the store has lost them.
+    """
+    cluster, body = store.read(budget=budget()), command.body
+    known = kept if cluster.config is None else cluster.config
+    if command.method == "PUT":
+        wanted: Mapping[str, object] = body
+        changed, expected = cluster.config is None or not merge.same(cluster.config, body), None
+    elif known is None:
+        return Reply(503, "the cluster has no usable configuration to change"), None
+    else:
+        wanted, changed = merge.patch_settings(known, body)
+        changed, expected = changed or cluster.config is None, cluster.revision("config")
+    answer = Reply(200, json_values.dump(dict(wanted)), JSON)
+    if not changed:
+        return answer, None
+    before = known or {}
+    if named := () if command.may_name_programs else program_settings.named(before, wanted):
+        return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}"), None
+    if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)):
+        return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it."), None
+    outcome = store.write_config(wanted, expect=expected, budget=budget())
+    if isinstance(outcome, Rejected):
+        return Reply(409, f"the configuration was changed meanwhile: {outcome.reason}"), None
+    return answer, ConfigRequest(wanted, command.requested_by)
+
+
+def check(command: Command, ask: AskServer) -> Reply:
+    """The settings that the server here would reject. Stores nothing. Raises ServerError."""
+    if not command.may_name_programs and (named := program_settings.includes(command.body)):
+        return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
+    return Reply(200, json_values.dump(schema.write_rejected(_rejected(ask, {}, command.body))), JSON)
+
+
+def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
+    """The changed parameters that the local server rejects. Raises ServerError."""
+    sections = [json_values.mapping(document.get("postgresql")) or {} for document in (before, after)]
+    changed = postgresql_section.changed_parameters(*sections)
+    return ask(changed) if changed else ()
+
+
+def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> str:
+    """Why the change must be refused: no member can use a new value, or the local server rejects it. Else empty.
+
+    If PostgreSQL cannot be asked, the change is accepted without its check.
+    """
+    known = _unusable(before)
+    if unusable := [sentence for sentence in _unusable(after) if sentence not in known]:
+        return "; ".join(unusable)
+    try:
+        found = _rejected(ask, before, after)
+    except ServerError as error:
+        log.warning("these parameters are stored unchecked: %s", error)
+        return ""
+    return f"the server cannot take {'; '.join(map(str, found))}" if found else ""
+
+
+def _unusable(document: Mapping[str, object]) -> tuple[str, ...]:
+    """The values that no member can use, and any fault in the slot settings: members would drop slots they cannot read."""
+    slots = {key: value for key, value in document.items() if key in (*merge.SLOTS, "ignore_slots")}
+    return (*settings.unusable(document), *settings.faults(slots))

@@ -1,0 +1,69 @@
+"""Base backups, and which of them a recovery to an earlier moment begins from. Pure."""
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from pgctl.model import timeline as timelines
+from pgctl.model.cluster import Cluster
+from pgctl.model.lsn import Lsn
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.values import json_values
+
+
+class Backup(NamedTuple):
+    """A complete base backup. Recovery from it can reach any moment from `ended` on, in seconds since 1970."""
+
+    label: str
+    ended: float
+    timeline: int
+    end_lsn: Lsn
+    size: int = 0
+    """Bytes once restored; 0: not known."""
+    identifier: str = ""
+    """The system identifier of the data; empty if unknown."""
+
+
+class BackupList(NamedTuple):
+    """The backups in an archive. `archive` is its name for display."""
+
+    archive: str
+    backups: tuple[Backup, ...] = ()
+
+
+def present_line(cluster: Cluster) -> TimelineHistory:
+    """The history of the cluster's current timeline. The timeline is 0 if it is unknown."""
+    leader = cluster.leader_member
+    timeline = (leader.timeline if leader is not None else None) or cluster.history.timeline
+    return cluster.history.line._replace(timeline=timeline)
+
+
+def choose(backups: Sequence[Backup], to: datetime, line: TimelineHistory) -> Backup | None:
+    """The newest backup that was complete at `to` and belongs to this timeline history."""
+    fit = [backup for backup in backups if backup.ended <= to.timestamp() and _on_line(backup, line)]
+    return max(fit, key=lambda backup: backup.ended, default=None)
+
+
+def oldest(backups: Sequence[Backup], line: TimelineHistory) -> Backup | None:
+    """The oldest backup in this timeline history. Its end is the earliest moment that can be restored."""
+    return min((backup for backup in backups if _on_line(backup, line)), key=lambda backup: backup.ended, default=None)
+
+
+def _on_line(backup: Backup, line: TimelineHistory) -> bool:
+    """`/history` may lack the oldest timelines, so any timeline before its first counts as an ancestor."""
+    first = min((switch.timeline for switch in line.switches), default=line.timeline)
+    return not line.timeline or backup.timeline < first or timelines.can_follow(line, backup.timeline, backup.end_lsn)
+
+
+def write_backups(found: BackupList) -> dict[str, object]:
+    """The answer to `POST /backups`."""
+    return {"archive": found.archive, "backups": [backup._asdict() for backup in found.backups]}
+
+
+def read_backups(text: str) -> BackupList | None:
+    """The reverse of `write_backups`; None for any other answer."""
+    body = json_values.fields(json_values.load(text))
+    archive, listed = json_values.text(body.get("archive")), body.get("backups")
+    if archive is None or not isinstance(listed, list):
+        return None
+    return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)))

@@ -1,0 +1,157 @@
+"""`pgctl forget`: release everything that the cluster keeps for a member that is gone for good."""
+
+from collections.abc import Mapping, Sequence
+
+from pgctl.cli import options, target
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import forecast
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.cli.output import prompt
+from pgctl.cli.setup import votes
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import slot_name
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, UsageError
+from pgctl.primitives.spelling import did_you_mean
+from pgctl.rest import schema
+from pgctl.rest.client import CallResult
+
+_ASK_WITHIN = 3.0
+_AFTER_LEASE = 10.0
+"""Seconds beyond the `ttl` within which every store deletes a member's key."""
+
+
+@options.command("forget")
+@options.cluster_and_members
+@options.force
+def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> ExitCode:
+    """Forget a member that is gone for good, and drop its replication slot.
+
+    Otherwise the other servers keep the WAL that the member lacks for another `member_slots_ttl`. Stop its agent and its
+    server first: the command refuses a member that still runs.
+    """
+    etcd = context.own_etcd
+    witnesses = {vote.name for vote in votes.read(context, etcd)} & set(words[-1:]) if etcd else set()
+    cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | witnesses)
+    if etcd and names and witnesses.issuperset(names) and witnesses.isdisjoint(known_names(cluster, words)):
+        return _forget_vote(context, etcd, names[0], force)
+    names = tuple(dict.fromkeys(names))
+    check_names(cluster, names)
+    if reasons := signs_of_life(cluster, names, _ask(context, cluster)):
+        raise RequestRefused(
+            f"{', '.join(reasons)} cannot be forgotten while it runs",
+            detail="; ".join(reasons.values()),
+            hint="Stop pgctl-agent on its host, and its server, if it is to be gone for good.",
+        )
+    listed = ", ".join(names)
+    if not force:
+        forecast.confirm(context, cluster, f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?")
+    _await_keys(context, cluster, names)
+    context.sent_requests.append(f"forgetting of {listed}")
+    leader = cluster.leader_member
+    assert leader is not None
+    results = []
+    for name in names:
+        within = cluster.settings.ttl + _ASK_WITHIN
+        answer = member_operations.call(context, leader, "POST", schema.FORGET, {"member": name}, within)
+        results.append(explain_result(name, answer))
+    code = context.print_output(member_operations.render(results))
+    for result in results:
+        if etcd and result.outcome is RequestOutcome.DONE and (told := votes.take(context, etcd, result.member)):
+            context.print_message(told)
+    for name in followers(cluster, names):
+        context.warn(f"{name} is configured to replicate from a member that is gone: correct its tag replicatefrom")
+    return code
+
+
+def _forget_vote(context: CommandContext, etcd: Mapping[str, object], name: str, force: bool) -> ExitCode:
+    """Removes the vote of a host that has nothing else: a witness, or a member that was forgotten while its etcd ran."""
+    if not force:
+        prompt.confirm(f"Take the vote of {name} in etcd?")
+    context.print_message(votes.take(context, etcd, name))
+    return ExitCode.DONE
+
+
+def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
+    """Returns the names of current and former members, and the `words` whose slot is retained. A slot's name may differ."""
+    slots = cluster.status.retain_slots
+    return target.registered(cluster) | {word for word in words if slot_name(word) in slots}
+
+
+def check_names(cluster: Cluster, names: Sequence[str]) -> None:
+    """Raises PgctlError if no member is named, one is unknown or leads, or no agent could carry out the order."""
+    known = known_names(cluster, names)
+    if not names:
+        silent = ", ".join(sorted(health.silent(cluster)))
+        raise UsageError("no member is named", hint=f"Silent members of {cluster.scope}: {silent or 'none'}.")
+    if unknown := [name for name in names if name not in known]:
+        hint = did_you_mean(unknown[0], known)
+        raise PgctlError(
+            f'nothing is kept in {cluster.scope} for a member "{unknown[0]}"',
+            hint=f"{hint} Known members: {', '.join(sorted(known))}.".strip(),
+        )
+    if cluster.leader_name in names:
+        raise RequestRefused(f"{cluster.leader_name} is the leader", hint="Use `pgctl switchover` first, and then stop it.")
+    if cluster.leader_member is None:
+        raise RequestRefused(f"{cluster.scope} has no leader to drop the slot", hint="`pgctl explain` says why.")
+    if cluster.settings.pause:
+        raise RequestRefused("no slot is dropped in maintenance mode", hint="Use `pgctl resume` first.")
+
+
+def _ask(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
+    """Asks all members for their status, including those to forget."""
+    members = [member for member in health.with_silent(cluster) if member.api_url]
+    calls = [member_operations.request(member, "GET", schema.STATUS) for member in members]
+    return context.client.call_all(calls, budget=context.budget(_ASK_WITHIN))
+
+
+def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[CallResult]) -> Mapping[str, str]:
+    """Returns name → why that member is not gone: its agent answers, or its server streams from another member."""
+    found: dict[str, str] = {}
+    for answer in answers:
+        if answer.response is None:
+            continue
+        if answer.call.name in names:
+            found[answer.call.name] = f"the agent of {answer.call.name} answers at {answer.call.api_url}"
+            continue
+        for sender in json_values.rows(answer.document.get("replication")):
+            name = json_values.text(sender.get("application_name"))
+            if name and name in names:
+                found.setdefault(name, f"the server of {name} streams from {answer.call.name}")
+    return found
+
+
+def _await_keys(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
+    """Waits until the members' keys expire with their leases, which proves that no agent renews them.
+
+    Raises RequestRefused if a key stays.
+    """
+
+    def left(cluster: Cluster) -> str:
+        return ", ".join(name for name in names if cluster.member(name) is not None)
+
+    if there := left(cluster):
+        context.print_message(f"waiting for the lease of {there} to end, {cluster.settings.ttl:.0f} s at most")
+        deadline = context.deadline(cluster.settings.ttl + _AFTER_LEASE)
+        there = left(context.read_until(cluster.scope, deadline, lambda now: not left(now), 1.0))
+    if there:
+        raise RequestRefused(
+            f"nothing was forgotten: {there} does not answer, and its key is still in the store",
+            hint="It ends with the lease, unless an agent renews it: stop that one, or in Kubernetes delete its pod.",
+        )
+
+
+def explain_result(name: str, result: MemberResult) -> MemberResult:
+    """Turns the leader's answer into the result for the forgotten member."""
+    if result.status == 501:
+        text = f"{result.member} runs Patroni, or an older pgctl, and keeps the slot for `member_slots_ttl`"
+        return MemberResult(name, RequestOutcome.REFUSED, text, result.status)
+    return result._replace(member=name, text="" if result.text == "forgotten" else result.text)
+
+
+def followers(cluster: Cluster, names: Sequence[str]) -> tuple[str, ...]:
+    """Members that are tagged to replicate from one that is gone."""
+    staying = [member for member in cluster.members if member.name not in names]
+    return tuple(member.name for member in staying if member.tags.replicatefrom in names)

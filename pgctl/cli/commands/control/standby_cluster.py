@@ -1,0 +1,172 @@
+"""`pgctl demote-cluster` and `pgctl promote-cluster`: a whole cluster follows a remote primary, or no longer does."""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+import click
+
+from pgctl.cli import options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import forecast, monitor
+from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.operations.monitor import ClusterMonitor
+from pgctl.cli.output import formats
+from pgctl.cli.output.formats import CommandOutput
+from pgctl.model import settings
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member, Role, State
+from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+
+_STOP_TIMEOUT = 300.0
+"""Seconds that a primary may take to shut down."""
+_INTERVAL = 5.0
+
+
+class RoleChange(NamedTuple):
+    """The leader's new role, and the new value of the setting standby_cluster. None makes the cluster independent."""
+
+    action: str
+    leader_role: Role
+    leader_title: str
+    section: Mapping[str, object] | None = None
+
+    def is_complete(self, leader: Member) -> bool:
+        return leader.role == self.leader_role and leader.state == State.RUNNING
+
+
+@options.command("demote-cluster")
+@options.cluster
+@click.option(
+    "--host", metavar="HOST", help="The remote primary; of several hosts, separated by commas, the primary is used."
+)
+@click.option("--port", type=click.IntRange(1, 65535), metavar="PORT", help="Its port.  [default: 5432]")
+@click.option("--primary-slot-name", metavar="SLOT", help="A physical replication slot that exists there.")
+@click.option("--restore-command", metavar="COMMAND", help="How to fetch its WAL from an archive.")
+@options.force
+def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **remote: Any) -> ExitCode:
+    """Make a whole cluster follow a primary elsewhere.
+
+    Its own primary is stopped and comes back as the standby leader. The cluster accepts no writes until
+    `pgctl promote-cluster`.
+    """
+    section = {key: value for key, value in remote.items() if value is not None}
+    if not any(remote[key] for key in ("host", "port", "restore_command")):
+        raise UsageError("no remote primary is named", hint="Give --host, --port or --restore-command.")
+    return run(context, cluster, RoleChange("demotion", Role.STANDBY_LEADER, "standby leader", section), force)
+
+
+@options.command("promote-cluster")
+@options.cluster
+@options.force
+def promote_cluster(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
+    """Make a standby cluster accept writes.
+
+    Its leader is promoted. The remote primary that it followed is not stopped: make sure that it accepts no more writes.
+    """
+    return run(context, cluster, RoleChange("promotion", Role.PRIMARY, "primary"), force)
+
+
+def run(context: CommandContext, name: str | None, change: RoleChange, force: bool) -> ExitCode:
+    cluster = context.read_cluster(name)
+    if settings.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
+        return context.print_output(render(cluster, change, "already so", ""))
+    check_possible(cluster, change)
+    if not force:
+        forecast.confirm(context, cluster, f"{change.action.capitalize()} of {cluster.scope}?", *plan(cluster, change))
+    started = context.clock.now()
+    action = f"{change.action} of {cluster.scope}"
+    remark = settings_operations.change(context, cluster, {"standby_cluster": change.section}, action)
+    now, missing = _follow(context, cluster, change)
+    seconds = f"{context.clock.now() - started:.1f} s"
+    if missing:
+        detail = f"after {seconds} still missing: {missing}; `pgctl explain` says why, and it may still happen"
+        return context.print_output(render(now, change, "unknown", detail, ExitCode.UNKNOWN))
+    detail = f"{now.leader_name} is {change.leader_title} after {seconds}"
+    return context.print_output(render(now, change, "done", f"{detail}, {remark}" if remark else detail))
+
+
+def check_possible(cluster: Cluster, change: RoleChange) -> None:
+    """Raises RequestRefused if the cluster already follows another primary, has no leader, or is paused."""
+    refused = f"no {change.action} of {cluster.scope}"
+    current = cluster.settings.standby_cluster
+    if change.section is not None and current is not None:
+        listed = ", ".join(f"{key} {value}" for key, value in current._asdict().items() if value)
+        raise RequestRefused(
+            refused,
+            detail=f"it is a standby cluster already, with {listed}",
+            hint="Change its standby_cluster with `pgctl edit-config`.",
+        )
+    if cluster.leader is None:
+        raise RequestRefused(refused, detail="it has no leader", hint="`pgctl explain` says why.")
+    if cluster.settings.pause:
+        raise RequestRefused(refused, detail="it is paused, so no agent would act", hint="Use `pgctl resume` first.")
+
+
+def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
+    """Returns the steps to show before the confirmation."""
+    leader = cluster.leader_name
+    if change.section is not None:
+        section = ", ".join(f"{key} {value}" for key, value in change.section.items())
+        return (
+            f"{leader} will be stopped and come back as the standby leader, with {section}. "
+            "The cluster then accepts no writes.",
+            "Transactions that the remote primary does not have are lost here: servers are rewound where they must be.",
+        )
+    remote = cluster.settings.standby_cluster
+    where = f" ({remote.host}:{remote.port or 5432})" if remote is not None and remote.host else ""
+    lines = [
+        f"{leader} will be promoted. The remote primary that it follows{where} is not stopped: "
+        "make sure that it accepts no more writes."
+    ]
+    member = cluster.leader_member
+    if member is not None and member.replication_state != "streaming":
+        lines.append(f"{leader} does not stream now: the latest transactions of the remote primary are missing here.")
+    return tuple(lines)
+
+
+def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str]:
+    """Follows the change. Returns the last reading, and what has not happened in time."""
+    phases, waiting_for = partial(describe_phases, cluster, change), partial(find_missing, cluster, change)
+    following = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
+    stop_timeout = _STOP_TIMEOUT if change.section is not None else 0
+    deadline = context.deadline(2 * cluster.settings.ttl + 30 + stop_timeout)
+    while True:
+        now = following.read()
+        missing = waiting_for(now)
+        if not missing or context.clock.now() >= deadline:
+            return now, missing
+        context.wait_for_change(now, context.time_left(deadline, _INTERVAL))
+
+
+def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[str, ...]:
+    """Returns a sentence for each phase that has been reached."""
+    leader = now.leader_member
+    if leader is None:
+        return ("no member holds the lease",)
+    if not change.is_complete(leader):
+        return (f"{leader.name} is {leader.state}",) if leader.state != State.RUNNING else ()
+    return (
+        f"{leader.name} is {change.leader_title} on timeline {leader.timeline or 'unknown'}",
+        *(f"{name} follows {leader.name}" for name in monitor.standbys(before, now)[0]),
+    )
+
+
+def find_missing(before: Cluster, change: RoleChange, now: Cluster) -> str:
+    """Returns what has not happened yet, or "" when the change is complete."""
+    leader = now.leader_member
+    if leader is None or not change.is_complete(leader):
+        return f"a {change.leader_title}"
+    return ", ".join(f"{name} following {leader.name}" for name in monitor.standbys(before, now)[1])
+
+
+def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:
+    line = f"{change.action} of {cluster.scope}: {result}" + (f", {detail}" if detail else "")
+    value = {
+        "cluster": cluster.scope,
+        "action": change.action,
+        "result": result,
+        "leader": cluster.leader_name,
+        "detail": detail or None,
+    }
+    return formats.single_result(line, value, code)

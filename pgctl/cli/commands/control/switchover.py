@@ -1,0 +1,112 @@
+"""`pgctl switchover` and `pgctl failover`: make another member the leader."""
+
+import click
+
+from pgctl.cli import choices, options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import forecast
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import switchover as switchover_operations
+from pgctl.cli.operations.switchover import SwitchoverResult
+from pgctl.cli.output import formats, times
+from pgctl.cli.output.formats import CommandOutput
+from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.forecast import cautions, of_switchover, switchover_steps
+from pgctl.primitives.errors import ExitCode
+
+
+@options.command("switchover")
+@options.cluster
+@click.option(
+    "--leader",
+    "--primary",
+    "leader",
+    metavar="NAME",
+    help="Refuse unless this member leads now.",
+    shell_complete=choices.members,
+)
+@click.option(
+    "--candidate",
+    metavar="NAME",
+    help="The new leader.  [default: the most advanced standby]",
+    shell_complete=choices.members,
+)
+@options.scheduled
+@options.dry_run
+@options.no_wait
+@options.force
+def switchover(
+    context: CommandContext,
+    cluster: str | None,
+    leader: str | None,
+    candidate: str | None,
+    scheduled: str | None,
+    **how: bool,
+) -> ExitCode:
+    """Make another member the leader, without losing data.
+
+    The leader's server is stopped first, and the new leader receives all of its WAL before it is promoted. The command
+    ends when all standbys stream again. It fails if another member than --candidate was promoted.
+    """
+    at = times.parse(scheduled, context.local_time())
+    found = context.read_cluster(cluster)
+    return _order(context, found, FailoverRequest(leader or found.leader_name, candidate, at), "switchover", **how)
+
+
+@options.command("failover")
+@options.cluster
+@click.option("--candidate", metavar="NAME", help="The new leader (required).", shell_complete=choices.members)
+@options.dry_run
+@options.no_wait
+@options.force
+def failover(context: CommandContext, cluster: str | None, candidate: str | None, **how: bool) -> ExitCode:
+    """Promote a member even if data may be lost.
+
+    For a cluster without a leader, or to promote a member that `switchover` refuses. Transactions that the new leader
+    has not received are lost. If a leader still runs, its server is stopped first.
+    """
+    return _order(context, context.read_cluster(cluster), FailoverRequest(None, candidate), "failover", **how)
+
+
+def _order(
+    context: CommandContext,
+    cluster: Cluster,
+    request: FailoverRequest,
+    action: str,
+    *,
+    dry_run: bool,
+    no_wait: bool,
+    force: bool,
+) -> ExitCode:
+    """Checks, says what will happen, and asks; `orders.switchover` does the rest."""
+    statuses = member_operations.ask_cluster(context, cluster)
+    switchover_operations.check_objections(cluster, request, statuses, context.local_time(), action)
+    context.warn(*cautions(cluster, request))
+    if dry_run:
+        switchover_operations.rehearse(context, cluster, request, action)
+        return context.print_output(forecast.render(cluster.scope, of_switchover(cluster, request, statuses, action)))
+    at = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
+    if not force:
+        forecast.confirm(
+            context, cluster, f"{action.capitalize()} {cluster.scope}{at}?", *switchover_steps(cluster, request, statuses)
+        )
+    context.sent_requests.append(f"{action} of {cluster.scope}{at}")
+    result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
+    return context.print_output(render(cluster.scope, action, request, result))
+
+
+def render(scope: str, action: str, request: FailoverRequest, result: SwitchoverResult) -> CommandOutput:
+    value = {
+        "cluster": scope,
+        "action": action,
+        "result": result.result,
+        "from": request.leader,
+        "to": result.leader,
+        "candidate": request.candidate,
+        "seconds": None if result.seconds is None else round(result.seconds, 1),
+        "scheduled_at": times.to_text(request.scheduled_at) if request.scheduled_at else None,
+        "detail": result.detail,
+    }
+    line = f"{action} of {scope}: {result.result}" + (f", {result.detail}" if result.detail else "")
+    return formats.single_result(line, value, result.code)

@@ -1,0 +1,232 @@
+"""`pgctl upgrade`: have the servers run the programs that are installed now, or bring them to another major version."""
+
+from collections.abc import Sequence
+
+import click
+
+from pgctl.cli import options
+from pgctl.cli.commands.inspect import doctor
+from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor.checks import Finding
+from pgctl.cli.doctor.reading import Severity
+from pgctl.cli.operations import forecast
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.output import prompt
+from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.cli.session import Login
+from pgctl.cli.upgrade import checks, databases, etcd, major, major_run, minor, minor_run, read
+from pgctl.cli.upgrade import hosts as host_checks
+from pgctl.cli.upgrade import way_back as ways_back
+from pgctl.cli.upgrade.checks import Obstacle
+from pgctl.cli.upgrade.reading import Reading
+from pgctl.config import privileges
+from pgctl.model.cluster import Cluster
+from pgctl.model.forecast import Forecast
+from pgctl.model.upgrade import BACK
+from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+from pgctl.upgrade.objects import Way
+
+_OTHER_WAY = " With --in-place nothing is in the way; writes then wait for some seconds."
+
+_BY_HAND = 3
+"""--check suggests the script of --sql only if it has more lines than this."""
+
+
+@options.command("upgrade")
+@options.cluster
+@click.option("--to", type=click.IntRange(13, 99), metavar="MAJOR", help="A later major version, such as 17.")
+@click.option("--in-place", is_flag=True, help="With --to: by pg_upgrade, while writes wait for some seconds.")
+@click.option(
+    "--way-back/--no-way-back",
+    default=None,
+    help="With --to: whether the former leader keeps the old version, and follows.  [default: with three members or more]",
+)
+@click.option("--back", is_flag=True, help="Return to the former major version, with everything written since.")
+@click.option("--check", is_flag=True, help="Change nothing: say what would be done, and what stands in the way.")
+@click.option("--sql", is_flag=True, help="With --check --to: print a script for psql that mends what it can.")
+@click.option("--finish", is_flag=True, help="End the way back, and remove what is kept of the former major version.")
+@options.dry_run
+@options.force
+@click.option("-U", "--username", metavar="NAME", help="With --to: the role that reads the databases.  [default: as psql]")
+@click.option("--password", "ask_password", is_flag=True, help="Ask for the password.")
+@click.option("--json", "as_json", is_flag=True, help="The same as -f json.")
+def upgrade(
+    context: CommandContext,
+    cluster: str | None,
+    to: int | None,
+    in_place: bool,
+    way_back: bool | None,
+    back: bool,
+    check: bool,
+    sql: bool,
+    finish: bool,
+    dry_run: bool,
+    force: bool,
+    username: str | None,
+    ask_password: bool,
+    as_json: bool,
+) -> ExitCode:
+    """Have all servers run the minor version that is installed on their hosts.
+
+    The standbys restart one by one, each once all others stream. Then a switchover restarts the leader's server as a
+    standby. If `pgctl setup` made the cluster, etcd on these hosts restarts in the same way. If a run is interrupted, the
+    next one continues it.
+
+    With --to the cluster gets a later major version. --check names what stands in the way, and ends with 1 if anything does.
+    """
+    if as_json:
+        context.output_format = Format.JSON
+    if back + finish + (to is not None) > 1:
+        raise UsageError("--to, --back and --finish exclude each other")
+    if way_back is not None and (to is None or in_place or check):
+        raise UsageError("--way-back and --no-way-back are for a live upgrade", hint="Name its version, such as --to 17.")
+    if sql and (to is None or not check):
+        raise UsageError("--sql belongs to --check --to")
+    if in_place and to is None and not (back or finish):
+        raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
+    privileges.keep_login()
+    found, look_only = context.read_cluster(cluster), check or dry_run
+    if back:
+        return _back(context, found, look_only, force)
+    if to is None and not finish:
+        return _minor(context, found, look_only, force)
+    login = Login(username, prompt.ask_password() if ask_password else None)
+    if to is None:
+        return _finish(context, found, login, dry_run=look_only, force=force)
+    if not check and found.upgrade.open and found.upgrade.to == to:
+        return _follow(context, found, login, dry_run)
+    if found.upgrade.keeper and found.upgrade.to != to:
+        raise RequestRefused(
+            f"{found.upgrade.keeper} keeps PostgreSQL {found.upgrade.former}, for {found.scope} to go back to",
+            hint=f"`pgctl upgrade {found.scope} --finish` ends that.",
+        )
+    reading = read.read(context, found, to, login)
+    if sql:
+        script = tuple(databases.mends(reading))
+        return context.print_output(CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script)))
+    if check:
+        return context.print_output(render(reading, checks.obstacles(reading)))
+    way = Way.IN_PLACE if in_place else Way.LIVE
+    return _major(context, found, reading, login, way, way_back, dry_run=dry_run, force=force)
+
+
+def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
+    """Follows an upgrade that is under way. A dry run only reports it, because following also updates extensions."""
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, major.forecast_under_way(cluster)))
+    return major_run.follow(context, cluster, login)
+
+
+def _major(
+    context: CommandContext,
+    cluster: Cluster,
+    reading: Reading,
+    login: Login,
+    way: Way,
+    keep: bool | None,
+    *,
+    dry_run: bool,
+    force: bool,
+) -> ExitCode:
+    found, live = checks.obstacles(reading), way is Way.LIVE
+    kept = live and ways_back.wanted(cluster, keep)
+    plan = major.forecast_live(cluster, reading, found, kept) if live else major.forecast(cluster, reading, found)
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, plan))
+    hint = f"`{reading.command('upgrade', '--check', '--to', str(reading.to))}` says more."
+    hint += _OTHER_WAY if live and not checks.in_the_way(found, Way.IN_PLACE) else ""
+    _agree(context, plan, major.title(reading), "nothing was upgraded", hint, force=force)
+    parts = major.assign(cluster, reading)
+    more = {"first": parts.first, "copies": list(parts.copies), "way_back": kept} if live else {}
+    major_run.order(context, cluster, {"to": reading.to, "way": way, **more})
+    return major_run.follow(context, context.read_cluster(cluster.scope), login)
+
+
+def _agree(context: CommandContext, plan: Forecast, question: str, refused: str, hint: str, *, force: bool) -> None:
+    """Says what will be done, and asks. Raises RequestRefused if something is in the way."""
+    if plan.problems:
+        raise RequestRefused(refused, detail="; ".join(plan.problems), hint=hint)
+    context.print_message(*plan.steps, f"Writes wait {plan.writes.text}.")
+    if not force:
+        prompt.confirm(question)
+
+
+def _back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
+    """Returns the cluster to its former major version, or follows a return that is under way."""
+    if cluster.upgrade.open and cluster.upgrade.returns:
+        return _follow(context, cluster, Login(None, None), dry_run)
+    roomy = ways_back.roomy(read.read_hosts(context, cluster))
+    plan = ways_back.forecast(cluster, roomy)
+    plan = plan._replace(problems=plan.problems or major_run.check_way_back(context, cluster))
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, plan))
+    question, hint = f"Return {cluster.scope} to its former major version?", "`pgctl list` shows the members."
+    _agree(context, plan, question, "nothing was changed", hint, force=force)
+    major_run.order(context, cluster, {"way": BACK, **({"copies": list(roomy)} if roomy else {})})
+    return major_run.follow(context, context.read_cluster(cluster.scope), Login(None, None))
+
+
+def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run: bool, force: bool) -> ExitCode:
+    """Removes the remains of the former version. It asks only on a terminal, because scripts call it without --force."""
+    plan = major.forecast_finish(cluster, read.read_hosts(context, cluster))
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, plan))
+    context.print_message(*plan.steps)
+    if plan.steps and not force and prompt.on_terminal():
+        prompt.confirm(f"Finish the upgrade of {cluster.scope}?")
+    results = major_run.finish(context, cluster, login)
+    return context.print_output(member_operations.render(results))
+
+
+def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) -> ExitCode:
+    hosts = read.read_hosts(context, cluster)
+    plan = minor.plan(cluster, hosts)
+    for fact in host_checks.plugins(cluster.scope, hosts):
+        plan = plan._replace(objections=(*plan.objections, f"{fact.problem}, and {fact.evidence}: `{fact.remedy}`"))
+    stores, done = etcd.read(context, cluster), minor.is_done(hosts)
+    plan = minor.Plan((), ()) if done else plan
+    plan = plan._replace(objections=(*plan.objections, *etcd.objections(stores)))
+    context.print_message(*minor.describe(cluster, hosts), *etcd.describe(stores))
+    if done and not etcd.waiting(stores):
+        context.print_message("Nothing to do: every server runs what is installed.")
+        return context.print_output(member_operations.render((), already_printed=True))
+    told = minor.of_plan(cluster, plan)
+    told = told._replace(steps=(*told.steps, *etcd.steps(stores)))
+    if check:
+        return context.print_output(forecast.render(cluster.scope, told))
+    if plan.objections:
+        raise RequestRefused(
+            "nothing was restarted", detail="; ".join(plan.objections), hint="All members must be healthy: `pgctl doctor`."
+        )
+    if not force:
+        context.print_message(*told.steps)
+        prompt.confirm(f"Upgrade {cluster.scope}?")
+    results = minor_run.run(context, cluster, plan)
+    if member_operations.exit_code(results) is ExitCode.DONE:
+        results += etcd.run(context, cluster)
+    return context.print_output(member_operations.render(results, already_printed=True))
+
+
+def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
+    """Returns five lines for each obstacle and the totals, or for programs a list of obstacles."""
+    lines = [line for each in found for line in _lines(each)]
+    sums = [f"{way}: {_errors(len(checks.in_the_way(found, way)))}" for way in (Way.LIVE, Way.IN_PLACE)]
+    lines.append(f"{reading.scope} to PostgreSQL {reading.to}, {', '.join(sums)}")
+    if len(tuple(databases.mends(reading))) > _BY_HAND:
+        command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
+        lines.append(f"A script for psql that mends what it can, to read before you run it: {command}")
+    return CommandOutput(
+        tuple(lines),
+        Table(Obstacle._fields, tuple(tuple(map(str, each)) for each in found)),
+        [each._asdict() for each in found],
+        code=ExitCode.FAILED if any(each.severity is Severity.ERROR for each in found) else ExitCode.DONE,
+    )
+
+
+def _lines(found: Obstacle) -> tuple[str, ...]:
+    first, *rest = doctor.lines_of(Finding(*found[:-1]))
+    return (first, f"  way:  {found.way}", *rest)
+
+
+def _errors(number: int) -> str:
+    return f"{number} in the way" if number else "nothing in the way"

@@ -1,0 +1,63 @@
+"""`pgctl doctor`: find what is wrong or risky, with the evidence and a remedy."""
+
+from collections.abc import Sequence
+
+import click
+
+from pgctl.cli import options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import checks, read
+from pgctl.cli.doctor.checks import Finding
+from pgctl.cli.doctor.reading import Reading, Severity
+from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.units import show_count
+
+
+@options.command("doctor")
+@options.cluster
+@click.option("--json", "as_json", is_flag=True, help="The same as -f json.")
+def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitCode:
+    """Find what is wrong or risky, and say what to do.
+
+    Looks at the cluster in its store, asks every member, and checks the configuration of this host's agent. Changes
+    nothing. Ends with 1 when there is an error, and with 0 when there are warnings alone.
+    """
+    if as_json:
+        context.output_format = Format.JSON
+    reading = read.read(context, cluster)
+    found = checks.findings(reading)
+    code = context.print_output(render(reading, found))
+    return reading.store_error.exit_code if reading.store_error else code
+
+
+def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
+    """Returns four lines for each finding and the totals, or for programs a list of findings."""
+    lines = [line for finding in found for line in lines_of(finding)]
+    errors = sum(finding.severity is Severity.ERROR for finding in found)
+    total = f"{reading.scope}: {show_count(errors, 'error')}, {show_count(len(found) - errors, 'warning')}"
+    rows = tuple(tuple(map(str, finding)) for finding in found)
+    value = [finding._asdict() for finding in found]
+    code = ExitCode.FAILED if errors else ExitCode.DONE
+    return CommandOutput((*lines, total), Table(Finding._fields, rows), value, _not_read(reading), code)
+
+
+def lines_of(finding: Finding) -> tuple[str, ...]:
+    """A finding as text."""
+    return (
+        f"{finding.severity}: {finding.problem}",
+        f"  seen: {finding.evidence}",
+        f"  risk: {finding.risk}",
+        f"  do:   {finding.remedy}",
+        "",
+    )
+
+
+def _not_read(reading: Reading) -> tuple[str, ...]:
+    """Returns warnings about what could not be checked."""
+    missing = []
+    if reading.host is None:
+        missing.append("no agent's configuration was checked: run it on a member's host, or name the file with -c")
+    if reading.cluster is None:
+        missing.append("what only the store tells was not checked")
+    return tuple(missing)

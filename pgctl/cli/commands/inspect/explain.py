@@ -1,0 +1,109 @@
+"""`pgctl explain`: why each member does what it does."""
+
+from collections.abc import Mapping, Sequence
+
+import click
+
+from pgctl.cli import options, target
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.output import messages
+from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.views import explain as explain_view
+from pgctl.cli.views import without_store
+from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall, CallResult
+
+_COLUMNS = ("Member", "Role", "Rule", "Sentence", "Reason", "Since", "Facts")
+_SHORT_COLUMNS = ("Member", "Role", "Rule", "Why", "Since")
+
+
+@options.command("explain")
+@options.cluster_and_members
+@click.option("-v", "--verbose", is_flag=True, help="Show every member in full, as when it is named.")
+def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> ExitCode:
+    """Show why each member does what it does.
+
+    An agent acts by the first rule that applies. Without a leader, the first lines say why no member is promoted. A
+    member that is named is shown in full: its rule, since when, what it waits for, and why no earlier rule applied.
+    """
+    members, store_error = find_members(context, words)
+    requests = [ApiCall(name, api_url, "GET", schema.EXPLAIN) for name, api_url in members]
+    budget = context.budget(3.0) if store_error is None else without_store.BUDGET
+    answers = context.client.call_all(requests, budget=budget)
+    explanations = [read_explanation(answer) for answer in answers]
+    named = any(explanation["name"] in words for explanation in explanations)
+    code = context.print_output(render(explanations, verbose or named))
+    if store_error is not None:
+        messages.print_error(store_error.message, detail=store_error.detail, hint=store_error.hint)
+        return store_error.exit_code
+    return code
+
+
+def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tuple[str, str]], StoreUnreachable | None]:
+    """Returns (name, API URL) of the members to ask. While the store does not answer, they come from this host's agent."""
+    try:
+        cluster, names = target.read_target(context, words)
+        if not cluster.members:
+            raise PgctlError(
+                f"no agent of {cluster.scope} reports to the store", hint="Start pgctl-agent on the members' hosts."
+            )
+        return [(member.name, member.api_url or "") for member in target.select_members(cluster, names)], None
+    except StoreUnreachable as error:
+        scope = context.configuration().scope
+        api_urls = without_store.api_urls(without_store.last_cluster(context, scope) or {}) if scope else {}
+        if not api_urls or (words and words[0] not in (scope, *api_urls)):  # the first word may be another cluster
+            raise
+        named = set(words) & api_urls.keys()
+        return [(name, url) for name, url in api_urls.items() if name in named or not named], error
+
+
+def read_explanation(answer: CallResult) -> Mapping[str, object]:
+    """Parses a member's explanation. If the member gave none, the result has a `problem` and no `rule`."""
+    name = answer.call.name
+    if answer.response is None:
+        return {"name": name, "problem": answer.problem if answer.call.api_url else member_operations.NO_ADDRESS}
+    document = answer.document
+    if "sentence" in document:
+        return {"name": name, **document}
+    if "patroni" in document:
+        return {
+            "name": name,
+            "role": document.get("role"),
+            "state": document.get("state"),
+            "problem": "it runs Patroni, which does not explain itself",
+        }
+    refused = answer.response.status in (401, 403)
+    why = f": {member_operations.read_answer(answer).text}" if refused else ""
+    return {"name": name, "problem": f"answered {answer.response.status}{why}"}
+
+
+def render(explanations: Sequence[Mapping[str, object]], in_full: bool) -> CommandOutput:
+    """Returns the summary of the cluster, then a line or the whole explanation for each member."""
+    rows = tuple(_row(explanation) for explanation in explanations)
+    pretty: list[Table | str] = list(explain_view.summary(explanations))
+    if in_full:
+        pretty += [line for explanation in explanations for line in explain_view.in_full(explanation)]
+    else:
+        reasons = map(explain_view.reason, explanations)
+        cells = tuple((*row[:3], reason, row[5]) for row, reason in zip(rows, reasons, strict=True))
+        pretty.append(Table(_SHORT_COLUMNS, cells, narrow=Narrow(prose=3)))
+        pretty += [line for explanation in explanations for line in explain_view.notes(explanation)]
+    unheard = [str(explanation["name"]) for explanation in explanations if "rule" not in explanation]
+    missing = (f"no explanation from {', '.join(unheard)}",) if unheard else ()
+    code = ExitCode.FAILED if unheard else ExitCode.DONE
+    return CommandOutput(tuple(pretty), Table(_COLUMNS, rows), list(explanations), missing, code)
+
+
+def _row(explanation: Mapping[str, object]) -> tuple[str, ...]:
+    text = explain_view.text
+    return (
+        str(explanation["name"]),
+        text(explanation, "role"),
+        text(explanation, "rule"),
+        text(explanation, "sentence") or text(explanation, "problem"),
+        text(explanation, "reason"),
+        explain_view.duration(explanation, "since_s"),
+        explain_view.listed(explanation, "facts"),
+    )

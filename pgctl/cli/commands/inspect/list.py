@@ -1,0 +1,131 @@
+"""`pgctl list` and `pgctl topology`: the members of one or several clusters, or every cluster there is."""
+
+import sys
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import click
+
+from pgctl.cli import options, watch
+from pgctl.cli.command_table import load_module
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output import formats, messages
+from pgctl.cli.output.formats import Format
+from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
+from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
+
+
+@options.command("list")
+@options.clusters
+@click.option(
+    "-a", "--all", "everything", is_flag=True, help="Every cluster in the store, a line each, those in trouble first."
+)
+@options.extended
+@options.timestamp
+@click.option("--check", is_flag=True, help="Report problems, and end with exit code 1 if there are any.")
+@options.watch
+def list_(
+    context: CommandContext, clusters: tuple[str, ...], everything: bool, interval: float | None, **how: Any
+) -> ExitCode:
+    """Show the members of a cluster.
+
+    JSON and YAML are one list of members, also for several clusters. Each member repeats the fields of its cluster.
+    """
+    if everything and clusters:
+        raise UsageError("--all and a cluster's name exclude each other")
+    if everything:
+        return watch.repeat(context, lambda: _show_all(context, how["timestamp"], how["check"]), interval)
+    return watch.repeat(context, lambda: show(context, clusters, interval, **how), interval)
+
+
+@options.command("topology")
+@options.clusters
+@options.extended
+@options.timestamp
+@options.watch
+def topology(context: CommandContext, clusters: tuple[str, ...], interval: float | None, **how: Any) -> ExitCode:
+    """Show who replicates from whom."""
+    return watch.repeat(context, lambda: show(context, clusters, interval, tree=True, **how), interval)
+
+
+def show(
+    context: CommandContext,
+    names: Sequence[str] = (),
+    interval: float | None = None,
+    *,
+    timestamp: bool = False,
+    check: bool = False,
+    extended: bool = False,
+    tree: bool = False,
+) -> tuple[ExitCode, Cluster | None]:
+    """Shows the clusters, and returns the exit code and the first cluster.
+
+    With an `interval` it also shows the latest events, if the terminal has room for them.
+    """
+    events = interval is not None and watch.on_terminal(context)
+    render = partial(cluster_view.render, timestamp=_now(context) if timestamp else "", extended=extended, tree=tree)
+    try:
+        clusters = read_clusters(context, names, journal=events)
+    except StoreUnreachable as error:
+        if len(set(names)) > 1:
+            raise
+        scope = context.scope(names[0] if names else None)
+        return load_module("views.without_store").show(context, scope, render, error), None
+    output = render(clusters)
+    context.print_output(output)
+    if context.output_format is Format.PRETTY and (etcd := context.own_etcd):
+        context.print_text(load_module("setup.votes").line(context, etcd))
+    if events:
+        _print_last_events(context, clusters, formats.format_output(output, Format.PRETTY).count("\n"))
+    if check and sys.stderr and sys.stderr.isatty():  # cron would send a mail for each; JSON and YAML have them too
+        _warn(context, clusters)
+    problems = [
+        f"{cluster.scope}: {problem}"
+        for cluster in clusters
+        for problem in (*health.problems(cluster), *health.archive_problems(cluster))
+    ]
+    return _judge(problems if check else ()), clusters[0]
+
+
+def _print_last_events(context: CommandContext, clusters: Sequence[Cluster], used: int) -> None:
+    """Prints as many events as fit below the `used` lines, at most ten."""
+    room = min(10, (messages.terminal_size().lines or 24) - used - 4)
+    if len(clusters) == 1 and clusters[0].journal.events and room > 0:
+        context.print_text("\n")
+        context.print_output(load_module("views.events").render(clusters[0].journal, None, room))
+
+
+def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[ExitCode, None]:
+    """Shows every cluster in the store. A watch reads them once per interval, because some cluster changes all the time."""
+    namespace = load_module("views.namespace")
+    rows = namespace.rows(context.read_all_clusters())
+    context.print_output(namespace.render(rows, _now(context) if timestamp else ""))
+    return _judge([f"{row.cluster}: {problem}" for row in rows for problem in row.problems] if check else ()), None
+
+
+def _warn(context: CommandContext, clusters: Sequence[Cluster]) -> None:
+    """Prints the members' warnings, which do not count as problems."""
+    for cluster in clusters:
+        for member in cluster.members:
+            context.warn(*(f"{cluster.scope}: {member.name}: {warning}" for warning in member.warnings))
+
+
+def _judge(problems: Sequence[str]) -> ExitCode:
+    for problem in problems:
+        messages.print_error(problem)
+    return ExitCode.FAILED if problems else ExitCode.DONE
+
+
+def _now(context: CommandContext) -> str:
+    return f"{context.local_time():%Y-%m-%d %H:%M:%S}"
+
+
+def read_clusters(context: CommandContext, names: Sequence[str], *, journal: bool = False) -> tuple[Cluster, ...]:
+    """Reads each named cluster, else the configured one. Raises NoSuchCluster, StoreUnreachable."""
+    clusters = tuple(context.read_cluster(name, journal=journal) for name in dict.fromkeys(names or (None,)))
+    for cluster in clusters:
+        context.warn(*(f"{cluster.scope}: {note}" for note in context.store(cluster.scope).notes))
+    return clusters

@@ -1,0 +1,57 @@
+"""`pgctl psql`: an interactive session on a member's server."""
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+
+import click
+
+from pgctl.cli import options, session, target
+from pgctl.cli.context import CommandContext
+from pgctl.config import load, privileges
+from pgctl.primitives.errors import ExitCode, explained
+
+
+@options.command("psql", formatted=False)
+@options.cluster
+@options.role_or_member
+@click.option("-U", "--username", metavar="NAME", help="The database user.  [default: as psql, else the agent's]")
+@click.option("-d", "--dbname", metavar="NAME", help="The database.  [default: as psql, else postgres]")
+def psql(
+    context: CommandContext,
+    cluster: str | None,
+    role: str | None,
+    member: str | None,
+    username: str | None,
+    dbname: str | None,
+) -> ExitCode:
+    """Open a session on a member, by default the leader.
+
+    If several members have the role, the first that answers is used, and the leader is tried first. psql replaces this
+    program and reads stdin: `pgctl psql < changes.sql`. If no user is named and psql's own login does not get in, that
+    of this host's agent is used.
+    """
+    files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
+    login = session.login(context, username, None, dbname)
+    found = context.read_cluster(cluster)
+    servers = sorted(target.server_addresses(found, member, role), key=lambda server: server[0] != found.leader_name)
+    hosts, ports = ",".join(host for _, host, _ in servers), ",".join(str(port) for _, _, port in servers)
+    if login.fallback or privileges.dropped():
+        login = _working(login, servers)
+    given = (("--username", login.username), ("--dbname", login.database))
+    words = [word for option, value in given if value for word in (option, value)]
+    context.close()
+    password = {"PGPASSWORD": login.password} if login.password else {}
+    environment = load.child_environment(**password)
+    # psql gets the one password that it needs, and not the copies of root's files.
+    environment = {name: value for name, value in environment.items() if name not in privileges.LIBPQ_FILES} | files
+    with explained("psql cannot be started", hint="Install PostgreSQL's client, or use `pgctl query`."):
+        os.execvpe("psql", ["psql", "--host", hosts, "--port", ports, *words], environment)
+
+
+def _working(login: session.Login, servers: Sequence[tuple[str, str, int]]) -> session.Login:
+    """Returns the login that the first available server accepts. If there is none, psql asks or reports the error."""
+    for _, host, port in servers:
+        with suppress(session.SqlError), session.Session(host, port, login) as opened:
+            return opened.login
+    return login

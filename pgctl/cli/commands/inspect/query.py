@@ -1,0 +1,148 @@
+"""`pgctl query`: run SQL on a member."""
+
+import json
+import math
+from collections.abc import Callable, Sequence
+from datetime import date, datetime, time
+from decimal import Decimal
+
+import click
+
+from pgctl.cli import options, session, target, watch
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output import formats, prompt
+from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.cli.session import NEEDS_PASSWORD, Login, QueryResult, Session, SqlError
+from pgctl.model.cluster import Cluster
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+
+_LOOK = 5.0
+_STANDBYS = ("replica", "standby", "standby-leader")
+
+
+@options.command("query", formatted=False)
+@options.cluster
+@click.option("-c", "--command", metavar="SQL", help="The SQL to run.")
+@click.option("-f", "--file", metavar="FILE", help="A file with the SQL to run.  [-: stdin]")
+@options.output_format("tsv", name="")
+@click.option("--delimiter", default="\t", help="Between the columns of tsv.  [default: tab]")
+@click.option("-U", "--username", metavar="NAME", help="The database user.  [default: as psql, else the agent's]")
+@click.option("--password", "ask_password", is_flag=True, help="Ask for the password.")
+@click.option("-d", "--dbname", metavar="NAME", help="The database.  [default: as psql]")
+@options.role_or_member
+@click.option(
+    "--statement-timeout",
+    type=click.FloatRange(min=0),
+    default=60.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Give up after so long; 0: never.",
+)
+@options.watch
+def query(
+    context: CommandContext,
+    cluster: str | None,
+    command: str | None,
+    file: str | None,
+    delimiter: str,
+    username: str | None,
+    ask_password: bool,
+    dbname: str | None,
+    role: str | None,
+    member: str | None,
+    statement_timeout: float,
+    interval: float | None,
+) -> ExitCode:
+    """Run SQL on a member.
+
+    The SQL runs on the leader, unless --role or --member is given. If several members have the role, the first that answers
+    is used. --username, PG* variables, the password file and the service file work as with psql. If they name no user and
+    do not get in, the login of this host's agent is used. Only the last statement's result is shown.
+    """
+    if (command is None) == (file is None):
+        raise UsageError("give either --command or --file")
+    sql = command if command is not None else options.read_file(file or "")
+    password = prompt.ask_password() if ask_password else None
+    show = context.show_value or _cell
+    login = session.login(context, username, password, dbname)
+    timeout = context.options.timeout or statement_timeout
+
+    def draw() -> tuple[ExitCode, Cluster | None]:
+        found = context.read_cluster(cluster)
+        servers = target.server_addresses(found, member, role)
+        output = render(_query_first(servers, role, login, sql, timeout), show)
+        if context.output_format is Format.TSV and output.rows:
+            context.print_text(formats.to_tsv(output.rows, delimiter))
+        else:
+            context.print_output(output)
+        return ExitCode.DONE, found
+
+    return watch.repeat(context, draw, interval)
+
+
+def _query_first(
+    servers: Sequence[tuple[str, str, int]], role: str | None, login: Login, sql: str, timeout: float
+) -> QueryResult:
+    """Runs the SQL on the first server that connects and has the role. Raises PgctlError with every server's reason."""
+    problems = []
+    for member, host, port in servers:
+        try:
+            session = Session(host, port, login)
+        except SqlError as error:
+            problems.append(f"{member}: {error.message}")
+            continue
+        with session:
+            try:
+                if wrong_role := _wrong_role(session, role):
+                    problems.append(f"{member}: {wrong_role}")
+                    continue
+                return session.run(sql, timeout)
+            except SqlError as error:
+                raise PgctlError(f"{member}: {error.message}", detail=error.detail) from None
+    no_password = any("no password supplied" in problem for problem in problems)
+    raise PgctlError("no server could be used", detail="; ".join(problems), hint=NEEDS_PASSWORD if no_password else "")
+
+
+def _wrong_role(session: Session, role: str | None) -> str:
+    if role not in ("primary", *_STANDBYS):
+        return ""
+    ((standby,),) = session.run("SELECT pg_catalog.pg_is_in_recovery()", _LOOK).rows
+    if standby is (role in _STANDBYS):
+        return ""
+    return "is in recovery" if standby else "is not in recovery"
+
+
+def _cell(value: object) -> str:
+    """Formats a value much as psql does. NULL is empty."""
+    if value is None:
+        return ""
+    if isinstance(value, bool):
+        return "t" if value else "f"
+    plain = to_json_value(value)
+    return json.dumps(plain, ensure_ascii=False) if isinstance(value, (list, dict)) else str(plain)
+
+
+def to_json_value(value: object) -> object:
+    """Converts a value for JSON. A number stays one if JSON keeps its digits, and what JSON lacks becomes text."""
+    if isinstance(value, Decimal):
+        return int(value) if value == value.to_integral_value() and abs(value) < 2**53 else str(value)
+    if isinstance(value, float) and not math.isfinite(value):
+        return json.dumps(value)  # NaN, Infinity and -Infinity, as PostgreSQL spells them
+    if isinstance(value, (datetime, date, time)):
+        return value.isoformat()
+    if isinstance(value, (memoryview, bytes)):
+        return "\\x" + bytes(value).hex()
+    if isinstance(value, list):
+        return [to_json_value(inner) for inner in value]
+    if isinstance(value, dict):
+        return {str(key): to_json_value(inner) for key, inner in value.items()}
+    return value if value is None or isinstance(value, (bool, int, float, str)) else str(value)
+
+
+def render(result: QueryResult, show: Callable[[object], str] = _cell) -> CommandOutput:
+    """Returns the rows as output, or the command tag if there are none. `show` formats a value for a table."""
+    if not result.columns:
+        return CommandOutput((result.status,), Table(("Status",), ((result.status,),)), {"status": result.status})
+    value = [dict(zip(result.columns, map(to_json_value, row), strict=True)) for row in result.rows]
+    table = Table(result.columns, tuple(tuple(map(show, row)) for row in result.rows))
+    return CommandOutput((table,), table, value)

@@ -1,0 +1,78 @@
+"""`pgctl show-config`: the cluster-wide settings as stored, or as they are in force."""
+
+from collections.abc import Mapping
+
+import click
+
+from pgctl.cli import options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output import formats
+from pgctl.cli.output.formats import Format
+from pgctl.cli.views import without_store
+from pgctl.model import settings
+from pgctl.model.cluster import Cluster
+from pgctl.model.documents import cluster as cluster_documents
+from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
+from pgctl.primitives.units import show_bytes
+from pgctl.rest import schema
+
+_LARGEST = 1024**2
+
+
+@options.command("show-config", formatted=False)
+@options.cluster
+@click.option(
+    "--effective",
+    is_flag=True,
+    help="The settings in force: with defaults, values in range, and what members' own files override.",
+)
+@click.option(
+    "-f",
+    "--format",
+    "output_format",
+    type=click.Choice(["yaml", "json"]),
+    default="yaml",
+    show_default=True,
+    help="Output format.",
+)
+def show_config(context: CommandContext, cluster: str | None, effective: bool, output_format: str) -> ExitCode:
+    """Print the cluster-wide settings."""
+    scope = context.scope(cluster)
+    try:
+        found = context.read_cluster(scope, journal=False)
+    except StoreUnreachable as error:
+        config = cluster_documents.read_config(without_store.last_reading(context, scope, schema.CONFIG) or "")
+        if config is None:
+            raise
+        last = Cluster(scope, settings=settings.read(config)[0], config=config)
+        context.print_text(render(select_settings(last, effective), Format(output_format)))
+        return without_store.report_error(context, error)
+    context.warn(*context.store(scope).notes)
+    context.print_text(render(select_settings(found, effective), Format(output_format)))
+    return ExitCode.DONE
+
+
+def select_settings(cluster: Cluster, effective: bool) -> Mapping[str, object]:
+    """The settings to show. Raises PgctlError when none are stored."""
+    if effective:
+        found = cluster.settings._asdict()
+        standby_cluster = cluster.settings.standby_cluster
+        overrides = {member.name: list(member.overrides) for member in cluster.members if member.overrides}
+        found |= {"overridden_by_members": overrides} if overrides else {}
+        return found | {"standby_cluster": None if standby_cluster is None else standby_cluster._asdict()}
+    if cluster.config is None:
+        raise PgctlError(
+            f"{cluster.scope} has no settings in the store",
+            hint="The leader's agent writes them; `--effective` shows the defaults in force.",
+        )
+    return cluster.config
+
+
+def render(document: Mapping[str, object], output_format: Format) -> str:
+    """Formats the settings with sorted keys. Raises PgctlError if YAML would take more than a second or two."""
+    if output_format is Format.YAML:
+        size = len(cluster_documents.write_config(document))
+        if size > _LARGEST:
+            raise PgctlError(f"the settings have {show_bytes(size)}, which is too much for YAML", hint="Use `-f json`.")
+        return formats.to_yaml(document, sort=True)
+    return formats.format_output(formats.CommandOutput(value=dict(sorted(document.items()))), output_format)

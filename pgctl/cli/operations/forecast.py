@@ -1,0 +1,48 @@
+"""Shows what an order would do, for `--dry-run` and before a confirmation. Changes nothing."""
+
+from collections.abc import Sequence
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.output import prompt
+from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.views import cluster as cluster_view
+from pgctl.model.cluster import Cluster
+from pgctl.model.forecast import Forecast, document
+from pgctl.model.member import Member
+from pgctl.primitives.errors import ExitCode
+from pgctl.rest import schema
+
+
+def render(scope: str, forecast: Forecast) -> CommandOutput:
+    """Returns a forecast as output. The exit code is the one that the order is expected to have."""
+    value = document(scope, forecast)
+    lines = (
+        *forecast.steps,
+        f"writes would wait: {forecast.writes.text}",
+        f"could be lost: {forecast.loss}",
+        f"{forecast.action} of {scope}: {value['result']}; nothing was changed",
+    )
+    cells = ("; ".join(map(str, cell)) if isinstance(cell, list) else str(cell or "") for cell in value.values())
+    code = ExitCode.FAILED if forecast.problems else ExitCode.DONE
+    return CommandOutput(lines, Table(tuple(value), (tuple(cells),)), value, forecast.problems, code)
+
+
+def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str) -> None:
+    """Shows the cluster and the steps, and asks. Raises Declined, and UsageError when there is no answer to read."""
+    context.print_tables(cluster_view.render((cluster,)))
+    context.print_message(*steps)
+    prompt.confirm(question)
+
+
+def unready(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
+    """Returns name → why a member would not accept an order now: it does not answer, or, with `busy`, it runs a job."""
+    calls = [member_operations.request(member, "GET", schema.EXPLAIN) for member in members]
+    found = {}
+    for answer in context.client.call_all(calls, budget=context.budget(3.0)):
+        if answer.response is None:
+            found[answer.call.name] = f"does not answer ({answer.problem})" if answer.call.api_url else "has no API"
+            continue
+        if busy and (job := member_operations.job(answer.document)):
+            found[answer.call.name] = f"is busy: {job}"
+    return found

@@ -1,0 +1,87 @@
+"""`pgctl restart --switchover`: another member takes the lead, and the former leader's server comes back as a standby.
+
+The switchover stops and starts that server, so it needs no further restart. A refused switchover leaves it running.
+"""
+
+from collections.abc import Mapping
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import switchover
+from pgctl.cli.operations.members import MemberResult, RequestOutcome
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import Journal, Refused
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.forecast import show_wait
+from pgctl.model.health import is_streaming
+from pgctl.model.member import Member
+from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.units import Instant, version_number
+
+_JOURNAL_WITHIN = 5.0
+"""Seconds for the new leader to record how long writes were refused."""
+
+
+def restart(
+    context: CommandContext, scope: str, member: Member, until: Instant, *, pending: bool = False, version: str | None = None
+) -> MemberResult | None:
+    """Restarts the leader by a switchover. Returns None if the member no longer leads: it then needs an ordinary restart.
+
+    With `pending` the server restarts only if it needs to, and with `version` only if it is older than that.
+    """
+    cluster = _await_other_orders(context, scope, member, until)
+    leader = cluster.leader_member
+    if leader is None or leader.name != member.name:
+        return None
+    statuses = member_operations.ask_cluster(context, cluster)
+    runs = statuses[leader.name].version if leader.name in statuses else 0
+    if (pending and not leader.pending_restart) or (version and runs >= version_number(version)):
+        return MemberResult(member.name, RequestOutcome.ALREADY, "nothing to do: the conditions are not met")
+    if why := objection(context, cluster, statuses):
+        return MemberResult(member.name, RequestOutcome.REFUSED, why)
+    moved = switchover.run(context, cluster, FailoverRequest(member.name), statuses)
+    now = context.read_cluster(scope)
+    if moved.code is ExitCode.DONE and is_streaming(now.member(member.name)):
+        text = f"restarted as a standby: {moved.detail}{_writes_waited(context, scope, cluster.journal)}"
+        return MemberResult(member.name, RequestOutcome.DONE, text)
+    if moved.code is ExitCode.DONE:
+        return MemberResult(member.name, RequestOutcome.FAILED, f"restart failed: {moved.detail}")
+    if now.leader_name not in (None, member.name):
+        return None  # another run was faster
+    outcome = RequestOutcome.UNKNOWN if moved.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
+    return MemberResult(member.name, outcome, f"the switchover {moved.result}: {moved.detail}")
+
+
+def objection(context: CommandContext, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str:
+    """Returns why a switchover is not possible, or "" if it is."""
+    request = FailoverRequest(cluster.leader_name)
+    try:
+        switchover.check_objections(cluster, request, statuses, context.local_time())
+    except PgctlError as error:
+        return error.with_hint
+    return ""
+
+
+def _await_other_orders(context: CommandContext, scope: str, member: Member, until: Instant) -> Cluster:
+    """Waits until no switchover is under way, because a cron job on another host may have ordered the same one."""
+
+    def free(cluster: Cluster) -> bool:
+        request = cluster.failover_request
+        under_way = request is not None and request.scheduled_at is None and not request.schedule_fault
+        return not under_way or cluster.leader_name != member.name
+
+    return context.read_until(scope, until, free, 5.0)
+
+
+def _writes_waited(context: CommandContext, scope: str, before: Journal) -> str:
+    """Returns a text such as `; writes waited 0.3s` from the journal, or "" if the event does not arrive in time."""
+    known = {(event.at, event.member) for event in before.events}
+
+    def refused(cluster: Cluster) -> Refused:
+        news = [each for each in cluster.journal.events if each.what == "switchover" and (each.at, each.member) not in known]
+        return (news[-1].refused if news else None) or Refused(0, None)
+
+    deadline = Instant(context.clock.now() + _JOURNAL_WITHIN)
+    most = refused(context.read_until(scope, deadline, lambda now: refused(now).least == refused(now).most)).most
+    return "" if most is None else f"; writes waited {show_wait(most)}"

@@ -1,0 +1,216 @@
+"""Requests to members' agents, and their results."""
+
+from collections.abc import Callable, Mapping, Sequence
+from enum import StrEnum
+from typing import NamedTuple
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.settings import Settings
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall, CallResult
+
+
+class RequestOutcome(StrEnum):
+    DONE = "done"
+    ALREADY = "already so"
+    STARTED = "started"
+    SCHEDULED = "scheduled"
+    REFUSED = "refused"
+    FAILED = "failed"
+    UNREACHABLE = "unreachable"
+    UNKNOWN = "outcome unknown"
+    SKIPPED = "not tried"
+
+
+Progress = tuple[RequestOutcome, str]
+"""An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
+SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
+NO_ADDRESS = "the address of its API is not known: look at pgctl-agent on its host"
+_NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
+_LOOK_EVERY = 1.0
+LONGEST = 7 * 86400.0
+"""Seconds to wait for a copy or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
+_PATIENCE = 90.0
+"""Seconds after which the command stops waiting for a member that does not answer or does not begin."""
+
+
+class MemberResult(NamedTuple):
+    """The result of a request to one member. `text` is the member's answer if there is one, and `status` its HTTP status."""
+
+    member: str
+    outcome: RequestOutcome
+    text: str = ""
+    status: int | None = None
+    body: str = ""
+    """The whole answer, of which `text` is the first line."""
+
+
+def request(member: Member, method: str, path: str, body: Mapping[str, object] | None = None) -> ApiCall:
+    return ApiCall(member.name, member.api_url or "", method, path, body)
+
+
+def announce_restart(context: CommandContext, name: str, later: Sequence[str]) -> None:
+    """Shows which server restarts now and which ones follow, and records both for the message after Ctrl-C."""
+    context.sent_requests[:] = [f"restart of {name}"]
+    context.not_begun = f"restart of {', '.join(later)}" if later else ""
+    context.print_status(f"restarting {name}" + (f", then {', '.join(later)}" if later else ""))
+
+
+def longest_restart(settings: Settings, start_timeout: float) -> float:
+    """Seconds that a member may take to stop its server, and to start it again."""
+    return max(start_timeout, settings.ttl) + max(settings.primary_stop_timeout, 60.0) + 10.0
+
+
+def ask_status(context: CommandContext, members: Sequence[Member], path: str | None = None) -> tuple[PeerStatus, ...]:
+    """Asks all these members for their status at once."""
+    return context.client.status(
+        [(member.name, member.api_url or "") for member in members], budget=context.budget(3.0), path=path
+    )
+
+
+def ask_cluster(context: CommandContext, cluster: Cluster, path: str | None = None) -> dict[str, PeerStatus]:
+    """Asks each member that has an API for its status, and returns the answers by name."""
+    members = [member for member in cluster.members if member.api_url]
+    return {status.name: status for status in ask_status(context, members, path)}
+
+
+def explain(context: CommandContext, *members: Member) -> list[Mapping[str, object]]:
+    """Asks the members for their explanations. That of a member that does not answer is empty."""
+    answers = context.client.call_all([request(each, "GET", schema.EXPLAIN) for each in members], budget=Seconds(2.0))
+    return [answer.document for answer in answers]
+
+
+def follow(
+    context: CommandContext, members: Sequence[Member], judge: Callable[[PeerStatus, Mapping[str, object]], Progress]
+) -> dict[str, MemberResult]:
+    """Waits until each member is done or has failed, and prints the progress that `judge` reads from its answers.
+
+    Returns the results by name. The outcome is unknown for a member that stays silent or does not begin.
+    """
+    deadline, waiting = context.deadline(LONGEST), {str(member.name): member for member in members}
+    results: dict[str, MemberResult] = {}
+    heard = dict.fromkeys(waiting, context.clock.now())
+    while waiting:
+        asked = tuple(waiting.values())
+        for status, explanation in zip(ask_status(context, asked), explain(context, *asked), strict=True):
+            outcome, text = judge(status, explanation)
+            context.print_progress(status.name, text)
+            now = context.clock.now()
+            if outcome is RequestOutcome.STARTED:
+                heard[status.name] = now
+            under_way = outcome in (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)
+            if not under_way or now >= deadline or now - heard[status.name] > _PATIENCE:
+                results[status.name] = MemberResult(status.name, RequestOutcome.UNKNOWN if under_way else outcome, text)
+                del waiting[status.name]
+        if waiting:
+            context.clock.sleep(context.time_left(deadline, _LOOK_EVERY))
+    return results
+
+
+def job(explanation: Mapping[str, object]) -> str:
+    """Returns the name and progress of the job that a member is running, or "" if there is none."""
+    found = json_values.fields(explanation.get("job"))
+    return f"{found.get('name')}: {found.get('progress') or 'under way'}" if found and not found.get("ended") else ""
+
+
+def call(
+    context: CommandContext,
+    member: Member,
+    method: str,
+    path: str,
+    body: Mapping[str, object] | None = None,
+    timeout: float = 10.0,
+) -> MemberResult:
+    """Sends one request, and returns its result."""
+    (result,) = send(context, [member], method, path, body, timeout)
+    return result
+
+
+def send(
+    context: CommandContext,
+    members: Sequence[Member],
+    method: str,
+    path: str,
+    body: Mapping[str, object] | None = None,
+    timeout: float = 10.0,
+) -> list[MemberResult]:
+    """Sends the same request to all these members at once, and returns the results in their order."""
+    requests = [request(member, method, path, body) for member in members]
+    return [read_answer(answer) for answer in context.client.call_all(requests, budget=context.budget(timeout))]
+
+
+def send_to_any(
+    context: CommandContext, cluster: Cluster, method: str, path: str, body: Mapping[str, object] | None = None
+) -> MemberResult | None:
+    """Tries the leader's agent, then the others, and returns the first answer. Returns None if no agent answers."""
+    for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
+        result = call(context, member, method, path, body, 5.0)
+        if result.outcome not in _NO_ANSWER:
+            return result
+    return None
+
+
+_TO_CHECK = (("certificate", "ctl.certfile"), ("Access is denied", "the member's restapi.allowlist"))
+"""Words in a refusal by pgctl or Patroni, and the setting that causes it."""
+
+
+def read_answer(answer: CallResult) -> MemberResult:
+    """Maps an answer to a result: 202 is scheduled, any other 2xx done, 5xx failed, and the rest refused."""
+    name = answer.call.name
+    if not answer.call.api_url:
+        return MemberResult(name, RequestOutcome.UNREACHABLE, NO_ADDRESS)
+    if answer.response is None:
+        outcome = RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE
+        return MemberResult(name, RequestOutcome.REFUSED if answer.refused else outcome, answer.problem)
+    status, body = answer.response.status, answer.response.text
+    text = body.strip().split("\n", 1)[0][:2000]
+    if status in (401, 403):
+        check = next((each for words, each in _TO_CHECK if words in text), "ctl.authentication" if status == 401 else "")
+        hint = f" (check {check} in the configuration)" if check else ""
+        return MemberResult(name, RequestOutcome.REFUSED, f"{text or status}{hint}", status, body)
+    if status == 202:
+        return MemberResult(name, RequestOutcome.SCHEDULED, text, status, body)
+    if status < 300:
+        return MemberResult(name, RequestOutcome.DONE, text, status, body)
+    outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
+    return MemberResult(name, outcome, text or f"answered {status}", status, body)
+
+
+def exit_code(results: Sequence[MemberResult]) -> ExitCode:
+    """1 when any was refused or failed, else 3 when any outcome is unknown, else 0."""
+    outcomes = {result.outcome for result in results}
+    if outcomes - SUCCESSFUL - {RequestOutcome.UNKNOWN}:
+        return ExitCode.FAILED
+    return ExitCode.UNKNOWN if RequestOutcome.UNKNOWN in outcomes else ExitCode.DONE
+
+
+def describe(result: MemberResult) -> str:
+    """Returns a line such as `a: done (restarted successfully)`."""
+    detail = f" ({result.text})" if result.text and result.text != result.outcome else ""
+    return f"{result.member}: {result.outcome}{detail}"
+
+
+def render(results: Sequence[MemberResult], *, already_printed: bool = False) -> CommandOutput:
+    """Returns the results as output: a line for each member unless `already_printed`, and a warning that names failures."""
+    rows = tuple((result.member, str(result.outcome), result.text) for result in results)
+    value = [
+        {"member": result.member, "result": str(result.outcome), "detail": result.text}
+        | ({} if result.status is None else {"status": result.status})
+        for result in results
+    ]
+    failed = [describe(result) for result in results if result.outcome not in SUCCESSFUL]
+    in_part = 0 < len(failed) < len(results)
+    return CommandOutput(
+        () if already_printed else tuple(map(describe, results)),
+        Table(("Member", "Result", "Detail"), rows),
+        value,
+        (f"not done everywhere: {', '.join(failed)}",) if in_part or (failed and already_printed) else (),
+        exit_code(results),
+    )

@@ -1,0 +1,55 @@
+"""Follows a change of a cluster through its store."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+
+from pgctl.cli.context import CommandContext
+from pgctl.model.cluster import Cluster
+from pgctl.model.health import is_streaming
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Instant
+
+
+def standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
+    """Splits the members that streamed or led before into those that stream from the current leader, and the rest."""
+    streamed = {member.name for member in before.members if is_streaming(member)}
+    expected = sorted(filter(None, {*streamed, before.leader_name} - {now.leader_name}))
+    timeline = now.leader_member.timeline if now.leader_member else None
+    streams = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}
+    return [name for name in expected if name in streams], [name for name in expected if name not in streams]
+
+
+@dataclass
+class ClusterMonitor:
+    """Reads a cluster repeatedly, and prints each phase once with the seconds since the request.
+
+    On a terminal it also shows what it is waiting for.
+    """
+
+    context: CommandContext
+    cluster: Cluster
+    started: Instant
+    phases: Callable[[Cluster], Iterable[str]]
+    """Returns a sentence for each phase that the cluster has reached."""
+    missing: Callable[[Cluster], str] = lambda _: ""
+    """Returns what has not happened yet."""
+    printed: set[str] = field(default_factory=set)
+
+    def read(self) -> Cluster:
+        """Reads the cluster and prints new phases. Returns the last reading while the store does not answer."""
+        try:
+            self.cluster = self.context.read_cluster(self.cluster.scope)
+        except StoreUnreachable as error:
+            self.print(f"the store does not answer ({error}); waiting")
+            return self.cluster
+        for phase in self.phases(self.cluster):
+            self.print(phase)
+        if missing := self.missing(self.cluster):
+            self.context.print_status(f"         waiting for {missing}")
+        return self.cluster
+
+    def print(self, line: str, key: str = "") -> None:
+        """Prints a phase, unless one with the same `key`, or by default the same text, was printed before."""
+        if (key or line) not in self.printed:
+            self.printed.add(key or line)
+            self.context.print_message(f"{self.context.clock.now() - self.started:6.1f}s  {line}")

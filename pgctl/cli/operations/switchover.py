@@ -1,0 +1,310 @@
+"""Checks and requests a switchover or failover, and follows it through the store until it ends.
+
+The request goes to an agent that has just answered: the leader's, else the candidate's, else any. If none has, it is written
+to the store itself. A request that got no answer is never sent again.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+
+from pgctl.cli import target
+from pgctl.cli.context import CommandContext, local_user
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import monitor
+from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations.monitor import ClusterMonitor
+from pgctl.cli.output import times
+from pgctl.cli.views import explain as explain_view
+from pgctl.dcs.store import Rejected
+from pgctl.model import election, failover_checks, health
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import Event
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.member import Role, State
+from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.spelling import did_you_mean
+from pgctl.primitives.units import Instant, Seconds
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall, PendingCall
+
+
+def is_requested(before: Cluster, now: Cluster) -> bool:
+    """Whether the leader of `before` still leads, or there is no leader."""
+    return now.leader_name in (None, before.leader_name)
+
+
+def is_promoted(before: Cluster, now: Cluster) -> bool:
+    """Whether another member holds the lease and has been promoted."""
+    return not is_requested(before, now) and health.is_leading(now.leader_member)
+
+
+def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
+    """Returns a sentence for each phase that has been reached, in their order."""
+    demoted, former, leader = _last_demotion(now), before.leader_name, now.leader_member
+    lines = [f"poolers: {demoted.poolers}"] if demoted.poolers and demoted.at > _last_demotion(before).at else []
+    lines += [f"{each.name} is {each.state}" for each in now.members if each.name == former and each.state in _DOWN]
+    if now.leader is None:
+        lines.append(f"{former} has given up the lease" if former else "no member holds the lease")
+    elif now.leader_name != former:
+        lines.append(f"{now.leader_name} holds the lease")
+        if leader is not None and health.is_leading(leader):
+            timeline = f" on timeline {leader.timeline}" if leader.timeline else ""
+            lines.append(f"{leader.name} is {'primary' if leader.role == Role.PRIMARY else 'standby leader'}{timeline}")
+            lines += [f"{name} follows {leader.name}" for name in monitor.standbys(before, now)[0]]
+    return tuple(lines)
+
+
+def waiting_for(before: Cluster, now: Cluster) -> str:
+    """Returns what has not happened yet, or "" when the switchover is complete."""
+    if is_requested(before, now):
+        return "another leader"
+    if not is_promoted(before, now):
+        return f"the promotion of {now.leader_name}"
+    return ", ".join(monitor.standbys(before, now)[1])
+
+
+def _last_demotion(cluster: Cluster) -> Event:
+    """Returns the latest demotion. A member's key has the event before the journal does."""
+    told = (event for member in cluster.members for event in member.recent_events)
+    demotions = (event for event in (*cluster.journal.events, *told) if event.what == "demotion")
+    return max(demotions, key=lambda event: event.at, default=Event("", "demotion"))
+
+
+_DOWN = (State.STOPPING, State.STOPPED)
+_FIRST_ANSWER = 0.1
+"""Seconds between two checks whether a request has arrived."""
+_ANSWER_INTERVAL = 0.5
+"""Seconds between two checks for the agent's answer."""
+_SILENCE = 1.0
+"""Seconds without a new leader, after which the command asks the leader what it is waiting for."""
+_STORE_INTERVAL = 5.0
+_REJOIN = 60.0
+"""Seconds for the standbys to stream again."""
+
+
+@dataclass(frozen=True, slots=True)
+class SwitchoverResult:
+    """How a switchover ended. `seconds` is the time from the request to the promotion."""
+
+    code: ExitCode
+    result: str
+    detail: str = ""
+    leader: str | None = None
+    seconds: float | None = None
+
+
+@dataclass(slots=True)
+class SentRequest:
+    """A request to an agent, whose answer may still come. `pending` is None if the request was written to the store."""
+
+    sent_at: Instant
+    pending: PendingCall | None = None
+    result: MemberResult | None = None
+
+    def wait_for_result(self, longest: Seconds) -> MemberResult | None:
+        """Waits at most `longest` for the agent's answer, and returns it if it has come."""
+        if self.result is None and self.pending is not None:
+            answer = self.pending.answer(longest)
+            self.result = member_operations.read_answer(answer) if answer else None
+        return self.result
+
+    @property
+    def refusal(self) -> MemberResult | None:
+        result = self.result
+        return result if result is not None and result.outcome not in (*SUCCESSFUL, RequestOutcome.UNKNOWN) else None
+
+
+def check_objections(
+    cluster: Cluster,
+    request: FailoverRequest,
+    statuses: Mapping[str, PeerStatus],
+    now: datetime,
+    action: str = "switchover",
+    *,
+    final: bool = False,
+) -> None:
+    """Raises RequestRefused with every objection. If no agent answers, only the state in the store is checked."""
+    any_answer = any(status.body for status in statuses.values())
+    if not any_answer:
+        _check_access(statuses)
+    objections = failover_checks.objections(
+        cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover", final=final
+    )
+    if objections:
+        known, silent = target.registered(cluster), list[str]()
+        mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
+        if request.candidate in health.silent(cluster):
+            mistyped, silent = [], [f"{request.candidate} is silent: look at pgctl-agent on its host."]
+        hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(objection.hint for objection in objections)]
+        goal = f"{action} to {request.candidate}" if request.candidate else action
+        raise RequestRefused(
+            f"no {goal}",
+            detail="; ".join(objection.text for objection in objections),
+            hint=" ".join(dict.fromkeys(filter(None, hints))),
+        )
+
+
+def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest, action: str) -> None:
+    """Raises RequestRefused if the leader would refuse the request. Like the leader, waits for a candidate to catch up."""
+    deadline = context.deadline(election.CATCH_UP_WITHIN)
+    while True:
+        statuses = member_operations.ask_cluster(context, cluster, path=schema.DETAILED)
+        try:
+            return check_objections(cluster, request, statuses, context.local_time(), action, final=True)
+        except RequestRefused:
+            if context.clock.now() >= deadline:
+                raise
+        context.wait_for_change(cluster, context.time_left(deadline, _ANSWER_INTERVAL))
+        cluster = context.read_cluster(cluster.scope)
+
+
+def _check_access(statuses: Mapping[str, PeerStatus]) -> None:
+    """Raises PgctlError if authentication fails in either direction. A request must not bypass that through the store."""
+    for status in statuses.values():
+        if status.refused:
+            problem = "the members do not let this program in, and nothing was ordered"
+            hint = "Check ctl.authentication and ctl.certfile in the configuration."
+            raise PgctlError(problem, detail=status.problem, hint=hint)
+        if "certificate" in status.problem.lower():
+            hint = "Set ctl.cacert in the configuration, or use -k."
+            raise PgctlError("the members' certificates cannot be verified", detail=status.problem, hint=hint)
+
+
+def run(
+    context: CommandContext,
+    cluster: Cluster,
+    request: FailoverRequest,
+    statuses: Mapping[str, PeerStatus] | None = None,
+    action: str = "switchover",
+    *,
+    wait: bool = True,
+) -> SwitchoverResult:
+    """Sends the request, and with `wait` follows it. `statuses` are fresh answers. Raises PgctlError, StoreUnreachable."""
+    sent = _send(context, cluster, request, statuses or {}, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
+    if request.scheduled_at is not None and sent.wait_for_result(context.budget()) is None:
+        detail = "the agent did not answer; `pgctl list` shows what is scheduled"
+        return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail)
+    if sent.refusal is not None:
+        return SwitchoverResult(ExitCode.FAILED, "refused", sent.refusal.text)
+    if request.scheduled_at is not None:
+        return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(request.scheduled_at)}")
+    if not wait:
+        return SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
+    return _follow(context, cluster, request, sent)
+
+
+def _send(
+    context: CommandContext,
+    cluster: Cluster,
+    request: FailoverRequest,
+    statuses: Mapping[str, PeerStatus],
+    path: str,
+) -> SentRequest:
+    at = request.scheduled_at
+    fields = {"leader": request.leader, "candidate": request.candidate, "scheduled_at": at.isoformat() if at else None}
+    body: dict[str, object] = {name: value for name, value in fields.items() if value is not None}
+    answered = {name for name, status in statuses.items() if status.body}
+    if request.restored_to:
+        path, body["to"] = schema.RECOVER, request.restored_to
+        answered = {cluster.leader_name or ""}  # the others would only refuse
+    timeout = Seconds(2 * max(10.0, cluster.settings.loop_wait) + 5)
+    preferred = (cluster.leader_name, request.candidate)
+    members = sorted(
+        (member for member in cluster.members if member.name in answered),
+        key=lambda member: (member.name != preferred[0], member.name != preferred[1], member.name),
+    )
+    for member in members:
+        sent = _post(context, cluster, member_operations.request(member, "POST", path, body), timeout)
+        if path == schema.SWITCHOVER and sent.result is not None and sent.result.status == 501:  # it knows only /failover
+            sent = _post(context, cluster, member_operations.request(member, "POST", schema.FAILOVER, body), timeout)
+        if sent.result is None or sent.result.outcome is not RequestOutcome.UNREACHABLE:
+            return sent
+    if request.restored_to:
+        raise PgctlError(f"the agent of the leader, {cluster.leader_name}, does not answer", hint="Nothing was ordered.")
+    return _write(context, cluster, request)
+
+
+def _post(context: CommandContext, cluster: Cluster, request: ApiCall, timeout: Seconds) -> SentRequest:
+    """Sends the request, and waits until the agent has answered or has stored it in the DCS, which then shows the progress.
+
+    A program that ended sooner might never send it.
+    """
+    sent = SentRequest(context.clock.now(), context.client.begin(request, budget=timeout))
+    deadline = context.deadline(timeout)
+    while sent.wait_for_result(Seconds(_FIRST_ANSWER)) is None and context.clock.now() < deadline:
+        with suppress(StoreUnreachable):  # the agent's answer will say so
+            now = context.read_cluster(cluster.scope)
+            if now.revision("failover") != cluster.revision("failover") or now.leader_name != cluster.leader_name:
+                break
+    return sent
+
+
+def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> SentRequest:
+    """Writes the request to the store. Raises PgctlError if another request was written meanwhile."""
+    context.print_message("no agent answers: the request is written to the store itself")
+    started = context.clock.now()
+    signed = request._replace(by=f"{local_user()} (by the store)")
+    store = context.store(cluster.scope)
+    written = store.write_failover_request(signed, expect=cluster.revision("failover"), budget=context.budget())
+    if isinstance(written, Rejected):
+        raise PgctlError(
+            "nothing was requested: another user requested a switchover or failover meanwhile",
+            hint="`pgctl list` shows it.",
+        )
+    return SentRequest(started, result=MemberResult(cluster.scope, RequestOutcome.DONE))
+
+
+def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest, sent: SentRequest) -> SwitchoverResult:
+    following = ClusterMonitor(
+        context, cluster, sent.sent_at, partial(describe_phases, cluster), partial(waiting_for, cluster)
+    )
+    settings = cluster.settings
+    deadline = context.deadline(2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + settings.primary_stop_timeout + 30)
+    request_seen = sent.pending is None
+    seconds: float | None = None
+    while True:
+        answer = sent.wait_for_result(Seconds(0.001))
+        now = following.read()
+        missing, requested = waiting_for(cluster, now), is_requested(cluster, now)
+        promoted = is_promoted(cluster, now)
+        request_seen = request_seen or now.failover_request is not None
+        if promoted and seconds is None:
+            seconds = context.clock.now() - sent.sent_at
+            deadline = context.deadline(_REJOIN)
+        if not missing:
+            return _promoted(request.candidate, now, seconds)
+        # A request in the store may still be carried out after the agent's answer timed out: a checkpoint can be slow.
+        closed = now.failover_request is None and (request_seen or sent.refusal is not None)
+        if requested and now.leader is not None and closed:
+            detail = (answer and answer.text) or "the leader's agent gave it up; `pgctl explain` says why"
+            return SwitchoverResult(ExitCode.FAILED, "failed", detail, now.leader_name)
+        if context.clock.now() >= deadline:
+            if promoted:
+                return _promoted(request.candidate, now, seconds, f"; not yet streaming: {missing}")
+            detail = f"waited in vain for {missing}; it may still happen"
+            return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
+        if requested and context.clock.now() - sent.sent_at > _SILENCE:
+            _explain_wait(context, now, following)
+        context.wait_for_change(now, context.time_left(deadline, _STORE_INTERVAL if answer else _ANSWER_INTERVAL))
+
+
+def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonitor) -> None:
+    """Prints what the leader's agent waits for, once for each rule. Patroni gives no explanation."""
+    if now.leader_member is None:
+        return
+    (explanation,) = member_operations.explain(context, now.leader_member)
+    if explanation.get("sentence"):
+        following.print(f"{now.leader_name}: {explain_view.reason(explanation)}", str(explanation.get("rule")))
+
+
+def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
+    """Returns the result of a promotion. It is a failure if a member other than the candidate was promoted."""
+    leader = now.leader_name
+    if candidate not in (None, leader):
+        detail = f"{leader} was promoted instead of {candidate}{remark}"
+        return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, leader, seconds)
+    return SwitchoverResult(ExitCode.DONE, "done", f"{leader} leads{remark}", leader, seconds)

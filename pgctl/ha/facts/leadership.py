@@ -1,0 +1,257 @@
+"""Facts about who leads next: what is requested, who may take the lead, and who is ahead."""
+
+from collections.abc import Callable
+
+from pgctl.ha import vacancy
+from pgctl.ha.facts import server as server_facts
+from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, preferred, successors, switchover
+from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.replication import own_data
+from pgctl.ha.sync import promotion as sync_promotion
+from pgctl.ha.types.jobs import Promote
+from pgctl.ha.types.rule import Details, fact
+from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model import lsn as lsns
+from pgctl.model import replay
+from pgctl.model.election import Blocker
+from pgctl.primitives.units import show_seconds
+
+
+def _show_request(view: View) -> str:
+    """Describes the request, to explain why it does not concern this member."""
+    request = view.stored.failover_request
+    if request is None:
+        return "no switchover or failover is requested"
+    if request.schedule_fault:
+        return f"the time of the request cannot be read: {request.schedule_fault}"
+    left = failover_requests.wait_for(view)
+    if left > 0:
+        return f"the switchover that is requested is due in {show_seconds(left)}"
+    what = f"the request is from {request.leader or 'the leader'} to {request.candidate or 'any fit member'}"
+    over = vacancy.duration(view) > failover_requests.GRACE
+    return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if over else what
+
+
+def _show_timelines(view: View) -> str:
+    known = view.stored.history.timeline
+    return f"the server is on timeline {view.server.timeline or 'unknown'}, the cluster on {known or 'an unknown one'}"
+
+
+def _show_unfitness(view: View) -> str:
+    if view.peers is None:
+        return "no other member was asked"
+    return successors.explain(view)
+
+
+def _show_positions(view: View) -> str:
+    """How far the WAL of each member goes, as it counts in a race."""
+    if view.peers is None:
+        return "no other member was asked"
+    others = (f"{each.name} {f'at {lsns.show(each.lsn)}' if each.reachable else 'does not answer'}" for each in view.peers)
+    own = lsns.show(view.server.lsn) if view.server.lsn is not None else "unknown"
+    return f"{', '.join(others) or 'there is no other member'}; here {own}"
+
+
+def _shown(blocker: Callable[[View], Blocker | None]) -> Details:
+    return lambda view: f"it {found.text}" if (found := blocker(view)) else ""
+
+
+# --- switchover and failover requests ---------------------------------------------------------------------------------
+
+
+@fact("the requested switchover or failover is not possible", "no request for a switchover or failover has to be refused")
+def request_impossible(view: View) -> bool:
+    return not failover_requests.fulfilled(view) and successors.refusal(view) is not None
+
+
+def _show_preferred(view: View) -> str:
+    return preferred.why_not_now(view) or view.activity or ""
+
+
+@fact("the preferred leader can have the lead back", "the lead does not return to a preferred leader now", _show_preferred)
+def preferred_leader_due(view: View) -> bool:
+    return view.activity == "" and preferred.why_not_now(view) is None
+
+
+@fact("this member is asked to hand over the lead", "this member is not asked to hand over the lead", _show_request)
+def asked_to_hand_over(view: View) -> bool:
+    request = view.stored.failover_request
+    to_leave = request is not None and request.leader in (None, "", view.me) and request.candidate != view.me
+    return to_leave and failover_requests.due(view)
+
+
+@fact(
+    "a standby is still catching up to take over the lead",
+    "there is no standby to wait for before the lead is handed over",
+    _show_request,
+)
+def successor_catching_up(view: View) -> bool:
+    request = view.stored.failover_request
+    return request is not None and asked_to_hand_over(view) and successors.catching_up(view, request)
+
+
+@fact(
+    "another member has all WAL, or may still report it",
+    "no member that may take over reports that it has all WAL",
+    _show_positions,
+)
+def successor_expected(view: View) -> bool:
+    return switchover.successor_expected(view)
+
+
+@fact(
+    "the switchover under way would lose data",
+    "no switchover under way would lose data",
+    lambda view: server_facts.show_control(view) if server_facts.handing_over(view) else "",
+)
+def switchover_failed(view: View) -> bool:
+    """The server here is down for it, and no member is known to have all of its WAL."""
+    request = view.stored.failover_request
+    planned = server_facts.handing_over(view) and request is not None and request.switchover
+    arrives = server_facts.cleanly_stopped(view) and successor_expected(view)
+    return planned and server_facts.server_down(view) and not arrives
+
+
+@fact("this member is asked to take the lead", "this member is not asked to take the lead", _show_request)
+def asked_to_lead(view: View) -> bool:
+    request = view.stored.failover_request
+    return request is not None and request.candidate == view.me and failover_requests.due(view)
+
+
+@fact(
+    "another member is asked to take the lead, and has time left",
+    "no other member is asked to take the lead, or its time is over",
+    _show_request,
+)
+def another_asked_to_lead(view: View) -> bool:
+    request = view.stored.failover_request
+    since = view.recall(Vacancy).since
+    if not failover_requests.due(view) or request is None or since is None or view.now - since > failover_requests.GRACE:
+        return False
+    if request.candidate and request.candidate != view.me:
+        peer = next((peer for peer in view.peers or () if peer.name == request.candidate), None)
+        return peer is None or peer.reachable
+    return request.leader == view.me
+
+
+@fact("this member is eligible on request", "this member is not eligible", _shown(candidates.own_blocker_on_request))
+def eligible_on_request(view: View) -> bool:
+    return candidates.own_blocker_on_request(view) is None
+
+
+# --- who may take the lead --------------------------------------------------------------------------------------------
+
+
+@fact("this member is eligible", "this member is not eligible", _shown(candidates.own_blocker))
+def eligible(view: View) -> bool:
+    return candidates.own_blocker(view) is None
+
+
+@fact("nothing forbids this member to lead", "this member must not lead", _shown(candidates.own_blocker_for_any_data))
+def free_to_lead(view: View) -> bool:
+    return candidates.own_blocker_for_any_data(view) is None
+
+
+@fact(
+    "the store has lost its keys, and the former leader may still take writes",
+    "the lease of the former leader has ended",
+)
+def former_leader_may_take_writes(view: View) -> bool:
+    return vacancy.may_take_writes(view)
+
+
+@fact("another primary still answers", "no other member answers as a primary", _show_positions)
+def another_primary_answers(view: View) -> bool:
+    return any(peer.reachable and peer.primary for peer in view.peers or ())
+
+
+@fact(
+    "a leader without the store has been promised the lead",
+    "no leader without the store has been promised the lead",
+)
+def led_without_store(view: View) -> bool:
+    return failsafe.promised(view)
+
+
+@fact(
+    "a member has not yet noticed that the leader is gone",
+    "every member that answers has noticed that the leader is gone",
+)
+def members_unaware(view: View) -> bool:
+    return view.peers is None or bool(candidates.unaware_members(view))
+
+
+@fact(
+    "the promotion here is overdue, and another member could take writes at once",
+    "no promotion is overdue here, or no other member could take writes at once",
+    _show_unfitness,
+)
+def promotion_overdue(view: View) -> bool:
+    promoting = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
+    ready = {peer.name for peer in view.peers or () if not replay.steps(peer.lsn, peer.replayed)}
+    return promoting and crash_recovery.promotion_overdue(view) and bool(ready.intersection(_successors(view)))
+
+
+@fact(
+    "a member that is not up yet may have more WAL, and has time left",
+    "no member that may have more WAL is still to come up, or its time is over",
+)
+def recovering_member_awaited(view: View) -> bool:
+    return bool(awaited.awaited(view))
+
+
+@fact(
+    "the data here is an older copy, and a member that `/sync` does not name has more WAL",
+    "the data here is no older copy, or no member that `/sync` leaves out has more WAL",
+    _show_positions,
+)
+def substitute_unlisted(view: View) -> bool:
+    sync = view.stored.sync
+    return any(not sync.lists(name) for name in successors.substitutes(view))
+
+
+@fact("another member can take over", "no other member can take over", _show_unfitness)
+def successor_available(view: View) -> bool:
+    return bool(_successors(view))
+
+
+def _successors(view: View) -> tuple[str, ...]:
+    return successors.eligible(view) or successors.substitutes(view)
+
+
+@fact(
+    "the server does not answer, or starts for too long while another member can take over",
+    "the server answers, or has time left to",
+    lambda view: f"{server_facts.show_silence(view)}, and {server_facts.show_start_failures(view)}",
+)
+def server_stuck(view: View) -> bool:
+    starting = server_facts.starting_too_long(view) and successor_available(view)
+    return server_facts.unresponsive(view) or starting or promotion_overdue(view)
+
+
+# --- what the others have --------------------------------------------------------------------------------------------
+
+
+@fact("`/sync` names another leader", "`/sync` names no other leader, or a failover accepts the loss")
+def sync_names_another_leader(view: View) -> bool:
+    """A failover to this member by name accepts the loss of what it lacks; nothing else overrides `/sync`."""
+    request = view.stored.failover_request
+    forced = request is not None and not request.switchover and asked_to_lead(view)
+    return view.stored.sync.active and not sync_promotion.sync_is_own(view) and not forced
+
+
+@fact("another member was promoted meanwhile", "no other member was promoted meanwhile", _show_timelines)
+def cluster_moved_on(view: View) -> bool:
+    """The history has a later timeline than the server here, or `/sync` names another leader."""
+    return own_data.verdict(view).on_old_timeline or sync_names_another_leader(view)
+
+
+@fact(
+    "another member is ahead, or votes are missing",
+    "no member that answers is ahead, and no vote is missing",
+    _show_positions,
+)
+def outvoted(view: View) -> bool:
+    """A vote is the answer of a member in `/sync` that has no more WAL than this one."""
+    return bool(candidates.rivals(view)) or not candidates.elected(view)

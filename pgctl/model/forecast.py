@@ -1,0 +1,207 @@
+"""What an order would do: the steps, how long writes would wait, and what could be lost. Pure.
+
+The waiting time is not a guess: the journal records how long writes were refused in earlier events.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from pgctl.model import election, replay
+from pgctl.model import lsn as lsns
+from pgctl.model.cluster import Cluster
+from pgctl.model.election import Election, Reason
+from pgctl.model.events import Journal
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.health import is_streaming
+from pgctl.model.member import Member
+from pgctl.model.peer_status import PeerStatus
+from pgctl.primitives.units import show_bytes, show_seconds
+
+NO_WAIT = "not at all"
+
+
+class WritesWait(NamedTuple):
+    """The expected time in words, and the seconds of the last time if known."""
+
+    text: str
+    last: float | None = None
+
+
+class Forecast(NamedTuple):
+    """What `action` would do. Each of the `problems` is a sentence, and would make the command exit with 1."""
+
+    action: str
+    steps: tuple[str, ...]
+    writes: WritesWait
+    loss: str
+    problems: tuple[str, ...] = ()
+
+
+def document(scope: str, forecast: Forecast) -> dict[str, object]:
+    """The forecast for programs."""
+    return {
+        "cluster": scope,
+        "action": forecast.action,
+        "result": "not possible as asked" if forecast.problems else "possible",
+        "steps": [step.strip() for step in forecast.steps],
+        "writes_wait": forecast.writes.text,
+        "writes_wait_s": forecast.writes.last,
+        "could_be_lost": forecast.loss,
+        "problems": list(forecast.problems),
+    }
+
+
+def measured(journal: Journal, what: str) -> WritesWait:
+    """The time for which the last successful events of this kind refused writes."""
+    found = [
+        (event.refused.most, event.at[:10])
+        for event in sorted(journal.events, key=lambda event: event.at)
+        if event.what == what and not event.failed and event.refused is not None and event.refused.most is not None
+    ]
+    if not found:
+        return WritesWait(f"for an unknown time: the journal has no {what} of this cluster yet")
+    last, day = found[-1]
+    known = sorted(seconds for seconds, _ in found)
+    range_ = f"; {show_wait(known[0])} to {show_wait(known[-1])} in the last {len(known)}" if len(known) > 1 else ""
+    return WritesWait(f"{show_wait(last)}, as in the last {what} ({day}){range_}", last)
+
+
+def show_wait(seconds: float) -> str:
+    """The time in words, with more digits below a second."""
+    return f"{seconds:.2f}s" if seconds < 1 else show_seconds(seconds)
+
+
+def of_switchover(
+    cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str = "switchover"
+) -> Forecast:
+    """The forecast of a switchover or failover."""
+    plan = switchover_steps(cluster, request, statuses)
+    steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
+    if request.switchover:
+        loss = "nothing: the new leader first gets all WAL"
+        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
+    candidate = request.candidate or ""
+    status = statuses.get(candidate)
+    behind = lsns.lag(cluster.status.optime, status.lsn) if status is not None and status.reachable else 0
+    if cluster.leader is not None:
+        loss = f"what {candidate} has not received when {cluster.leader.name} has stopped, now {show_bytes(behind)}"
+        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
+    unheard = "what was written after the former leader last reported its position"
+    loss = f"{show_bytes(behind)} of the log that {candidate} lacks, and {unheard}" if behind else unheard
+    return Forecast(action, steps, WritesWait(f"they are refused already, until {candidate} is promoted"), loss)
+
+
+def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
+    """The time of the last switchover, unless the next leader must replay much WAL first."""
+    best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
+    size, name = replay.left(best.lsn, best.replayed), best.name
+    if size < replay.STEP:
+        return measured(cluster.journal, "switchover")
+    return WritesWait(
+        f"{replay.forecast(size)}, for {name} has {show_bytes(size)} of the log to replay first", size / replay.SLOW
+    )
+
+
+def of_restart(
+    cluster: Cluster,
+    members: Sequence[Member],
+    unready: Mapping[str, str],
+    when: str = "",
+    condition: str = "",
+    *,
+    moves: bool = False,
+) -> Forecast:
+    """The forecast of restarting `members` in this order. `when` and `condition` are phrases that follow a verb, or empty.
+
+    With `moves` the leader hands over before its server is restarted.
+    """
+    steps = [f"Each by itself{when}:"] if when else []
+    writes = WritesWait(NO_WAIT)
+    for member in members:
+        if member.name in unready:
+            steps.append(f"{member.name} is skipped.")
+        elif member.name == cluster.leader_name and moves:
+            steps.append(f"{member.name} hands over the lead{condition}, and comes back as a standby.")
+            writes = measured(cluster.journal, "switchover")
+        elif member.name == cluster.leader_name:
+            steps.append(f"{member.name} is restarted{condition}, and stays the leader.")
+            writes = measured(cluster.journal, "restart")
+        else:
+            steps.append(f"{member.name} is restarted{condition}, and streams again.")
+    problems = tuple(f"{name} {why}" for name, why in unready.items())
+    return Forecast("restart", tuple(steps), writes, "sessions on these servers, no data", problems)
+
+
+def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
+    """Warnings about commits that may be lost, and about an earlier request that this one replaces."""
+    lines = []
+    earlier = cluster.failover_request
+    if earlier is not None and (earlier.scheduled_at or earlier.schedule_fault):
+        at = f" at {earlier.scheduled_at.isoformat()}" if earlier.scheduled_at else ""
+        lines.append(f"this replaces the switchover that is scheduled{at}")
+    elif earlier is not None:
+        lines.append(f"this replaces a {'switchover' if earlier.switchover else 'failover'} that is under way")
+    name = request.candidate
+    if name and cluster.settings.synchronous and cluster.sync.active and not cluster.sync.lists(name):
+        lines.append(f"{name} is not synchronous: transactions that were acknowledged may be lost")
+    return tuple(lines)
+
+
+def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """What will happen, and the state of each possible new leader."""
+    leader = cluster.leader_name
+    first = f"{leader} will be stopped and become a standby; " if leader else "The cluster has no leader; "
+    ranked = _candidates(cluster, request, statuses)
+    names = [status.name for status in ranked] or [request.candidate or "a standby"]
+    new_leader = names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
+    return (
+        f"{first}{new_leader} will be promoted.",
+        *poolers_wait(cluster),
+        *_way_back_ends(cluster),
+        *(_describe_candidate(cluster, status) for status in ranked),
+    )
+
+
+def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
+    """The member that the request names, else those that could take over, best first. One that is away may return."""
+    held = election.of_answers(cluster, statuses, request)
+    ranked = election.ranked(held, election.candidates(cluster, statuses))
+    temporary = election.CATCHING_UP | {Reason.UNREACHABLE}
+    return tuple(each for each in ranked if request.candidate or election.blocker(held, each, temporary) is None)
+
+
+def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
+    name = status.name
+    if not status.reachable:
+        return f"  {name}: does not answer" + (f" ({status.problem})" if status.problem else "")
+    lag = lsns.lag(cluster.status.optime, status.lsn)
+    synchronous = ", synchronous" if cluster.sync.active and cluster.sync.is_standby(name) else ""
+    return f"  {name}: {status.state}, {show_bytes(lag)} behind, timeline {status.timeline or 'unknown'}{synchronous}"
+
+
+def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
+    """What happens to clients of the poolers that the settings name."""
+    named = cluster.settings.postgresql.get("poolers")
+    names = [str(name) for name in named] if isinstance(named, (list, tuple)) and cluster.leader else []
+    return (f"Clients of {', '.join(names)} wait meanwhile.",) if names else ()
+
+
+def _way_back_ends(cluster: Cluster) -> tuple[str, ...]:
+    plan = cluster.upgrade
+    return (f"After that the cluster cannot go back to PostgreSQL {plan.former}.",) if plan.keeper else ()
+
+
+def of_reinit(cluster: Cluster, members: Sequence[Member], unready: Mapping[str, str]) -> Forecast:
+    names = [member.name for member in members]
+    ready = [member for member in members if member.name not in unready]
+    steps = [f"{member.name} is stopped, its data is deleted, and copied again." for member in ready]
+    left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
+    stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
+    able = election.eligible(Election(cluster), stored, {Reason.NOT_SYNCHRONOUS})  # another standby becomes synchronous
+    steps.append(f"Until then {', '.join(able) or 'no member'} could take over from {cluster.leader_name or 'a leader'}.")
+    strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not left
+    writes = WritesWait("until a copy streams, for no other standby can be synchronous" if strict else NO_WAIT)
+    problems = tuple(f"{name} {why}" for name, why in unready.items())
+    if cluster.leader is None:
+        problems = (*problems, "there is no leader, and there is nothing to copy from")
+    return Forecast("reinitialization", tuple(steps), writes, f"what is in the data of {', '.join(names)} alone", problems)

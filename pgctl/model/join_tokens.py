@@ -1,0 +1,74 @@
+"""The tokens that let another host join: their validity, and their document in the store. Pure.
+
+A token has 64 hexadecimal digits. The first half comes from the fingerprint of the cluster's certificate authority, and lets
+the new host verify the member it asks. The second half is the secret that admits the host. The store holds only a hash of
+the secret.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pgctl.model.values import json_values
+from pgctl.primitives.units import Wall
+
+LIFETIME = 3600.0
+"""Seconds in which a token can be used."""
+_KEPT = 86400.0
+"""Seconds for which an expired token is kept, so that a host that presents it learns why it is refused."""
+_HALF = 32
+
+
+class JoinToken(NamedTuple):
+    """A token as stored. `used_by` is the host that has used it, and `request` the hash of its certificate request.
+
+    The same host may ask again, in case the answer did not reach it.
+    """
+
+    secret: str
+    expires: Wall
+    used_by: str = ""
+    request: str = ""
+
+    @property
+    def id(self) -> str:
+        """The name by which users refer to it."""
+        return self.secret[:8]
+
+
+def write_token(fingerprint: str, secret: str) -> str:
+    """`fingerprint` is the SHA-256 of the authority's certificate. Half of it is as hard to guess as the secret."""
+    return fingerprint.lower()[:_HALF] + secret
+
+
+def read_token(token: str) -> tuple[str, str] | None:
+    """Splits a token into the half fingerprint and the secret; None if the text is not a complete token."""
+    text = token.strip().lower()
+    return (text[:_HALF], text[_HALF:]) if re.fullmatch(f"[0-9a-f]{{{2 * _HALF}}}", text) else None
+
+
+def refusal(token: JoinToken | None, request: str, now: Wall) -> str:
+    """Why this token does not admit the host with this request; empty if it does."""
+    another = "Make another one there: pgctl token new"
+    if token is None:
+        return f"this token is not known: it was copied wrongly, was revoked, or expired days ago. {another}"
+    if token.used_by and token.request != request:
+        return f"this token was used by {token.used_by}, and is valid only once. {another}"
+    return f"this token has expired: it is valid for an hour. {another}" if now >= token.expires else ""
+
+
+def replaced(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:
+    """The tokens with the present state of `token`, without those that expired long ago."""
+    others = (each for each in tokens if each.secret != token.secret and now < each.expires + _KEPT)
+    return (*others, token)
+
+
+def read_tokens(text: str) -> tuple[JoinToken, ...]:
+    """The valid tokens of the document; other items are dropped."""
+    listed = json_values.fields(json_values.load(text)).get("tokens")
+    found = (json_values.record(JoinToken, row) for row in json_values.rows(listed))
+    return tuple(token for token in found if token.secret)
+
+
+def write_tokens(tokens: Iterable[JoinToken]) -> str:
+    return json_values.dump({"tokens": [{name: each for name, each in row._asdict().items() if each} for row in tokens]})

@@ -1,0 +1,336 @@
+"""The HTTP client: urllib3, with one deadline for a whole request. Knows no path of any service.
+
+A caller that writes must know whether the other side can have read the request. So there are two failures. `NotSent`:
+nothing left this host. `NoReply`: the request may have been carried out, and no complete answer came. A complete answer is a
+`Response`, whatever its status.
+
+The client repeats no request, follows no redirect, asks for no compression, and takes no proxy from the environment.
+"""
+
+import base64
+import json
+import logging
+import socket
+import ssl
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import cache, partial
+from http.client import IncompleteRead
+from typing import NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from urllib3 import BaseHTTPResponse, PoolManager
+from urllib3.exceptions import HTTPError, ReadTimeoutError
+
+from pgctl.primitives import linux
+from pgctl.primitives.clock import Clock, SystemClock
+from pgctl.primitives.errors import CertificateRefused, ConfigError, NoReply, NotSent
+from pgctl.primitives.http_connection import Exchange, new_pools
+from pgctl.primitives.tls_files import RenewedContext
+from pgctl.primitives.units import Seconds
+
+_BODY_LIMIT = 64 * 1024**2
+_AT_ONCE = 1024**2
+_PORTS = {"http": 80, "https": 443}
+
+# urllib3 logs whole URLs, which may hold a token.
+logging.getLogger("urllib3").setLevel(logging.ERROR)
+
+
+@dataclass(frozen=True, slots=True)
+class Tls:
+    """Certificates for both sides: paths of PEM files, or their texts. An empty one is not used.
+
+    No `cacert`: the system's authorities count. `cert_text` has certificate and key. `verify` False accepts any certificate,
+    `check_host` False any name in a valid one.
+    """
+
+    cacert: str = ""
+    cert: str = ""
+    key: str = ""
+    key_password: str = field(default="", repr=False)
+    verify: bool = True
+    check_host: bool = True
+    cacert_text: str = ""
+    cert_text: str = field(default="", repr=False)
+
+    def context(self) -> ssl.SSLContext:
+        """Raises ConfigError when a file cannot be used."""
+        try:
+            context = ssl.create_default_context(cafile=self.cacert or None, cadata=self.cacert_text or None)
+            context.check_hostname = self.verify and self.check_host
+            context.verify_mode = ssl.CERT_REQUIRED if self.verify else ssl.CERT_NONE
+            if self.cert:
+                context.load_cert_chain(self.cert, self.key or None, lambda: self.key_password)
+            if self.cert_text:
+                with open(linux.memfd_create("certificate"), "wb") as file:  # OpenSSL takes a key from a file only
+                    file.write(self.cert_text.encode())
+                    file.flush()
+                    context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+        except (OSError, ValueError) as error:
+            files = ", ".join(name for name in (self.cacert, self.cert, self.key) if name)
+            raise ConfigError(
+                f"could not load TLS {f'files {files}' if files else 'texts'}", detail=_reason(error)
+            ) from error
+        return context
+
+
+class Response(NamedTuple):
+    """A complete answer. Header names are in lower case."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    @property
+    def text(self) -> str:
+        return self.body.decode(errors="replace")
+
+    def json(self) -> object:
+        """The body as JSON. Raises ValueError."""
+        document: object = json.loads(self.body.decode())
+        return document
+
+
+class Stream:
+    """An answer that goes on, header names in lower case. `close`, from any thread, ends the reading at once."""
+
+    def __init__(self, exchange: Exchange, response: BaseHTTPResponse, clock: Clock) -> None:
+        self.status = response.status
+        self.headers = _headers(response)
+        self._exchange = exchange
+        self._response = response
+        self._clock = clock
+        self._closed = self._reading = False
+
+    def lines(self, timeout: Seconds) -> Iterator[bytes]:
+        """Non-empty lines as they come; ends when `timeout` is over or on `close`, and cannot be read again after.
+
+        Raises NoReply when the other side ended the answer or the connection broke.
+        """
+        self._reading = True
+        try:
+            yield from self._read_lines(timeout)
+        finally:
+            self._response.close()
+
+    def _read_lines(self, timeout: Seconds) -> Iterator[bytes]:
+        rest, deadline = b"", self._clock.now() + timeout
+        while (left := deadline - self._clock.now()) > 0:
+            try:
+                assert self._exchange.wire is not None
+                self._exchange.wire.settimeout(left)
+                piece = self._response.read1(_AT_ONCE)
+            except (HTTPError, OSError, ValueError, AttributeError) as error:  # the latter two: closed meanwhile
+                if self._closed or isinstance(error, ReadTimeoutError):
+                    return
+                raise NoReply("the stream broke", detail=_reason(_cause(error))) from error
+            if not piece and self._closed:
+                return
+            if not piece:
+                raise NoReply("the stream was ended by the other side")
+            *whole, rest = (rest + piece).split(b"\n")
+            yield from (line for line in whole if line.strip())
+
+    def close(self) -> None:
+        """Ends the stream. Harmless twice.
+
+        The thread that reads closes the socket: over TLS it would go on with the next file that gets the same number.
+        """
+        self._closed = True
+        self._exchange.cancel()
+        if not self._reading:
+            self._response.close()
+
+
+class _Server(NamedTuple):
+    """The server that a URL names."""
+
+    scheme: str
+    host: str
+    port: int
+
+    @property
+    def place(self) -> str:
+        """host:port for messages, without credentials."""
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class Http:
+    """A client for any number of servers, which keeps connections; may be used from several threads at once."""
+
+    def __init__(self, tls: Tls | None = None, *, clock: Clock | None = None) -> None:
+        """Raises ConfigError for unusable TLS files."""
+        self._clock = clock or SystemClock()
+        tls = tls or Tls()
+        files = (tls.cacert, tls.cert, tls.key)
+        renewed = cache(partial(RenewedContext[ssl.SSLContext], files, tls.context))
+        if any(files):  # unusable files are reported now; without files the first https request makes the context
+            renewed()
+        self._context = lambda: renewed().current()
+        self._check_host = tls.check_host
+        self._pools = new_pools()
+        self._under_way: set[Exchange] = set()
+        self._closed = self._aborted = False
+
+    def request(
+        self,
+        method: str,
+        url: str,
+        *,
+        timeout: Seconds,
+        body: bytes | None = None,
+        headers: Mapping[str, str] | None = None,
+        limit: int = _BODY_LIMIT,
+    ) -> Response:
+        """Sends, and reads the whole answer, within `timeout`. Raises NotSent; NoReply, also beyond `limit` bytes."""
+        content = bytearray()
+
+        def read(response: BaseHTTPResponse) -> None:
+            while piece := response.read(_AT_ONCE):
+                content.extend(piece)
+                if len(content) > limit:
+                    response.close()
+                    raise ValueError(f"the answer is too large: more than {limit} bytes")
+
+        _, response = self._exchange(self._pools, method, url, timeout, body, headers, read)
+        return Response(response.status, _headers(response), bytes(content))
+
+    def stream(
+        self, method: str, url: str, *, timeout: Seconds, body: bytes | None = None, headers: Mapping[str, str] | None = None
+    ) -> Stream:
+        """Sends, and waits `timeout` for the head of the answer. Raises NotSent, NoReply."""
+        pools = new_pools()  # its own: closing a stream that has ended must not cut another request
+        return Stream(*self._exchange(pools, method, url, timeout, body, headers, lambda _: None), self._clock)
+
+    def close(self) -> None:
+        """Closes idle connections; those in use end with their request."""
+        self._closed = True
+        self._pools.clear()
+
+    def abort(self) -> None:
+        """Closes the client for good: requests under way end with NoReply, later ones with NotSent."""
+        self._aborted = True
+        for exchange in tuple(self._under_way):
+            exchange.cancel()
+        self.close()
+
+    def _exchange(
+        self,
+        pools: PoolManager,
+        method: str,
+        url: str,
+        timeout: Seconds,
+        body: bytes | None,
+        headers: Mapping[str, str] | None,
+        read: Callable[[BaseHTTPResponse], None],
+    ) -> tuple[Exchange, BaseHTTPResponse]:
+        """Sends the request, and calls `read` with the answer, both within `timeout`."""
+        server, target = _split(url)
+        given = {"user-agent": "pgctl", **(headers or {})}
+        if any("\r" in text or "\n" in text for pair in given.items() for text in pair):
+            raise NotSent(f"the request to {server.place} was not sent", detail="a header holds a line break")
+        if timeout <= 0:
+            raise NotSent(f"could not connect to {server.place}", detail="no time left")
+        responses: list[BaseHTTPResponse] = []
+
+        def talk() -> None:
+            if self._aborted:
+                raise ConnectionError("closed meanwhile")
+            pool = pools.connection_from_host(server.host, server.port, server.scheme)
+            response = pool.urlopen(
+                method, target, body, given, redirect=False, timeout=timeout, preload_content=False, decode_content=False
+            )
+            responses.append(response)
+            read(response)
+
+        exchange = Exchange(talk, self._context, check_host=self._check_host)
+        self._under_way.add(exchange)
+        error = exchange.finish(timeout)
+        self._under_way.discard(exchange)
+        if self._closed:
+            self.close()
+        if error is None:
+            return exchange, responses[0]
+        cause = _cause(error)
+        if refusal := _certificate_refusal(server, cause):
+            raise refusal from cause
+        kind, what = (NoReply, "no complete answer from") if exchange.wire else (NotSent, "could not connect to")
+        raise kind(f"{what} {server.place}", detail=_reason(cause)) from cause
+
+
+def _split(url: str) -> tuple[_Server, str]:
+    """The server, and the target of the request. Raises NotSent."""
+    try:
+        parts = urlsplit(url)
+        host = unquote(parts.hostname or "")
+        host = host if host.isascii() else host.encode("idna").decode()
+        server = _Server(parts.scheme, host, parts.port or _PORTS[parts.scheme])
+    except (ValueError, KeyError) as error:
+        raise NotSent("this is not the address of an HTTP server", detail=url.rpartition("@")[2]) from error
+    return server, (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+
+
+def _headers(response: BaseHTTPResponse) -> Mapping[str, str]:
+    """Names in lower case; the values of a repeated header are joined."""
+    return {name.lower(): value for name, value in response.headers.itermerged()}
+
+
+def responds(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
+    """Whether the server answers this greeting. A connection proves nothing: the kernel accepts it for a hung program."""
+    try:
+        with socket.create_connection((host, port), patience) as wire:
+            wire.sendall(greeting)
+            return bool(wire.recv(1))
+    except (OSError, UnicodeError):
+        return False
+
+
+def basic(username: str, password: str) -> Mapping[str, str]:
+    """The header of basic authentication; none without a user name."""
+    token = base64.b64encode(f"{username}:{password}".encode()).decode()
+    return {"authorization": f"Basic {token}"} if username else {}
+
+
+def json_body(document: object) -> bytes:
+    """Compact JSON. It is ASCII, so that any text can be sent."""
+    return json.dumps(document, separators=(",", ":")).encode()
+
+
+_MISSING = "none is configured"
+_CERTIFICATE_ALERTS = {
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _MISSING,
+    "TLSV1_ALERT_UNKNOWN_CA": "its authority is not known there",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it has expired",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "it is not accepted there",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it is not accepted there",
+    "SSLV3_ALERT_CERTIFICATE_REVOKED": "it was revoked",
+}
+"""OpenSSL's names. In TLS 1.3 they arrive after the request was sent, but it was not read: nothing was done."""
+
+
+def _certificate_refusal(server: _Server, error: BaseException) -> CertificateRefused | None:
+    """The server's refusal of our certificate, if that caused the error."""
+    why = _CERTIFICATE_ALERTS.get(str(getattr(error, "reason", "")))
+    asked = "asks for a" if why == _MISSING else "refused the"
+    return CertificateRefused(f"{server.place} {asked} client certificate", detail=why) if why else None
+
+
+def _cause(error: BaseException) -> BaseException:
+    """The error that urllib3 has wrapped in its own."""
+    while isinstance(error, HTTPError) and (inner := error.__cause__ or error.__context__):
+        error = inner
+    return error
+
+
+def _reason(error: BaseException) -> str:
+    """The error in a few words."""
+    if isinstance(error, socket.gaierror):
+        return "host name not found"
+    if isinstance(error, TimeoutError):
+        return "timed out"
+    if isinstance(error, IncompleteRead):
+        return "the other side closed the connection"
+    if refusal := getattr(error, "verify_message", ""):  # an ssl.SSLCertVerificationError
+        return f"certificate not accepted ({refusal})"
+    return error.strerror.lower() if isinstance(error, OSError) and error.strerror else str(error)

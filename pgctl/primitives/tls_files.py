@@ -1,0 +1,74 @@
+"""TLS contexts from files that are renewed while we run, by being written again, renamed or linked to others.
+
+Connections that stand keep what they began with; each new one asks for the context, which costs a look at the files.
+"""
+
+import logging
+import os
+import threading
+from collections.abc import Callable, Iterable
+from typing import Any, Generic, TypeVar
+
+from pgctl.primitives.errors import ConfigError
+
+Context = TypeVar("Context")
+
+log = logging.getLogger(__name__)
+
+
+class RenewedContext(Generic[Context]):
+    """The context that `load` makes of `files`, made again once one of them has changed.
+
+    Files that cannot be used, such as a new certificate whose key is still the old one, leave the last context in force.
+    """
+
+    def __init__(self, files: Iterable[str], load: Callable[[], Context]) -> None:
+        """Empty paths do not count. `load` raises ConfigError, here as well."""
+        self._files = tuple(name for name in files if name)
+        self._load = load
+        self._lock = threading.Lock()
+        self._warned = False
+        self._state = files_state(self._files)  # before they are read: what changes meanwhile is seen the next time
+        self._context = self._read()
+
+    def current(self) -> Context:
+        """The context for a new connection; any thread may ask."""
+        with self._lock:
+            state = files_state(self._files)
+            if state != self._state:
+                self._state = state
+                self._renew()
+            return self._context
+
+    def _read(self) -> Context:
+        """Python 3.13 refuses authorities without a key usage, as many in use are: with them members would not know each
+        other after an upgrade, and a leader without the store would stop.
+        """
+        context: Any = self._load()
+        flags = context.verify_flags
+        context.verify_flags = flags & ~type(flags).VERIFY_X509_STRICT
+        return context  # type: ignore[no-any-return]
+
+    def _renew(self) -> None:
+        try:
+            self._context = self._read()
+        except ConfigError as error:
+            if not self._warned:
+                log.warning("renewed TLS files cannot be used, those read before stay in force: %s", error)
+            self._warned = True
+        else:
+            log.info("read renewed TLS files  files=%s", ",".join(self._files))
+            self._warned = False
+
+
+def files_state(files: Iterable[str]) -> tuple[object, ...]:
+    """What differs once one of the files has changed. Links are followed."""
+
+    def look(path: str) -> object:
+        try:
+            status = os.stat(path)
+        except OSError:
+            return None
+        return status.st_ino, status.st_mtime_ns, status.st_size
+
+    return tuple(look(path) for path in files)

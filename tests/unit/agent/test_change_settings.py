@@ -1,0 +1,63 @@
+"""Settings that would cost slots are not stored by an order."""
+
+import pytest
+
+from pgctl.agent.commands import change_settings
+from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model import settings
+from pgctl.primitives.units import Seconds
+from tests.inproc import InprocStore, SharedStore
+from tests.unit.agent.fakes import FakeClock
+
+
+def patch(stored: str | None, body: dict[str, object], kept: dict[str, object] | None = None) -> tuple[Reply, str | None]:
+    clock = FakeClock()
+    shared = SharedStore(clock)
+    store = ClusterStore(InprocStore(shared, "a", clock), "prod")
+    if stored is not None:
+        InprocStore(shared, "b", clock).put("config", stored, budget=Seconds(1))
+    command = Command("PATCH", "/config", {}, body, None, lambda reply: None)
+    reply, _ = change_settings.change(store, command, lambda section: (), lambda: Seconds(1), kept)
+    return reply, shared.values().get("config")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        {"ignore_slots": "backup_barman"},
+        {"ignore_slots": [5]},
+        {"slots": ["backup_barman"]},
+        {"slots": {"backup_barman": "physical"}},
+        {"permanent_slots": "backup_barman"},
+    ],
+)
+def test_what_cannot_be_read_of_slots_is_refused(body: dict[str, object]) -> None:
+    reply, stored = patch('{"ttl": 30}', body)
+    assert reply.status == 400 and "slots" in reply.body
+    assert stored == '{"ttl": 30}'
+
+
+def test_matchers_as_a_mapping_are_read_or_refused() -> None:
+    body: dict[str, object] = {"ignore_slots": {"barman": {"name": "backup_barman", "type": "physical"}}}
+    reply, _ = patch('{"ttl": 30}', body)
+    assert reply.status == 400 or settings.read(body)[0].ignore_slots
+
+
+def test_what_is_there_already_keeps_no_other_change_out() -> None:
+    reply, _ = patch('{"ttl": 30, "ignore_slots": "backup_barman"}', {"ttl": 20})
+    assert reply.status == 200
+
+
+@pytest.mark.parametrize("slot", [None, {"type": "physical"}])
+def test_slots_that_can_be_read_are_stored(slot: object) -> None:
+    reply, stored = patch('{"ttl": 30}', {"slots": {"my_slot": slot}, "ignore_slots": [{"name": "backup_barman"}]})
+    assert reply.status == 200 and stored is not None and '"my_slot":{"type":"physical"}' in stored
+
+
+def test_a_store_that_lost_the_settings_gets_the_changed_copy() -> None:
+    """In a pause no leader would write them."""
+    reply, stored = patch(None, {"pause": None}, {"ttl": 20, "pause": True})
+    assert (reply.status, stored) == (200, '{"ttl":20}')
+    assert patch(None, {"pause": None}, {"ttl": 20}) == (reply, stored)
+    assert patch(None, {"pause": None})[0].status == 503

@@ -1,0 +1,203 @@
+"""Each objection that a cluster and a request alone decide, alone and together."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from pgctl.model import failover_checks
+from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.history import History, HistoryLine
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Member, MemberName, Tags
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.settings import Settings, StandbyCluster, SyncMode
+from pgctl.model.sync import SyncState
+
+NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)
+LATER = NOW + timedelta(hours=1)
+
+
+def answered(reachable=True, **fields):
+    return PeerStatus("b", reachable, **{"lsn": Lsn(10_000_000), **fields})
+
+
+def member(name: str, *, nofailover: bool = False) -> Member:
+    return Member(MemberName(name), api_url=f"http://{name}:8008/patroni", tags=Tags(nofailover=nofailover))
+
+
+THREE = Cluster(
+    "prod", Leader(MemberName("a"), Revision(1)), (member("a"), member("b"), member("c")), status=Status(Lsn(10_000_000))
+)
+PAUSED = THREE._replace(settings=Settings(pause=True))
+SYNC = THREE._replace(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
+QUORUM = THREE._replace(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b",)))
+ALONE = THREE._replace(members=(member("a"),))
+LEADERLESS = THREE._replace(leader=None)
+
+
+def texts(cluster: Cluster, failover_request: FailoverRequest, failover: bool | None = None) -> list[tuple[int, str]]:
+    return [
+        (found.status, found.text)
+        for found in failover_checks.objections(cluster, failover_request, now=NOW, failover=failover)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "failover_request"),
+    [
+        (THREE, FailoverRequest("a")),
+        (THREE, FailoverRequest("a", "b")),
+        (THREE, FailoverRequest(None, "b")),
+        (THREE, FailoverRequest("a", "b", LATER)),
+        (THREE, FailoverRequest("c", "nobody", LATER)),  # who leads and who is there is judged when the time comes
+        (PAUSED, FailoverRequest("a", "b")),
+        (SYNC, FailoverRequest("a", "b")),
+        (SYNC, FailoverRequest("a")),
+        (SYNC, FailoverRequest(None, "c")),  # a failover to an asynchronous member is allowed
+        (QUORUM, FailoverRequest("a", "b")),
+        (LEADERLESS, FailoverRequest(None, "b")),
+    ],
+)
+def test_what_is_allowed(cluster: Cluster, failover_request: FailoverRequest) -> None:
+    assert texts(cluster, failover_request) == []
+
+
+@pytest.mark.parametrize(
+    ("cluster", "failover_request", "failover", "first"),
+    [
+        (THREE, FailoverRequest("a"), True, (400, "Failover could be performed only to a specific candidate")),
+        (THREE, FailoverRequest(None, "b"), False, (400, "Switchover could be performed only from a specific leader")),
+        (THREE, FailoverRequest(None, "b", LATER), True, (400, "Failover can't be scheduled")),
+        (PAUSED, FailoverRequest("a", "b", LATER), None, (400, "Can't schedule switchover in the paused state")),
+        (
+            THREE,
+            FailoverRequest("a", "b", None, '"x" has no time zone'),
+            None,
+            (400, "Timezone information is mandatory for the scheduled switchover"),
+        ),
+        (
+            THREE,
+            FailoverRequest("a", "b", NOW.replace(tzinfo=None)),
+            None,
+            (400, "Timezone information is mandatory for the scheduled switchover"),
+        ),
+        (
+            THREE,
+            FailoverRequest("a", "b", NOW - timedelta(seconds=1)),
+            None,
+            (422, "Cannot schedule switchover in the past"),
+        ),
+        (
+            THREE,
+            FailoverRequest("a", "b", None, '"x" is not a time in ISO 8601'),
+            None,
+            (422, "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"),
+        ),
+        (PAUSED, FailoverRequest("a"), None, (400, "Switchover is possible only to a specific candidate in a paused state")),
+        (THREE, FailoverRequest("a", "a"), None, (400, "Switchover target and source are the same")),
+        (THREE, FailoverRequest("b", "c"), None, (412, "leader name does not match")),
+        (LEADERLESS, FailoverRequest("a", "c"), None, (412, "leader name does not match")),
+        (SYNC, FailoverRequest("a", "c"), None, (412, "candidate name does not match with sync_standby")),
+        (THREE, FailoverRequest("a", "d"), None, (412, "candidate does not exists")),
+        (THREE, FailoverRequest(None, "d"), None, (412, "candidate does not exists")),
+        (
+            SYNC._replace(sync=SyncState("a")),
+            FailoverRequest("a"),
+            None,
+            (412, "switchover is not possible: can not find sync_standby"),
+        ),
+        (
+            SYNC._replace(sync=SyncState("a", ("gone",))),
+            FailoverRequest("a"),
+            None,
+            (412, "switchover is not possible: can not find sync_standby"),
+        ),
+        (
+            ALONE,
+            FailoverRequest("a"),
+            None,
+            (412, "switchover is not possible: cluster does not have members except leader"),
+        ),
+        (QUORUM, FailoverRequest("a", "c"), None, (412, "switchover is not possible: no good candidates have been found")),
+        (THREE, FailoverRequest(None, "a"), None, (412, "failover is not possible: no good candidates have been found")),
+        (
+            THREE._replace(members=(member("a"), member("b", nofailover=True))),
+            FailoverRequest("a"),
+            None,
+            (412, "switchover is not possible: no good candidates have been found"),
+        ),
+    ],
+)
+def test_the_first_objection_is_what_the_api_answers(
+    cluster: Cluster, failover_request: FailoverRequest, failover: bool | None, first: tuple[int, str]
+) -> None:
+    assert texts(cluster, failover_request, failover)[0] == first
+
+
+def test_every_objection_is_listed() -> None:
+    found = texts(PAUSED, FailoverRequest("c", "c", NOW - timedelta(days=1)))
+    assert [text for _, text in found] == [
+        "Can't schedule switchover in the paused state",
+        "Cannot schedule switchover in the past",
+        "Switchover target and source are the same",
+    ]
+    assert [status for status, _ in texts(THREE, FailoverRequest("b", "nobody"))] == [412, 412]
+
+
+@pytest.mark.parametrize(
+    ("answer", "hint"),
+    [
+        (None, "b does not answer."),
+        (answered(reachable=False, problem="connection refused"), "b does not answer (connection refused)."),
+        (answered(tags=Tags(nofailover=True)), "b has the tag nofailover."),
+        (answered(watchdog_failed=True), "b has no working watchdog, which it requires."),
+        (answered(lsn=Lsn(1)), "b is 9.5 MB behind, more than maximum_lag_on_failover."),
+    ],
+)
+def test_a_named_candidate_that_is_not_healthy_is_refused_with_the_reason(answer: PeerStatus | None, hint: str) -> None:
+    asked = {"c": PeerStatus("c", True, lsn=THREE.status.optime)} | ({} if answer is None else {"b": answer})
+    found = failover_checks.objections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=asked)
+    assert [(objection.text, objection.hint) for objection in found] == [
+        ("switchover is not possible: no good candidates have been found", hint)
+    ]
+    assert failover_checks.objections(THREE, FailoverRequest("a"), now=NOW, statuses=asked) == ()
+
+
+def test_a_position_of_an_earlier_look_is_no_ground_to_refuse() -> None:
+    cluster = THREE._replace(settings=Settings(check_timeline=True), history=History((HistoryLine(2, Lsn(5), "r"),), True))
+    old = {"b": answered(live=False, lsn=Lsn(1), timeline=2)}
+    assert failover_checks.objections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=old) == ()
+
+
+def test_without_a_leader_the_timeline_of_an_earlier_look_counts() -> None:
+    history = History((HistoryLine(2, Lsn(5), "r"),), True)
+    cluster = THREE._replace(leader=None, settings=Settings(check_timeline=True), history=history)
+    old = {"b": answered(live=False, timeline=2)}
+    assert failover_checks.objections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=old)[0].hint == (
+        "b is on timeline 2, and the cluster on 3."
+    )
+
+
+def test_a_dry_run_objects_to_what_the_leader_would_wait_for_in_vain() -> None:
+    old = {"b": answered(live=False, lsn=Lsn(1))}
+    (found,) = failover_checks.objections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=old, final=True)
+    assert found.hint == "b is 9.5 MB behind, more than maximum_lag_on_failover."
+
+
+@pytest.mark.parametrize(("cluster", "leader"), [(LEADERLESS, {}), (THREE, {"a": PeerStatus("a", False)})])
+def test_a_failover_from_a_lost_leader_may_lose_what_the_candidate_misses(cluster: Cluster, leader: dict) -> None:
+    statuses = {"b": answered(lsn=Lsn(1)), **leader}
+    assert failover_checks.objections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=statuses, final=True) == ()
+
+
+def test_with_check_timeline_a_candidate_on_an_older_timeline_is_refused() -> None:
+    history = History((HistoryLine(2, Lsn(5), "r"),), True)
+    cluster = THREE._replace(settings=Settings(check_timeline=True), history=history)
+    behind, level = {"b": answered(timeline=2)}, {"b": answered(timeline=3)}
+    assert failover_checks.objections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=behind)[0].hint == (
+        "b is on timeline 2, and the cluster on 3."
+    )
+    assert failover_checks.objections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=level) == ()
+    remote = cluster._replace(settings=Settings(check_timeline=True, standby_cluster=StandbyCluster("h")))
+    assert failover_checks.objections(remote, FailoverRequest("a", "b"), now=NOW, statuses=behind) == ()
