@@ -17,7 +17,7 @@ from pgctl import __version__
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, logs, memory
 from pgctl.agent.wiring import Agent, store_section
-from pgctl.config import check, check_access, load, local, machine, privileges, sample, table
+from pgctl.config import check, load, local, machine, privileges, sample, table
 from pgctl.config.reader import Fault
 from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
@@ -186,7 +186,7 @@ def run(path: str | None, environment: Mapping[str, str]) -> int:
     for warning in configuration.warnings:
         log.warning("%s", warning)
     here = machine.ThisMachine()
-    passwords = list(check_access.faults(configuration, works=bool(here.entries(configuration.postgres.data_dir))))
+    passwords = list(check.access_faults(configuration, works=bool(here.entries(configuration.postgres.data_dir))))
     load.raise_errors(passwords, configuration.source)
     for each in passwords:
         log.warning("%s %s", each.place, each.message)

@@ -3,13 +3,13 @@
 An error keeps the agent from working as configured. A warning is about a key without effect, usually a misspelt one.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from pgctl.config import build, check_access, sample, table
+from pgctl.config import build, sample, table
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Fault, Reader
-from pgctl.config.sections import Configuration, StoreSection
+from pgctl.config.sections import Configuration, Credentials, StoreSection
 from pgctl.model import addresses, settings, sync
 from pgctl.model.values import postgresql_section
 from pgctl.primitives import spelling
@@ -31,6 +31,10 @@ _FILES = (
     "ctl.cacert",
     "postgresql.custom_conf",
 )
+_IN_CONNINFO = (
+    "is readable in primary_conninfo, for members of pg_monitor and in the server's log: use a key without a password"
+)
+"""PostgreSQL logs a setting that a reload changes, and a standby cannot read this password from a file."""
 
 
 def faults(
@@ -51,7 +55,7 @@ def faults(
     _shapes(reader)
     _unknown(reader, reader.document, "")
     _out_of_place(reader)
-    reader.faults.extend(check_access.faults(configuration))
+    reader.faults.extend(access_faults(configuration))
     if machine is not None:
         _on_machine(reader, configuration, machine, listen_ports)
     all_faults = list(dict.fromkeys(reader.faults))
@@ -66,6 +70,35 @@ def name_fault(name: str, data_dir: str, machine: ThisMachine) -> Fault | None:
     if not machine.entries(data_dir):
         return Fault("name", why, "Choose a name of ASCII letters without a comma.")
     return Fault("name", why, "To rename it, stop this agent, change `name`, and start it again.", error=False)
+
+
+def access_faults(configuration: Configuration, *, works: bool = False) -> Iterator[Fault]:
+    """Yields faults of passwords and warnings about access control. A bad password is an error unless the member `works`."""
+    rest, ctl, postgres = configuration.rest, configuration.ctl, configuration.postgres
+    passwords = dict(configuration.secrets)
+    for name in table.ROLES:
+        role: Credentials = getattr(postgres, name)
+        place = f"postgresql.authentication.{name}"
+        passwords |= {f"{place}.password": role.password, f"{place}.previous_password": role.previous_password}
+        passwords[f"{place}.sslpassword"] = role.options.get("sslpassword", "")
+    for place, password in passwords.items():
+        if why := password_fault(password):
+            yield Fault(place, why, error=not works)
+    if postgres.replication.options.get("sslpassword"):
+        yield Fault("postgresql.authentication.replication.sslpassword", _IN_CONNINFO, error=False)
+    if rest.certfile and not ctl.members_verify:
+        yield Fault("ctl.cacert", "is missing: members do not verify each other's certificates", error=False)
+    if rest.warning:
+        yield Fault("restapi.authentication", f"is missing: {rest.warning}", error=False)
+
+
+def password_fault(password: str) -> str:
+    """Describes what is wrong with a password, without showing it; empty if nothing is."""
+    if password == sample.PLACEHOLDER:
+        return f"is still {sample.PLACEHOLDER}: choose a password"
+    if password != password.rstrip("\r\n"):
+        return "ends in a newline, so every login fails: a Secret made with `echo` has one, with `printf` it has none"
+    return "" if password.isprintable() else "has a character that cannot be printed"
 
 
 def _needed(reader: Reader, configuration: Configuration) -> None:

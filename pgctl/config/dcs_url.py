@@ -8,14 +8,14 @@ no longer has the old API. Options are those of the section, such as `cacert` or
 from collections.abc import Mapping
 from urllib.parse import parse_qs, unquote, urlsplit
 
-from pgctl.config import layers
+from pgctl.config import table
 from pgctl.config.sections import StoreSection
 from pgctl.model import addresses
 from pgctl.primitives.errors import ConfigError
 
 PORTS = {"etcd3": 2379, "etcd": 2379, "consul": 8500, "zookeeper": 2181}
 _GUESSES = {2181: "zookeeper", 8500: "consul", 2379: "etcd3"}
-_PLACES = layers.ADDRESSES | {"port", "use_proxies", "srv_suffix"}
+_PLACES = table.ADDRESSES | {"port", "use_proxies", "srv_suffix"}
 _FAMILY = {"etcd": ("etcd", "etcd3"), "etcd3": ("etcd3", "etcd")}
 
 

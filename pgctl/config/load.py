@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from pgctl.config import build, dcs_url, layers, privileges, table, text_files, variables, yaml_text
+from pgctl.config import build, dcs_url, privileges, table, text_files, variables, yaml_text
 from pgctl.config.reader import Fault, Reader
 from pgctl.config.sections import CtlConfiguration
 from pgctl.model.values import merge
@@ -110,7 +110,7 @@ def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str
                 hint="Check the path. `pgctl-agent --generate-sample-config` prints one.",
             )
     patch, unusable = variables.document(environment)
-    merged = layers.lay_over(_from_path(path, faults) if path else {}, patch)
+    merged = table.lay_over(_from_path(path, faults) if path else {}, patch)
     faults += [Fault("environment", sentence) for sentence in unusable]
     return merged, path or "environment", tuple(faults)
 
@@ -178,7 +178,7 @@ def _from_path(path: str, faults: list[Fault]) -> dict[str, Any]:
     privileges.act_for(*files)
     first, *others = (_from_file(name, faults) for name in files)
     for later in others:
-        first = layers.lay_over(first, later)
+        first = table.lay_over(first, later)
     return first
 
 

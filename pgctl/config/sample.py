@@ -3,8 +3,8 @@
 import re
 from collections.abc import Callable
 
-from pgctl.config.check_access import PLACEHOLDER
-
+PLACEHOLDER = "FIXME"
+"""The placeholder for a password."""
 STORE_ADDRESS = "192.0.2.10:2379"
 """The placeholder for the address of the store."""
 

@@ -1,16 +1,18 @@
-"""The keys of the local file: place, shape, and environment variable.
+"""The keys of the local file: place, shape, environment variable, and how two documents merge.
 
 `sample.yaml` explains them. The keys of `postgresql` are in `model.postgresql_section`, because the checks of the cluster's
 settings need them too.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from pgctl.model.values import postgresql_section
+from pgctl.model.values import merge, postgresql_section
 
 STORES = ("consul", "etcd", "etcd3", "exhibitor", "kubernetes", "raft", "zookeeper", "sqlite")
 """Sections that name a store; of several the first one counts."""
+ADDRESSES = frozenset({"host", "hosts", "url", "proxy", "srv", "discovery_srv", "srv_domain"})
+"""Options that each give a store's address."""
 
 ROLE_OPTIONS = (
     "sslmode",
@@ -152,3 +154,13 @@ def named_files(section: object) -> Iterator[str]:
             yield from filter(None, value.split(":")) if key == "kubeconfig" else (value,)
         else:
             yield from named_files(value)
+
+
+def lay_over(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
+    """Mappings merge, lists and scalars replace, null deletes. A store's address replaces all its address options."""
+    kept = dict(below)
+    for name in STORES:
+        options, given = below.get(name), above.get(name)
+        if isinstance(options, Mapping) and isinstance(given, Mapping) and not ADDRESSES.isdisjoint(given):
+            kept[name] = {key: value for key, value in options.items() if key not in ADDRESSES}
+    return merge.merge_patch(kept, above)[0]

@@ -7,7 +7,7 @@ also be `text` or `json`, and then sets log.type.
 from collections.abc import Mapping
 from typing import Any
 
-from pgctl.config import layers, table, yaml_text
+from pgctl.config import table, yaml_text
 from pgctl.primitives.units import parse_bool, parse_bytes
 
 PREFIXES = ("PATRONI_", "PGCTL_")
@@ -30,7 +30,7 @@ def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, .
         for key in table.TABLE:
             if key.variable:
                 _take(variables, prefix + key.variable, key.place, key.shape, layer, unusable)
-        result = layers.lay_over(result, layer)
+        result = table.lay_over(result, layer)
     word = variables.get("PGCTL_LOGFORMAT", "").strip()
     if kind := _FORMATS.get(word.lower()):
         _put(result, "log.type", kind)
