@@ -18,7 +18,7 @@ from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, logs, memory
 from pgctl.agent.wiring import Agent, store_section
 from pgctl.config import check, load, local, machine, privileges, sample, table
-from pgctl.config.reader import Fault
+from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration
 from pgctl.dcs import factory
 from pgctl.ha import decide
@@ -120,12 +120,12 @@ def print_error(error: PgctlError) -> None:
 def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool) -> int:
     """Prints every fault of the configuration to standard error. Warnings alone do not fail. Raises ConfigError."""
     document, _, known = load.document(path, environment)
-    faults: list[Fault] = []
+    faults: list[Problem] = []
     try:  # first, because root may become the agent's user here
         faults.extend(_faults_on_trial(_read(path, environment), environment))
     except PgctlError as error:
         print(f"warning: the server's parameters are not checked: {error.message}", file=sys.stderr)
-    faults[:0] = check.faults(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports)
+    faults[:0] = check.problems(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports)
     for fault in faults:
         word = "error" if fault.error else "warning"
         print(f"{word}: {fault.place}: {fault.message}{'. ' + fault.hint if fault.hint else ''}", file=sys.stderr)
@@ -143,7 +143,7 @@ def _read(path: str | None, environment: Mapping[str, str]) -> Configuration:
     return configuration
 
 
-def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Fault]:
+def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
     """The faults that show only when the log, the store and the server try the configuration.
 
     Only a wrong setting is an error. The rest are warnings, because what the file names may be created later. Raises
@@ -152,23 +152,23 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
     try:
         logs.check(configuration.log)
     except ConfigError as error:
-        yield Fault("log", f"{error.message}: {error.detail}" if error.detail else error.message)
+        yield Problem("log", f"{error.message}: {error.detail}" if error.detail else error.message)
     section = store_section(configuration)
     missing = [path for path in table.named_files(section.options) if not os.access(os.path.expanduser(path), os.R_OK)]
     try:
         if missing and section.kind != "sqlite":  # whose file the first agent creates
-            yield Fault(section.kind, f"was not tried, because {missing[0]} cannot be read yet", error=False)
+            yield Problem(section.kind, f"was not tried, because {missing[0]} cannot be read yet", error=False)
         elif not missing:
             with closing(factory.open_store(section, SystemClock())) as store:
                 store.snapshot(budget=_STORE_TRIAL)
     except StoreUnreachable as error:
-        yield Fault(section.kind, f"cannot be read now: {error}", error=False)
+        yield Problem(section.kind, f"cannot be read now: {error}", error=False)
     except ConfigError as error:
-        yield Fault(section.kind, f"cannot be used: {error}")
+        yield Problem(section.kind, f"cannot be used: {error}")
     dynamic = configuration.bootstrap.dcs.get("postgresql") if configuration.bootstrap else None
     server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
     for each in server.rejected_parameters(dynamic if isinstance(dynamic, Mapping) else {}, with_own=True):
-        yield Fault("postgresql.parameters", f"PostgreSQL cannot take {each}", error=False)
+        yield Problem("postgresql.parameters", f"PostgreSQL cannot take {each}", error=False)
 
 
 def run(path: str | None, environment: Mapping[str, str]) -> int:
@@ -186,11 +186,11 @@ def run(path: str | None, environment: Mapping[str, str]) -> int:
     for warning in configuration.warnings:
         log.warning("%s", warning)
     here = machine.ThisMachine()
-    passwords = list(check.access_faults(configuration, works=bool(here.entries(configuration.postgres.data_dir))))
+    passwords = list(check.access_problems(configuration, works=bool(here.entries(configuration.postgres.data_dir))))
     load.raise_errors(passwords, configuration.source)
     for each in passwords:
         log.warning("%s %s", each.place, each.message)
-    fault = check.name_fault(configuration.agent.name, configuration.postgres.data_dir, here)
+    fault = check.name_problem(configuration.agent.name, configuration.postgres.data_dir, here)
     if fault is not None:
         load.raise_errors([fault], configuration.source)
         log.warning("the name of this member %s. %s", fault.message, fault.hint)

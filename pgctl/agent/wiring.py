@@ -144,7 +144,7 @@ class Agent:
         run_dir = self._configuration.agent.run_dir
         make_run_dir(run_dir, in_pod="KUBERNETES_SERVICE_HOST" in self._environment)
         notice = factory.start_warning(self._configuration.store)
-        if notice:
+        if notice is not None:
             log.info("%s", notice)
         with other_fences.taken_over(run_dir, self._configuration.postgres.data_dir):
             self.services.fence.start()
@@ -158,7 +158,7 @@ class Agent:
         self._rest.start()
         self._watcher.start()
         self._long_commands.watch_backups(lambda: self.services.lease.read().held)
-        if renewal.has_authority(self._configuration):
+        if renewal.has_ca(self._configuration):
             self._long_commands.repeat(_HOST_EVERY, self._look_after_host)
         systemd.notify(self._environment, systemd.READY)
         reason = self.loop.run()
@@ -233,7 +233,9 @@ class Agent:
         own, clock = self._configuration, self.services.clock
         if own.store.options.get("cacert") == own.rest.cafile:
             with suppress(StoreUnreachable, OutcomeUnknown):  # the last votes stay published
-                self.services.published_state.votes = etcd_members.read_votes(own.store.options, clock, _VOTES_WITHIN)
+                self.services.published_state.votes = etcd_members.read_voting_members(
+                    own.store.options, clock, _VOTES_WITHIN
+                )
         try:
             if renewal.renew(own, clock.wall()):  # the server reads its files with a reload
                 log.info("renewed the certificate of this host  file=%s", own.rest.certfile)

@@ -160,7 +160,7 @@ class CommandContext:
     def own_etcd(self) -> Mapping[str, object] | None:
         """The store's options if it is the etcd that `pgctl setup` runs on the cluster's hosts, else None."""
         section = self.configuration().store
-        own = section is not None and section.kind == "etcd3" and section.options.get("cacert") == Layout().authority
+        own = section is not None and section.kind == "etcd3" and section.options.get("cacert") == Layout().ca_certificate
         return section.options if section is not None and own else None
 
     def read_cluster(self, name: str | None = None, *, journal: bool = True) -> Cluster:

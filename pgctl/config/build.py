@@ -1,4 +1,4 @@
-"""Builds the typed sections from a configuration document, and collects every fault. Pure."""
+"""Builds the typed sections from a configuration document, and collects every problem. Pure."""
 
 import os.path
 import re
@@ -78,7 +78,7 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
         watchdog=_watchdog(reader),
         log=_log(reader),
         source=source,
-        warnings=tuple(f"{fault.place} {fault.message}" for fault in reader.faults if not fault.error),
+        warnings=tuple(f"{problem.place} {problem.message}" for problem in reader.problems if not problem.error),
         secrets={
             key.place: reader.text(key.place)
             for key in table.TABLE
@@ -88,7 +88,7 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
 
 
 def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
-    """Builds what the command line needs. A missing store is None; an unusable one is a fault."""
+    """Builds what the command line needs. A missing store is None; an unusable one is a problem."""
     named = any(isinstance(reader.raw(kind), Mapping) for kind in table.STORES)
     superuser = "postgresql.authentication.superuser"
     return CtlConfiguration(
@@ -102,14 +102,14 @@ def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
 
 
 def store(reader: Reader) -> StoreSection:
-    """Returns the first configured store. It is a fault if there is none."""
+    """Returns the first configured store. It is a problem if there is none."""
     kinds = [kind for kind in table.STORES if isinstance(reader.raw(kind), Mapping)]
     if len(kinds) > 1 and "raft" in kinds:
         kinds.remove("raft")
     options: Mapping[str, Any] = reader.raw(kinds[0]) if kinds else {}
     kind = kinds[0] if kinds else ""
     if not kinds:
-        reader.fault(
+        reader.report(
             "etcd3",
             "is missing: no store is configured",
             f"Add one section of {', '.join(each for each in table.STORES if each not in _UNSUPPORTED)}.",
@@ -117,13 +117,13 @@ def store(reader: Reader) -> StoreSection:
     if isinstance(reader.raw("zookeeper.exhibitor"), Mapping) and kind == "zookeeper":
         kind = "exhibitor"
     if kind in _UNSUPPORTED:
-        reader.fault(kind, "is not supported", _UNSUPPORTED[kind])
+        reader.report(kind, "is not supported", _UNSUPPORTED[kind])
     if len(kinds) > 1:
-        reader.fault(kinds[1], f"has no effect, because {kind} is configured too", error=False)
+        reader.report(kinds[1], f"has no effect, because {kind} is configured too", error=False)
     if kind == "sqlite":
         reader.needed("sqlite.path")
     if kind == "kubernetes" and not isinstance(options.get("labels"), Mapping):
-        reader.fault("kubernetes.labels", "is missing")
+        reader.report("kubernetes.labels", "is missing")
     namespace = reader.text("namespace", "service")
     return StoreSection(kind, dict(options), namespace, reader.text("scope"), reader.text("name"))
 
@@ -133,7 +133,7 @@ def ctl(reader: Reader) -> CtlSection:
     place = "ctl.authentication" if any(reader.pair("ctl.authentication")) else "restapi.authentication"
     verify = reader.text("ctl.verify").lower()
     if verify not in ("", "ca", "full"):
-        reader.fault("ctl.verify", f'must be ca or full, not "{verify}"')
+        reader.report("ctl.verify", f'must be ca or full, not "{verify}"')
     username, password = reader.pair(place)
     return _written(reader, "ctl", CtlSection)(
         username=username,
@@ -156,16 +156,16 @@ def _api_url(reader: Reader) -> str:
 def _agent(reader: Reader, run_dir_of: Callable[[str, str], str], data_dir: str) -> AgentSection:
     name = reader.text("name") or reader.text("postgresql.name")
     if not name:
-        reader.fault("name", "is missing")
+        reader.report("name", "is missing")
     if "/" in name or name == PLACEHOLDER:
-        reader.fault("name", f'must not be "{name}"', "Choose a name without slashes that is not reserved.")
+        reader.report("name", f'must not be "{name}"', "Choose a name without slashes that is not reserved.")
     scope = reader.needed("scope")
     written = reader.section("tags")
     for sentence in tags.contradictions(written):
-        reader.fault("tags", sentence, error=False)
+        reader.report("tags", sentence, error=False)
     run_dir = run_dir_of(reader.text("pgctl.run_dir"), data_dir)
     if data_dir and f"{run_dir}/".startswith(f"{data_dir.rstrip('/')}/"):
-        reader.fault("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")
+        reader.report("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")
     return AgentSection(name, scope, run_dir, tags.read(written))
 
 
@@ -178,13 +178,13 @@ def _rest(reader: Reader) -> RestSection:
     others = {level: _account(reader, f"restapi.{level}") for level in ("operator", "reader")}
     for level, account in others.items():
         if account.username and not administrator.username:
-            reader.fault(f"restapi.{level}", "needs restapi.authentication too", "Members log in to each other with it.")
+            reader.report(f"restapi.{level}", "needs restapi.authentication too", "Members log in to each other with it.")
     verify = reader.text("restapi.verify_client", "none").lower()
     if verify not in ("none", "optional", "required"):
-        reader.fault("restapi.verify_client", f'must be none, optional or required, not "{verify}"')
+        reader.report("restapi.verify_client", f'must be none, optional or required, not "{verify}"')
     tokens = reader.text("restapi.server_tokens", "Original")
     if tokens.lower() not in _TOKENS:
-        reader.fault("restapi.server_tokens", f'is "{tokens}", which is not known: Original is used', error=False)
+        reader.report("restapi.server_tokens", f'is "{tokens}", which is not known: Original is used', error=False)
     return _written(reader, "restapi", RestSection)(
         listen_host=host,
         listen_port=port,
@@ -203,7 +203,7 @@ def _headers(reader: Reader, place: str) -> dict[str, str]:
     found = reader.mapped(place)
     for name in [name for name in found if not _HEADER.fullmatch(name)]:
         del found[name]
-        reader.fault(place, f'"{name}" cannot be the name of an extra header, and is left out', error=False)
+        reader.report(place, f'"{name}" cannot be the name of an extra header, and is left out', error=False)
     return found
 
 
@@ -212,7 +212,7 @@ def _account(reader: Reader, place: str) -> Credentials:
 
 
 def _connect_address(reader: Reader, section: str, default: int, hosts: tuple[str, ...], port: int) -> str:
-    """The configured address, or else the listen address. Adds a fault if other hosts cannot use that."""
+    """The configured address, or else the listen address. Adds a problem if other hosts cannot use that."""
     place = f"{section}.connect_address"
     if (pair := _one_of_several(reader, place, default) or reader.address(place, default)) is not None:
         return addresses.join(*pair)
@@ -220,7 +220,7 @@ def _connect_address(reader: Reader, section: str, default: int, hosts: tuple[st
     listens = reader.text(f"{section}.listen") and not reader.faulty(f"{section}.listen")
     if listens and not reader.text(place):
         if host in ("", "*", "0.0.0.0", "::"):
-            reader.fault(place, "is missing, and listen names no single address")
+            reader.report(place, "is missing, and listen names no single address")
         return addresses.join(host, port)
     return ""
 
@@ -232,7 +232,7 @@ def _one_of_several(reader: Reader, place: str, default: int) -> tuple[str, int]
     if not others or (found := pairs[0]) is None or (last := pairs[-1]) is None:
         return None
     port = found[1] if found[1] != default else last[1]
-    reader.fault(place, f"names {len(pairs)} hosts: {found[0]} is used", "Name the one where others reach it.", error=False)
+    reader.report(place, f"names {len(pairs)} hosts: {found[0]} is used", "Name the one where others reach it.", error=False)
     return found[0], port
 
 
@@ -259,7 +259,7 @@ def postgres(reader: Reader, home: str) -> PostgresSection:
 
 
 def _absolute(path: str) -> str:
-    """Normalizes a path, because PostgreSQL compares paths as text. An empty path stays empty: it is a fault."""
+    """Normalizes a path, because PostgreSQL compares paths as text. An empty path stays empty: it is a problem."""
     return os.path.abspath(path) if path else ""
 
 
@@ -269,7 +269,7 @@ def _listen(reader: Reader) -> tuple[tuple[str, ...], int]:
     *others, last = [item.strip() for item in reader.needed(place).split(",")]
     pair = addresses.split(f"*{last}" if last.startswith(":") and last.count(":") == 1 else last, 5432)
     if last and pair is None:
-        reader.fault(place, f'must be addr[,addr...]:port, not "{reader.text(place)}"')
+        reader.report(place, f'must be addr[,addr...]:port, not "{reader.text(place)}"')
     host, port = pair or ("localhost", 5432)
     return (*(other.strip("[]") for other in others), host), port
 
@@ -297,7 +297,7 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
     }
     method = reader.text("bootstrap.method", "initdb")
     if method != "initdb" and method not in methods:
-        reader.fault("bootstrap.method", f'names "{method}", which has no command: initdb is used', error=False)
+        reader.report("bootstrap.method", f'names "{method}", which has no command: initdb is used', error=False)
         method = "initdb"
     initdb = section.get("initdb")
     return BootstrapSection(
@@ -315,7 +315,7 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
 def _watchdog(reader: Reader) -> WatchdogSection:
     word = reader.text("watchdog.mode").lower()
     if word not in _WATCHDOG:
-        reader.fault("watchdog.mode", f'must be automatic, off or required, not "{word}": off is used', error=False)
+        reader.report("watchdog.mode", f'must be automatic, off or required, not "{word}": off is used', error=False)
     margin = reader.number("watchdog.safety_margin", 5, -1, parse_seconds)
     return _written(reader, "watchdog", WatchdogSection)(mode=_WATCHDOG.get(word, "off"), safety_margin=margin)
 
@@ -324,7 +324,7 @@ def _log(reader: Reader) -> LogSection:
     shape = reader.raw("log.format")
     kind = reader.text("log.type", "plain").lower()
     if kind not in ("plain", "json"):
-        reader.fault("log.type", f'must be plain or json, not "{kind}"')
+        reader.report("log.type", f'must be plain or json, not "{kind}"')
     return _written(reader, "log", LogSection)(
         type=kind,
         level=reader.text("log.level", "INFO").upper(),
@@ -345,7 +345,7 @@ def _mode(reader: Reader) -> int | None:
     except (ValueError, TypeError):
         mode = -1
     if not 0 <= mode <= 0o777:
-        reader.fault("log.mode", f'must be an octal mode from 0 to 0777, not "{value}"')
+        reader.report("log.mode", f'must be an octal mode from 0 to 0777, not "{value}"')
         return None
     return mode
 
@@ -369,9 +369,9 @@ def _warn_of_unused(reader: Reader) -> None:
         unused |= {f"log.static_fields.{name}": "has no effect: log.format does not name it" for name in fields}
         unused |= {"log.format": "has no effect: a list is for the type json"} if isinstance(shape, list) else {}
     for place, why in unused.items():
-        reader.fault(place, why, error=False)
+        reader.report(place, why, error=False)
     if reader.raw("citus") is not None:
         active = reader.raw("citus.group") is not None and bool(reader.raw("citus.database"))
-        reader.fault(
+        reader.report(
             "citus", "is not supported", "Members of a Citus cluster need an agent that knows its groups.", error=active
         )

@@ -1,4 +1,4 @@
-"""Finds all faults of a configuration, each with its place. Only `machine` does I/O.
+"""Finds all problems of a configuration, each with its place. Only `machine` does I/O.
 
 An error keeps the agent from working as configured. A warning is about a key without effect, usually a misspelt one.
 """
@@ -8,7 +8,7 @@ from typing import Any
 
 from pgctl.config import build, sample, table
 from pgctl.config.machine import ThisMachine
-from pgctl.config.reader import Fault, Reader
+from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Configuration, Credentials, StoreSection
 from pgctl.model import addresses, settings, sync
 from pgctl.model.values import postgresql_section
@@ -37,14 +37,14 @@ _IN_CONNINFO = (
 """PostgreSQL logs a setting that a reload changes, and a standby cannot read this password from a file."""
 
 
-def faults(
+def problems(
     document: Mapping[str, Any],
-    known: Sequence[Fault] = (),
+    known: Sequence[Problem] = (),
     *,
     machine: ThisMachine | None = None,
     listen_ports: bool = True,
-) -> tuple[Fault, ...]:
-    """Returns the `known` faults and those of `document`, errors before warnings.
+) -> tuple[Problem, ...]:
+    """Returns the `known` problems and those of `document`, errors before warnings.
 
     Without `machine` the host is not examined. With `listen_ports` False the ports may be in use, as by a running member.
     """
@@ -55,25 +55,28 @@ def faults(
     _shapes(reader)
     _unknown(reader, reader.document, "")
     _out_of_place(reader)
-    reader.faults.extend(access_faults(configuration))
+    reader.problems.extend(access_problems(configuration))
     if machine is not None:
         _on_machine(reader, configuration, machine, listen_ports)
-    all_faults = list(dict.fromkeys(reader.faults))
-    return (*(fault for fault in all_faults if fault.error), *(fault for fault in all_faults if not fault.error))
+    all_problems = list(dict.fromkeys(reader.problems))
+    return (
+        *(problem for problem in all_problems if problem.error),
+        *(problem for problem in all_problems if not problem.error),
+    )
 
 
-def name_fault(name: str, data_dir: str, machine: ThisMachine) -> Fault | None:
+def name_problem(name: str, data_dir: str, machine: ThisMachine) -> Problem | None:
     """Checks that PostgreSQL can identify a standby by this name. It is an error only for a new member."""
     why = sync.name_fault(name)
     if not why:
         return None
     if not machine.entries(data_dir):
-        return Fault("name", why, "Choose a name of ASCII letters without a comma.")
-    return Fault("name", why, "To rename it, stop this agent, change `name`, and start it again.", error=False)
+        return Problem("name", why, "Choose a name of ASCII letters without a comma.")
+    return Problem("name", why, "To rename it, stop this agent, change `name`, and start it again.", error=False)
 
 
-def access_faults(configuration: Configuration, *, works: bool = False) -> Iterator[Fault]:
-    """Yields faults of passwords and warnings about access control. A bad password is an error unless the member `works`."""
+def access_problems(configuration: Configuration, *, works: bool = False) -> Iterator[Problem]:
+    """Checks passwords and access control. A bad password is an error unless the member already `works`."""
     rest, ctl, postgres = configuration.rest, configuration.ctl, configuration.postgres
     passwords = dict(configuration.secrets)
     for name in table.ROLES:
@@ -82,23 +85,23 @@ def access_faults(configuration: Configuration, *, works: bool = False) -> Itera
         passwords |= {f"{place}.password": role.password, f"{place}.previous_password": role.previous_password}
         passwords[f"{place}.sslpassword"] = role.options.get("sslpassword", "")
     for place, password in passwords.items():
-        if why := password_fault(password):
-            yield Fault(place, why, error=not works)
+        if (why := password_problem(password)) is not None:
+            yield Problem(place, why, error=not works)
     if postgres.replication.options.get("sslpassword"):
-        yield Fault("postgresql.authentication.replication.sslpassword", _IN_CONNINFO, error=False)
+        yield Problem("postgresql.authentication.replication.sslpassword", _IN_CONNINFO, error=False)
     if rest.certfile and not ctl.members_verify:
-        yield Fault("ctl.cacert", "is missing: members do not verify each other's certificates", error=False)
-    if rest.warning:
-        yield Fault("restapi.authentication", f"is missing: {rest.warning}", error=False)
+        yield Problem("ctl.cacert", "is missing: members do not verify each other's certificates", error=False)
+    if rest.warning is not None:
+        yield Problem("restapi.authentication", f"is missing: {rest.warning}", error=False)
 
 
-def password_fault(password: str) -> str:
-    """Describes what is wrong with a password, without showing it; empty if nothing is."""
+def password_problem(password: str) -> str | None:
+    """Describes what is wrong with a password, without showing it; None if nothing is."""
     if password == sample.PLACEHOLDER:
         return f"is still {sample.PLACEHOLDER}: choose a password"
     if password != password.rstrip("\r\n"):
         return "ends in a newline, so every login fails: a Secret made with `echo` has one, with `printf` it has none"
-    return "" if password.isprintable() else "has a character that cannot be printed"
+    return None if password.isprintable() else "has a character that cannot be printed"
 
 
 def _needed(reader: Reader, configuration: Configuration) -> None:
@@ -107,12 +110,12 @@ def _needed(reader: Reader, configuration: Configuration) -> None:
         reader.needed(place)
     for role in ("replication", "superuser"):
         if not getattr(configuration.postgres, role).username:
-            reader.fault(f"postgresql.authentication.{role}.username", "is missing")
+            reader.report(f"postgresql.authentication.{role}.username", "is missing")
     connect = (configuration.rest.connect_address, configuration.postgres.connect_address)
     for place, address in zip(("restapi.connect_address", "postgresql.connect_address"), connect, strict=True):
         pair = addresses.split(address, 0) if reader.text(place) else None
         if pair and pair[0] in _LOCAL_HOSTS and configuration.store.kind != "sqlite":
-            reader.fault(place, f'must not be "{pair[0]}"', "Name an address where other members reach this host.")
+            reader.report(place, f'must not be "{pair[0]}"', "Name an address where other members reach this host.")
 
 
 def _store_addresses(reader: Reader, store: StoreSection) -> None:
@@ -122,9 +125,9 @@ def _store_addresses(reader: Reader, store: StoreSection) -> None:
         for address in written:
             place = str(address).rpartition("://")[2].partition("/")[0].rpartition("@")[2]
             if place and addresses.split(place, 1) is None:
-                reader.fault(f"{store.kind}.{key}", f'must be host:port, not "{place}"')
+                reader.report(f"{store.kind}.{key}", f'must be host:port, not "{place}"')
             elif place.strip() == sample.STORE_ADDRESS:
-                reader.fault(f"{store.kind}.{key}", f"is still the sample's {place}", "Name the address of your store.")
+                reader.report(f"{store.kind}.{key}", f"is still the sample's {place}", "Name the address of your store.")
 
 
 def _shapes(reader: Reader) -> None:
@@ -142,28 +145,28 @@ def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
         place = f"{prefix}{key}"
         if key not in known and not (prefix == "" and (key in dynamic or key == "raft")):
             home = _home(str(key), prefix)
-            hint = f": it belongs to {home}" if home else spelling.in_brackets(str(key), known)
-            reader.fault(place, f"is no known key{hint}", error=False)
+            hint = f": it belongs to {home}" if home is not None else spelling.in_brackets(str(key), known)
+            reader.report(place, f"is no known key{hint}", error=False)
         elif isinstance(value, Mapping) and place not in _FREE:
             _unknown(reader, value, f"{place}.")
 
 
-def _home(key: str, prefix: str) -> str:
-    """The section that a misplaced key belongs to; empty if it is not known."""
+def _home(key: str, prefix: str) -> str | None:
+    """The section that a misplaced key belongs to; None if it is not known."""
     places = [each.place.rpartition(".")[0] for each in table.TABLE if each.place.endswith(f".{key}")]
     homes = [place for place in places if place.startswith(prefix) and place.split(".")[0] not in table.STORES]
-    return homes[0] if homes and prefix else " or ".join(homes[:_MANY])
+    return homes[0] if homes and prefix else " or ".join(homes[:_MANY]) or None
 
 
 def _out_of_place(reader: Reader) -> None:
     dynamic = {name for row in settings.TABLE for name in (row.name, *row.older)}
     for name in reader.section("bootstrap"):
         if name in dynamic:
-            reader.fault(f"bootstrap.{name}", "has no effect here: it belongs to bootstrap.dcs", error=False)
+            reader.report(f"bootstrap.{name}", "has no effect here: it belongs to bootstrap.dcs", error=False)
     for name, why in postgresql_section.faults(reader.section("postgresql"), local=True, settings=dynamic):
-        reader.fault(f"postgresql.{name}", why, error=why.startswith("must"))
+        reader.report(f"postgresql.{name}", why, error=why.startswith("must"))
     for sentence in settings.faults(settings.plain_numbers(reader.section("bootstrap.dcs"))):
-        reader.fault("bootstrap.dcs", sentence, error=False)
+        reader.report("bootstrap.dcs", sentence, error=False)
 
 
 def _on_machine(reader: Reader, configuration: Configuration, machine: ThisMachine, listen_ports: bool) -> None:
@@ -173,24 +176,24 @@ def _on_machine(reader: Reader, configuration: Configuration, machine: ThisMachi
         listened += [("postgresql.listen", host, postgres.port) for host in postgres.listen_hosts]
         for place, host, port in listened:
             if not machine.port_free("" if host == "*" else host, port):
-                reader.fault(place, f"cannot be used: port {port} is in use, or this host does not have the address")
+                reader.report(place, f"cannot be used: port {port} is in use, or this host does not have the address")
     for directory in _socket_directories(reader, machine):
         if other := machine.other_server(directory, postgres.port, postgres.data_dir):
-            reader.fault("postgresql.listen", f"has the port {postgres.port} of another server's socket: that of {other}")
+            reader.report("postgresql.listen", f"has the port {postgres.port} of another server's socket: that of {other}")
     for place in _FILES:
         if (path := reader.text(place)) and not machine.readable(path):
-            reader.fault(place, f"cannot be read: {path}")
+            reader.report(place, f"cannot be read: {path}")
     if (path := reader.text("log.dir")) and machine.entries(path) is None:
-        reader.fault("log.dir", f"must be an existing directory, not {path}")
-    if (fault := name_fault(configuration.agent.name, postgres.data_dir, machine)) is not None:
-        reader.faults.append(fault)
+        reader.report("log.dir", f"must be an existing directory, not {path}")
+    if (problem := name_problem(configuration.agent.name, postgres.data_dir, machine)) is not None:
+        reader.problems.append(problem)
     _data_directory(reader, postgres.data_dir, machine)
     for name in table.PROGRAMS:
         called = postgres.bin_names.get(name, name)
         wanted = name != "pg_rewind" or name in postgres.bin_names
         if wanted and machine.program(called, postgres.bin_dir) is None:
             where = postgres.bin_dir or "the search path"
-            reader.fault("postgresql.bin_dir", f"has no program {called} in {where}")
+            reader.report("postgresql.bin_dir", f"has no program {called} in {where}")
 
 
 def _socket_directories(reader: Reader, machine: ThisMachine) -> list[str]:
@@ -205,7 +208,7 @@ def _data_directory(reader: Reader, path: str, machine: ThisMachine) -> None:
     """Checks that the data directory is absent, empty, or PostgreSQL's."""
     entries = machine.entries(path) if path else None
     if entries and not ({"PG_VERSION"} <= entries and entries & {"pg_wal", "pg_xlog"}):
-        reader.fault(
+        reader.report(
             "postgresql.data_dir",
             f"is neither empty nor a data directory of PostgreSQL: {path}",
             "It must hold PG_VERSION and pg_wal, or nothing.",

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from pgctl.config import build, dcs_url, privileges, table, text_files, variables, yaml_text
-from pgctl.config.reader import Fault, Reader
+from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import CtlConfiguration
 from pgctl.model.values import merge
 from pgctl.primitives.errors import ConfigError, explained
@@ -61,13 +61,13 @@ def load_ctl(
     act_for_files(text, agent=False)
     reader = Reader(text)
     configuration = build.ctl_configuration(reader, source=source)
-    raise_errors(reader.faults, source)
+    raise_errors(reader.problems, source)
     return configuration
 
 
 def ctl_document(
     path: str | None, environment: Mapping[str, str] | None = None
-) -> tuple[dict[str, Any], str, tuple[Fault, ...]]:
+) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
     """As `document`, for the command line: reads `path`, or else the first default file that exists."""
     environment = dict(os.environ) if environment is None else environment
     return document(ctl_path(path, environment), environment)
@@ -94,25 +94,25 @@ def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
     privileges.act_for(*paths)
 
 
-def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str, Any], str, tuple[Fault, ...]]:
-    """Returns the merged document, which may be empty, its source, and the faults of the files and variables themselves.
+def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
+    """Returns the merged document, which may be empty, its source, and the problems of the files and variables themselves.
 
     Raises ConfigError.
     """
-    faults: list[Fault] = []
+    problems: list[Problem] = []
     if path is None or not os.path.exists(path):
         name = next((name for name in variables.WHOLE if environment.get(name)), None)
         if name is not None:
-            return _mapping(environment[name], name, faults), name, tuple(faults)
+            return _mapping(environment[name], name, problems), name, tuple(problems)
         if path is not None:
             raise ConfigError(
                 f"there is no configuration file {path}",
                 hint="Check the path. `pgctl-agent --generate-sample-config` prints one.",
             )
     patch, unusable = variables.document(environment)
-    merged = table.lay_over(_from_path(path, faults) if path else {}, patch)
-    faults += [Fault("environment", sentence) for sentence in unusable]
-    return merged, path or "environment", tuple(faults)
+    merged = table.lay_over(_from_path(path, problems) if path else {}, patch)
+    problems += [Problem("environment", sentence) for sentence in unusable]
+    return merged, path or "environment", tuple(problems)
 
 
 def with_platform_settings(text: dict[str, Any], environment: Mapping[str, str], *, agent: bool) -> dict[str, Any]:
@@ -163,11 +163,11 @@ def _default_path() -> str | None:
     return next((path for path in paths if os.access(path, os.R_OK)), None)
 
 
-def _from_path(path: str, faults: list[Fault]) -> dict[str, Any]:
+def _from_path(path: str, problems: list[Problem]) -> dict[str, Any]:
     """Reads a file, or merges a directory's .yml and .yaml files; later names win."""
     privileges.act_for(path)
     if not os.path.isdir(path):
-        return _from_file(path, faults)
+        return _from_file(path, problems)
     try:
         names = sorted(name for name in os.listdir(path) if name.endswith((".yml", ".yaml")))
         files = [f"{path}/{name}" for name in names if stat.S_ISREG(os.stat(f"{path}/{name}").st_mode)]
@@ -176,36 +176,38 @@ def _from_path(path: str, faults: list[Fault]) -> dict[str, Any]:
     if not files:
         raise ConfigError(f"no .yml or .yaml file in {path}")
     privileges.act_for(*files)
-    first, *others = (_from_file(name, faults) for name in files)
+    first, *others = (_from_file(name, problems) for name in files)
     for later in others:
         first = table.lay_over(first, later)
     return first
 
 
-def _from_file(path: str, faults: list[Fault]) -> dict[str, Any]:
+def _from_file(path: str, problems: list[Problem]) -> dict[str, Any]:
     with explained(f"cannot read {path}", kind=ConfigError), open(path, "rb") as file:
         data = file.read()
         mode, read_only = os.fstat(file.fileno()).st_mode, os.fstatvfs(file.fileno()).f_flag & os.ST_RDONLY
     try:
-        document = _mapping(text_files.decode(data), path, faults)
+        document = _mapping(text_files.decode(data), path, problems)
     except ValueError as error:
         raise ConfigError(f"cannot read {path}", detail=str(error)) from error
     if mode & stat.S_IWOTH and not read_only:
-        faults.append(
-            Fault(
+        problems.append(
+            Problem(
                 path,
                 "may be written by every user of this host, and names commands that run here",
                 f"Run `chmod o-w {path}`.",
             )
         )
     elif mode & stat.S_IROTH and _has_secret(document):
-        faults.append(
-            Fault(path, "has passwords, and may be read by every user of this host", f"Run `chmod o-r {path}`.", error=False)
+        problems.append(
+            Problem(
+                path, "has passwords, and may be read by every user of this host", f"Run `chmod o-r {path}`.", error=False
+            )
         )
     return document
 
 
-def _mapping(text: str, source: str, faults: list[Fault]) -> dict[str, Any]:
+def _mapping(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:
     """The YAML mapping in `text`. Raises ConfigError."""
     repeated: list[yaml_text.Repeated] = []
     try:
@@ -217,7 +219,7 @@ def _mapping(text: str, source: str, faults: list[Fault]) -> dict[str, Any]:
     sections = {str(key): _with_account(inner) if key in _ACCOUNTS else inner for key, inner in value.items()}
     for each in repeated:
         more = ", except for accounts that it lacks" if each.place in _ACCOUNTS else ""
-        faults.append(Fault(each.place, each.warning(source) + more, error=False))
+        problems.append(Problem(each.place, each.warning(source) + more, error=False))
     for place, _, dropped in reversed(repeated):
         earlier, last = _with_account(dropped), sections.get(place)
         if place in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
@@ -241,11 +243,11 @@ def _has_secret(document: Mapping[str, Any]) -> bool:
     )
 
 
-def raise_errors(faults: list[Fault], source: str) -> None:
-    """Raises ConfigError when any fault is an error."""
-    errors = list(dict.fromkeys(fault for fault in faults if fault.error))
+def raise_errors(problems: list[Problem], source: str) -> None:
+    """Raises ConfigError when any problem is an error."""
+    errors = list(dict.fromkeys(problem for problem in problems if problem.error))
     if errors:
-        lines = [f"{fault.place}: {fault.message}" for fault in errors]
-        hints = list(dict.fromkeys(fault.hint for fault in errors if fault.hint))
+        lines = [f"{problem.place}: {problem.message}" for problem in errors]
+        hints = list(dict.fromkeys(problem.hint for problem in errors if problem.hint))
         message = f"the configuration in {source} cannot be used"
         raise ConfigError(message, detail="; ".join(lines), hint=" ".join(hints))

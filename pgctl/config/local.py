@@ -14,23 +14,23 @@ from pgctl.primitives.errors import ConfigError
 
 
 def read(path: str | None, environment: Mapping[str, str]) -> Configuration:
-    """Reads this host's configuration. Raises ConfigError, whose detail lists every fault with its place.
+    """Reads this host's configuration. Raises ConfigError, whose detail lists every problem with its place.
 
     `environment` is what `load.take_environment` returned at start.
     """
-    document, source, faults = load.document(path, environment)
+    document, source, problems = load.document(path, environment)
     if not document:
         raise ConfigError(
             "there is no configuration", hint="Name a file, or set PGCTL_SCOPE, PGCTL_NAME and the other variables."
         )
     document = load.with_platform_settings(document, environment, agent=True)
     load.act_for_files(document, agent=True)
-    reader = Reader(document, list(faults))
+    reader = Reader(document, list(problems))
     home = os.path.expanduser("~")
     configuration = build.configuration(
         reader, source=source, run_dir=lambda named, data_dir: run_dir(named, data_dir, environment), home=home
     )
-    load.raise_errors(reader.faults, source)
+    load.raise_errors(reader.problems, source)
     return configuration
 
 

@@ -1,4 +1,4 @@
-"""Reads typed values from a document by their dotted place, and collects faults instead of raising them. Pure."""
+"""Reads typed values from a document by their dotted place, and collects problems instead of raising them. Pure."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -9,7 +9,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_bool, parse_bytes, parse_int
 
 
-class Fault(NamedTuple):
+class Problem(NamedTuple):
     """What is wrong at a place such as `postgresql.listen`; an error keeps the agent from starting."""
 
     place: str
@@ -20,16 +20,16 @@ class Fault(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """Reads `document`. For an unusable value it adds a Fault and returns the default."""
+    """Reads `document`. For an unusable value it adds a Problem and returns the default."""
 
     document: Mapping[str, Any]
-    faults: list[Fault] = field(default_factory=list)
+    problems: list[Problem] = field(default_factory=list)
 
-    def fault(self, place: str, message: str, hint: str = "", *, error: bool = True) -> None:
-        self.faults.append(Fault(place, message, hint, error))
+    def report(self, place: str, message: str, hint: str = "", *, error: bool = True) -> None:
+        self.problems.append(Problem(place, message, hint, error))
 
     def faulty(self, place: str) -> bool:
-        return any(fault.place == place for fault in self.faults)
+        return any(problem.place == place for problem in self.problems)
 
     def raw(self, place: str) -> Any:
         """The value at a dotted place; None if it is absent or a section above it is not a mapping."""
@@ -53,20 +53,20 @@ class Reader:
     def section(self, place: str) -> Mapping[str, Any]:
         value = self.raw(place)
         if value and json_values.mapping(value) is None:
-            self.fault(place, "must be a mapping of names to values")
+            self.report(place, "must be a mapping of names to values")
         return json_values.fields(value)
 
     def text(self, place: str, default: str = "") -> str:
         value = self.raw(place)
         if isinstance(value, (Mapping, list)):
-            self.fault(place, "must be a text")
+            self.report(place, "must be a text")
             return default
         return default if value is None or value == "" else str(value)
 
     def needed(self, place: str) -> str:
         value = self.text(place)
         if not value and not self.faulty(place):
-            self.fault(place, "is missing")
+            self.report(place, "is missing")
         return value
 
     def number(self, place: str, default: int = 0, least: int = 0, parse: Callable[[str], float] = parse_bytes) -> int:
@@ -77,10 +77,10 @@ class Reader:
         try:
             number = round(parse(value)) if isinstance(value, str) else parse_int(value)
         except (ValueError, OverflowError):
-            self.fault(place, f'must be a number, not "{value}"')
+            self.report(place, f'must be a number, not "{value}"')
             return default
         if number < least:
-            self.fault(place, f"must be at least {least}, not {number}")
+            self.report(place, f"must be at least {least}, not {number}")
             return default
         return number
 
@@ -88,14 +88,14 @@ class Reader:
         value = self.raw(place)
         parsed = parse_bool(value)
         if parsed is None and value not in (None, ""):
-            self.fault(place, f'must be true or false, not "{value}"')
+            self.report(place, f'must be true or false, not "{value}"')
         return parsed is True
 
     def texts(self, place: str) -> tuple[str, ...]:
         """A list of strings, which may also be written with commas."""
         value = self.raw(place)
         if isinstance(value, Mapping):
-            self.fault(place, "must be a list")
+            self.report(place, "must be a list")
             return ()
         return json_values.listed(value)
 
@@ -103,7 +103,7 @@ class Reader:
         """The items of a list as they are."""
         value = self.raw(place)
         if value and not isinstance(value, list):
-            self.fault(place, "must be a list")
+            self.report(place, "must be a list")
             return ()
         return tuple(value or ())
 
@@ -112,18 +112,18 @@ class Reader:
         return {key: "" if value is None else str(value) for key, value in self.section(place).items()}
 
     def address(self, place: str, port: int) -> tuple[str, int] | None:
-        """Returns host and port; `*` and no host both give an empty host. A bad address is a fault, and gives None."""
+        """Returns host and port; `*` and no host both give an empty host. A bad address is a problem, and gives None."""
         text = self.text(place)
         pair = addresses.split(f"*{text}" if text.startswith(":") and text.count(":") == 1 else text, port)
         if text and pair is None:
-            self.fault(place, f'must be host:port, not "{text}"')
+            self.report(place, f'must be host:port, not "{text}"')
         return pair and ("" if pair[0] == "*" else pair[0], pair[1])
 
     def pair(self, place: str) -> tuple[str, str]:
-        """Returns the username and password of an `authentication`. It is a fault if only one is set."""
+        """Returns the username and password of an `authentication`. It is a problem if only one is set."""
         self.section(place)
         username, password = self.text(f"{place}.username"), self.text(f"{place}.password")
         if bool(username) != bool(password):
             given, other = ("username", "password") if username else ("password", "username")
-            self.fault(f"{place}.{other}", f"is missing, and {given} is given", "Give both or none.")
+            self.report(f"{place}.{other}", f"is missing, and {given} is given", "Give both or none.")
         return username, password

@@ -83,11 +83,11 @@ class RestSection:
         return self.asks_for_certificate or bool(self.administrator.username)
 
     @property
-    def warning(self) -> str:
-        """The warning for an API without access control; empty if there is some."""
+    def warning(self) -> str | None:
+        """The warning for an API without access control; None if there is some."""
         closed = self.knows_requesters or self.allowlist or self.allowlist_include_members
         if closed or self.listen_host in ("127.0.0.1", "::1", "localhost"):
-            return ""
+            return None
         place = addresses.join(self.listen_host or "*", self.listen_port)
         return f"every host that reaches its REST API ({place}) may change the cluster: set restapi.authentication"
 

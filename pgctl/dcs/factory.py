@@ -25,9 +25,9 @@ _EXTRAS: Mapping[str, str] = {"consul": "consul", "dns": "srv", "etcd": "etcd", 
 """Library → the extra that installs it."""
 
 
-def start_warning(section: StoreSection) -> str:
-    """A limit of this store that an agent logs at start; usually empty."""
-    return "the embedded store serves members on this host only, and is gone with it" if section.kind == "sqlite" else ""
+def start_warning(section: StoreSection) -> str | None:
+    """A limit of this store that an agent logs at start; usually None."""
+    return "the embedded store serves members on this host only, and is gone with it" if section.kind == "sqlite" else None
 
 
 def open_store(section: StoreSection, clock: Clock) -> Store:

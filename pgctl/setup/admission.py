@@ -20,7 +20,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused, explained
 from pgctl.primitives.units import Seconds, Wall, show_seconds
-from pgctl.setup import authority, configuration, host
+from pgctl.setup import ca, configuration, host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File
 
@@ -55,7 +55,7 @@ def read_request(body: Mapping[str, object]) -> Request:
     texts = {name: json_values.text(body.get(name)) or "" for name in ("secret", "name", "address", "certificate")}
     with suppress(ValueError):
         texts["address"] = str(ipaddress.ip_address(texts["address"]))
-        if not (why := authority.name_fault(texts["name"])):
+        if (why := ca.name_error(texts["name"])) is None:
             time, witness = json_values.seconds(body.get("time")) or 0.0, json_values.flag(body.get("witness"))
             return Request(**texts, time=time, witness=witness)
         raise RequestRefused(why)
@@ -79,14 +79,14 @@ class Admission:
     def admit(self, body: Mapping[str, object], own: Configuration) -> Answer:
         """`own` is the configuration of this member. Raises RequestRefused; StoreUnreachable and OutcomeUnknown too."""
         request, layout = read_request(body), layout_of(own)
-        key = host.text_of(layout.authority_key) if own.rest.certfile and own.rest.cafile else None
+        key = host.text_of(layout.ca_key) if own.rest.certfile and own.rest.cafile else None
         if key is None:
             raise RequestRefused(
                 f"{own.agent.name} lets no host join",
                 detail="it has no certificate authority; only a cluster that `pgctl setup` made has one",
             )
         text = host.text_of(own.source) or ""
-        if request.witness and not configuration.has_vote(text, layout):
+        if request.witness and not configuration.has_own_etcd(text, layout):
             raise RequestRefused(
                 "this cluster has no use for a witness",
                 detail=f"its store is {own.store.kind}, which runs elsewhere and has votes of its own",
@@ -95,13 +95,13 @@ class Admission:
         self._name_in_own_file(own.source, text, request.address, layout)
         if request.witness:
             key, text = "", configuration.witness_file(text, request.name)
-        return Answer(self._certificate(request, layout), host.text_of(layout.authority) or "", key, text)
+        return Answer(self._certificate(request, layout), host.text_of(layout.ca_certificate) or "", key, text)
 
     def _use_token(self, request: Request) -> None:
         """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
-        now, mark = self._clock.wall(), authority.digest(request.certificate)
+        now, mark = self._clock.wall(), ca.digest(request.certificate)
         tokens, revision = self._store.read_tokens(budget=_STORE_WITHIN)
-        secret = authority.digest(request.secret)
+        secret = ca.digest(request.secret)
         token = next((each for each in tokens if each.secret == secret), None)
         if why := join_tokens.refusal(token, mark, now):
             raise RequestRefused(why)
@@ -126,8 +126,8 @@ class Admission:
         try:
             with explained(f"cannot write into {layout.directory}"):
                 asked.write_text(request.certificate, encoding="utf-8")
-                extensions.write_text(authority.extensions(request.name, request.address), encoding="utf-8")
-            words = authority.sign(layout, str(asked), str(extensions), renewed=not request.witness)
+                extensions.write_text(ca.extensions(request.name, request.address), encoding="utf-8")
+            words = ca.sign(layout, str(asked), str(extensions), renewed=not request.witness)
             return host.run(words, timeout=10.0)
         finally:
             for path in (asked, extensions):
@@ -160,8 +160,8 @@ def _clocks(name: str, apart: float) -> str:
 def new_token(store: ClusterStore, certificate: str, secret: str, now: Wall) -> str:
     """A token for the cluster whose authority has this `certificate`. Raises PgctlError where it cannot be stored."""
     tokens, revision = store.read_tokens(budget=_STORE_WITHIN)
-    fresh = JoinToken(authority.digest(secret), Wall(now + join_tokens.LIFETIME))
+    fresh = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
     written = store.write_tokens(join_tokens.replaced(tokens, fresh, now), expect=revision, budget=_STORE_WITHIN)
     if not isinstance(written, Applied):
         raise RequestRefused("another token was made at this moment", hint="Try again.")
-    return join_tokens.write_token(authority.fingerprint(certificate), secret)
+    return join_tokens.write_token(ca.fingerprint(certificate), secret)

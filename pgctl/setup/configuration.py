@@ -63,10 +63,10 @@ restapi:
   reader: {{username: reader, password: {new_password()}}}  # may look: for monitoring
   certfile: {layout.certificate}
   keyfile: {layout.key}
-  cafile: {layout.authority}
+  cafile: {layout.ca_certificate}
 
 ctl:  # how members, and the command line, call each other
-  cacert: {layout.authority}
+  cacert: {layout.ca_certificate}
   verify: full
 
 {_store(member, layout)}
@@ -87,7 +87,7 @@ bootstrap:  # what the cluster began with. Its settings today: pgctl show-config
         ssl: on
         ssl_cert_file: {layout.certificate}
         ssl_key_file: {layout.key}
-        ssl_ca_file: {layout.authority}
+        ssl_ca_file: {layout.ca_certificate}
 {parameters}      pg_hba:
 {hba}  initdb: [encoding: UTF8, data-checksums]
 """
@@ -99,7 +99,7 @@ def _store(member: Member, layout: Layout) -> str:
 etcd3:  # it runs on these hosts: {layout.etcd}
   hosts: [{_address(member.address, CLIENT_PORT)}]
   protocol: https
-  cacert: {layout.authority}
+  cacert: {layout.ca_certificate}
   cert: {layout.certificate}
   key: {layout.key}
 """
@@ -107,9 +107,9 @@ etcd3:  # it runs on these hosts: {layout.etcd}
     return f"namespace: {_yaml(member.store.namespace)}  # in the store\n{member.store.kind}:\n{lines}"
 
 
-def has_vote(text: str, layout: Layout) -> bool:
+def has_own_etcd(text: str, layout: Layout) -> bool:
     """Whether the store is etcd on the cluster's own hosts, as `pgctl setup` makes it."""
-    return section(text, "etcd3").get("cacert") == layout.authority
+    return section(text, "etcd3").get("cacert") == layout.ca_certificate
 
 
 def witness_file(text: str, name: str) -> str:
@@ -139,7 +139,7 @@ def etcd_file(name: str, address: str, members: Mapping[str, str], layout: Layou
     tls = f"""
   cert-file: {layout.certificate}
   key-file: {layout.key}
-  trusted-ca-file: {layout.authority}
+  trusted-ca-file: {layout.ca_certificate}
   client-cert-auth: true
 """
     return f"""\
@@ -203,7 +203,7 @@ def with_store_host(text: str, address: str, layout: Layout) -> str:
     """Adds a host to `etcd3.hosts` if the cluster runs its own etcd; else returns the text unchanged."""
     hosts = store_hosts(text)
     place = addresses.join(address, CLIENT_PORT)
-    return text if place in hosts or not has_vote(text, layout) else with_store_hosts(text, (*hosts, place))
+    return text if place in hosts or not has_own_etcd(text, layout) else with_store_hosts(text, (*hosts, place))
 
 
 def with_store_hosts(text: str, hosts: tuple[str, ...]) -> str:

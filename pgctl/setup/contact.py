@@ -9,14 +9,14 @@ from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, PeerError,
 from pgctl.primitives.net import Http, Tls, json_body
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.setup import admission, authority, host
+from pgctl.setup import admission, ca, host
 from pgctl.setup.admission import Answer, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 
 _CONNECT_WITHIN = 5.0
 _ANSWER_WITHIN = Seconds(40.0)
 PORTS = f"{CLIENT_PORT}, {PEER_PORT}, {REST_PORT}"
-_CLOCK = (authority.NOT_YET_VALID, "has expired")
+_CLOCK = (ca.NOT_YET_VALID, "has expired")
 
 
 def place_of(member: str) -> tuple[str, int]:
@@ -56,21 +56,21 @@ def _way(member: str, port: int) -> AbstractContextManager[None]:
     )
 
 
-def find_authority(member: str, fingerprint: str) -> str:
+def find_ca(member: str, fingerprint: str) -> str:
     """The certificate of the member's authority, if it is the one that the token names. Raises PeerError.
 
     Nothing secret is sent before that.
     """
     name, port = place_of(member)
     words = ("openssl", "s_client", "-connect", addresses.join(name, port), "-showcerts")
-    shown = authority.split(host.run(words, timeout=_CONNECT_WITHIN * 2, check=False))
+    shown = ca.split(host.run(words, timeout=_CONNECT_WITHIN * 2, check=False))
     if not shown:
         raise PeerError(
             f"{member} does not speak TLS at port {port}",
             hint="Hosts join a cluster that `pgctl setup` has made; to others add them by hand: docs/install.md.",
         )
     for certificate in shown:
-        if authority.fingerprint(certificate).startswith(fingerprint):
+        if ca.fingerprint(certificate).startswith(fingerprint):
             return certificate
     raise PeerError(
         f"{member} does not belong to the cluster that this token is for",
@@ -91,7 +91,7 @@ def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
                 f"the certificate of {member} is not valid by the clock of this host",
                 detail=error.detail,
                 hint="Compare `date` on both hosts. Set the clock that is wrong, for example by `timedatectl set-ntp true`, "
-                f"and run the same command again. {authority.BEGIN_AGAIN}",
+                f"and run the same command again. {ca.BEGIN_AGAIN}",
             ) from error
         raise
     except NoReply as error:

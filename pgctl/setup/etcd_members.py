@@ -70,7 +70,7 @@ class EtcdMembers:
         body = {"peerURLs": [peer_url], "isLearner": True}
         self._change("/cluster/member/add", body, within, lambda: of_host(self.list(), peer_url) is not None)
 
-    def give_vote(self, member: EtcdMember, within: Seconds) -> None:
+    def promote(self, member: EtcdMember, within: Seconds) -> None:
         """Gives a learner its vote as soon as it has caught up."""
         voter = member.id, False
         self._change(
@@ -138,7 +138,7 @@ def of_host(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None
     return next((member for member in members if peer_url in member.peer_urls), None)
 
 
-def read_votes(options: Mapping[str, object], clock: Clock, budget: Seconds) -> tuple[Vote, ...]:
+def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Seconds) -> tuple[Vote, ...]:
     """Asks every member with a vote at once. Raises StoreUnreachable, OutcomeUnknown."""
     with closing(EtcdMembers(options, clock)) as members:
         voters = [member for member in members.list() if not member.learner]
@@ -146,10 +146,10 @@ def read_votes(options: Mapping[str, object], clock: Clock, budget: Seconds) -> 
     client = MemberClient(CtlSection(cacert=cacert, certfile=cert, keyfile=key, verify="ca"), clock=clock)
     calls = [ApiCall(each.name, next(iter(each.client_urls), ""), "POST", _STATUS, {}) for each in voters]
     answers = client.call_all(calls, budget=budget)
-    return tuple(map(_vote, answers))
+    return tuple(map(_status, answers))
 
 
-def _vote(answer: CallResult) -> Vote:
+def _status(answer: CallResult) -> Vote:
     name, url, reply = answer.call.name, answer.call.api_url, answer.response
     if reply is None or reply.status != 200:
         return Vote(name, url, answer.problem or (f"status {reply.status}" if reply else "no answer"))
@@ -159,6 +159,6 @@ def _vote(answer: CallResult) -> Vote:
     return Vote(name, url, "" if leader else "it has no leader", version, size, leader == messages.number(own))
 
 
-def votes(members: tuple[EtcdMember, ...]) -> str:
+def fault_tolerance(members: tuple[EtcdMember, ...]) -> str:
     """Says how many members may fail."""
     return verdict([Vote(member.name, "") for member in members if not member.learner])

@@ -21,10 +21,12 @@ _UP_WITHIN = 60.0
 _PAUSE = Seconds(0.3)
 
 
-def _look(own: Configuration, clock: Clock) -> EtcdHost:
+def _probe(own: Configuration, clock: Clock) -> EtcdHost:
     if own.store.options.get("cacert") != own.rest.cafile:
         return EtcdHost()  # the store is elsewhere
-    return votes.look(etcd_members.read_votes(own.store.options, clock, _ANSWER_WITHIN), own.agent.name, _installed())
+    return votes.look(
+        etcd_members.read_voting_members(own.store.options, clock, _ANSWER_WITHIN), own.agent.name, _installed()
+    )
 
 
 def _installed() -> str:
@@ -34,18 +36,19 @@ def _installed() -> str:
 def check(name: str, options: Mapping[str, object], clock: Clock) -> None:
     """Raises ConfigError if the installed version cannot run with those of the other hosts that answer."""
     with suppress(StoreUnreachable, OutcomeUnknown):
-        if problem := version_fault(name, _installed(), etcd_members.read_votes(options, clock, _ANSWER_WITHIN)):
+        problem = version_conflict(name, _installed(), etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN))
+        if problem is not None:
             raise ConfigError(
                 problem,
                 hint="Install the version of the other hosts here, or name it with --etcd, and run the same command again.",
             )
 
 
-def version_fault(name: str, installed: str, found: Sequence[Vote]) -> str:
-    """Why the version installed on `name` is compatible with none of these members; else ""."""
+def version_conflict(name: str, installed: str, found: Sequence[Vote]) -> str | None:
+    """Why the version installed on `name` is compatible with none of these members; else None."""
     known = [vote for vote in found if vote.version and vote.name != name]
-    faults = [votes.look((vote, Vote(name, "", version=vote.version)), name, installed).problem for vote in known]
-    return faults[0] if faults and all(faults) else ""
+    conflicts = [votes.look((vote, Vote(name, "", version=vote.version)), name, installed).problem for vote in known]
+    return conflicts[0] if conflicts and all(conflicts) else None
 
 
 def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
@@ -53,7 +56,7 @@ def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
 
     `dry_run` only reports. etcd hands over its leadership as it stops. Raises PgctlError.
     """
-    found = _look(own, clock)
+    found = _probe(own, clock)
     if dry_run or found.problem or found.running == found.installed:
         return found
     number = host.run(("systemctl", "show", "--property", "MainPID", "--value", "pgctl-etcd")).strip()
@@ -64,7 +67,7 @@ def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
     while clock.now() < deadline:
         clock.sleep(_PAUSE)
         with suppress(StoreUnreachable, OutcomeUnknown):
-            after = _look(own, clock)
+            after = _probe(own, clock)
             if after.running == found.installed and not after.problem:
                 return after
     raise PgctlError(

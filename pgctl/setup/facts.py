@@ -48,5 +48,5 @@ class Host(NamedTuple):
     """The distribution's own etcd runs, and is empty."""
     etcd: str = ""
     """The etcd program that the user named, if any."""
-    etcd_room: int | None = None
+    etcd_space: int | None = None
     """Free bytes for etcd's data; None if that data exists already."""

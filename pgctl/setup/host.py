@@ -42,11 +42,11 @@ def read(layout: Layout) -> Host:
         tuple(map(_debian_server, sorted(Path(DEBIAN).glob("*/*/postgresql.conf")))),
         (*programs, *units),
         privileges.invoker() == 0,
-        etcd_room=_room(layout.etcd_data) if empty(f"{layout.etcd_data}/member/wal") else None,
+        etcd_space=_free_space(layout.etcd_data) if empty(f"{layout.etcd_data}/member/wal") else None,
     )
 
 
-def _room(directory: str) -> int:
+def _free_space(directory: str) -> int:
     """The free bytes on the file system that holds the directory, or will hold it."""
     path = Path(directory)
     return shutil.disk_usage(next(place for place in (path, *path.parents) if place.exists())).free

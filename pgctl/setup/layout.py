@@ -21,11 +21,11 @@ class Layout(NamedTuple):
         return f"{self.directory}/etcd.conf"
 
     @property
-    def authority(self) -> str:
+    def ca_certificate(self) -> str:
         return f"{self.directory}/ca.crt"
 
     @property
-    def authority_key(self) -> str:
+    def ca_key(self) -> str:
         return f"{self.directory}/ca.key"
 
     @property

@@ -8,7 +8,7 @@ from pgctl.model import addresses, join_tokens
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import authority, configuration, contact, etcd_members, host, plan
+from pgctl.setup import ca, configuration, contact, etcd_members, host, plan
 from pgctl.setup.admission import Request
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
 from pgctl.setup.facts import Host
@@ -32,17 +32,17 @@ class Newcomer(NamedTuple):
 def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> None:
     """Presents the token to a member, and writes the certificates and configuration that it returns. Raises PgctlError."""
     worker, (fingerprint, secret), (name, address, witness) = Worker(layout), token, new
-    worker.run([authority.ask(layout, name)])
-    known = contact.find_authority(member, fingerprint)
-    worker.run([File(layout.authority, known, 0o644)])
+    worker.run([ca.request_certificate(layout, name)])
+    known = contact.find_ca(member, fingerprint)
+    worker.run([File(layout.ca_certificate, known, 0o644)])
     request = Request(secret, name, address, host.text_of(layout.request) or "", clock.wall(), witness)
-    answer = contact.ask(member, request, layout.authority, clock)
+    answer = contact.ask(member, request, layout.ca_certificate, clock)
     worker.run([File(layout.certificate, answer.certificate, 0o644)])
     if witness:
         text = configuration.with_store_host(answer.configuration, address, layout)
         worker.run([File(layout.configuration, text)])
         return
-    worker.run([File(layout.authority_key, answer.authority_key)])
+    worker.run([File(layout.ca_key, answer.authority_key)])
     text = configuration.with_store_host(configuration.for_host(answer.configuration, name, address), address, layout)
     server = configuration.section(text, "postgresql")
     if server.get("bin_dir") and server["bin_dir"] not in here.bin_dirs:
@@ -88,7 +88,7 @@ def join_etcd(
             with _answering(
                 "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` has what it says."
             ):
-                others.give_vote(mine, _CATCHES_UP)
+                others.promote(mine, _CATCHES_UP)
         return others.list()
 
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import show_bytes
-from pgctl.setup import authority, configuration
+from pgctl.setup import ca, configuration
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
 from pgctl.setup.layout import Layout
@@ -23,7 +23,7 @@ STOP_ETCD = systemctl("stop", "pgctl-etcd")
 START_AGENT = systemctl("enable", "--now", "pgctl-agent")
 _ETCD = "/usr/local/bin/etcd"
 """This path comes before Debian's etcd in the search path."""
-_ROOM_FOR_ETCD = 200 * 1024**2
+_SPACE_FOR_ETCD = 200 * 1024**2
 """Bytes. etcd allocates 128 MB for its log at once."""
 _SUPERUSER_OF_ADOPTED = "pgctl"
 _ONCE = "force-new-cluster: true\n"
@@ -39,9 +39,9 @@ def check(host: Host, *, etcd: bool = True) -> None:
     if missing:
         hints = dict.fromkeys(_PACKAGES.get(name, _PACKAGES["pgctl-agent"]) for name in missing)
         raise ConfigError(f"this host lacks {', '.join(dict.fromkeys(missing))}", hint="; ".join(hints))
-    if etcd and host.etcd_room is not None and host.etcd_room < _ROOM_FOR_ETCD:
+    if etcd and host.etcd_space is not None and host.etcd_space < _SPACE_FOR_ETCD:
         raise ConfigError(
-            f"the disk is full: etcd needs {show_bytes(_ROOM_FOR_ETCD)}, and has {show_bytes(host.etcd_room)}",
+            f"the disk is full: etcd needs {show_bytes(_SPACE_FOR_ETCD)}, and has {show_bytes(host.etcd_space)}",
             hint="Make room below /var/lib/pgctl, and run the same command again.",
         )
 
@@ -154,8 +154,8 @@ def first_host(member: Member, host: Host, layout: Layout, text: str) -> tuple[S
         *(() if server else hold_back(host, member.port, member.data_dir)),
         File(layout.configuration, text),
         *(adopt(server, text, layout) if server else ()),
-        authority.make(layout),
-        *authority.certify(layout, member.name, member.address),
+        ca.create(layout),
+        *ca.certify(layout, member.name, member.address),
         READ_UNITS,
         *(() if member.store else etcd),
         START_AGENT,

@@ -11,17 +11,17 @@ from pgctl.model import addresses
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
-from pgctl.setup import admission, authority, host
+from pgctl.setup import admission, ca, host
 from pgctl.setup.steps import File
 
 _BEFORE = timedelta(days=60)
 """Renewal begins this long before the expiry, a month before `doctor` warns."""
 
 
-def has_authority(own: Configuration) -> bool:
+def has_ca(own: Configuration) -> bool:
     """Whether this host has the authority that signed its certificate, as after `pgctl setup` or `pgctl join`."""
     layout = admission.layout_of(own)
-    return own.rest.certfile == layout.certificate and os.access(layout.authority_key, os.R_OK)
+    return own.rest.certfile == layout.certificate and os.access(layout.ca_key, os.R_OK)
 
 
 def renew(own: Configuration, now: Wall) -> bool:
@@ -37,7 +37,7 @@ def renew(own: Configuration, now: Wall) -> bool:
     if place is None or (ends and ends[0] - datetime.fromtimestamp(now, UTC) > _BEFORE):
         return False
     name, worker = own.agent.name, host.Worker(layout)
-    worker.run([authority.ask(layout, name), File(layout.extensions, authority.extensions(name, place[0]))])
-    fresh = host.run(authority.sign(layout, layout.request, layout.extensions))
+    worker.run([ca.request_certificate(layout, name), File(layout.extensions, ca.extensions(name, place[0]))])
+    fresh = host.run(ca.sign(layout, layout.request, layout.extensions))
     worker.run([File(layout.certificate, fresh, 0o644)])
     return True

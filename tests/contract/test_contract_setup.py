@@ -10,7 +10,7 @@ import pytest
 
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.setup import authority, configuration, etcd_members, host, next_host, plan
+from pgctl.setup import configuration, etcd_members, host, next_host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File
@@ -35,17 +35,17 @@ class EtcdHost:
         self.end = Command(("sh", "-c", f"kill -9 $(cat {self.pid}) || true"))
         self.worker = host.Worker(self.layout)
 
-    def prepare(self, ca):
+    def prepare(self, first):
         """Files as `setup` and `join` have written them when etcd's turn has come."""
-        if ca != self.layout:
+        if first != self.layout:
             os.makedirs(self.layout.directory)
             for path in ("ca.crt", "ca.key"):
-                shutil.copy(f"{ca.directory}/{path}", self.layout.directory)
+                shutil.copy(f"{first.directory}/{path}", self.layout.directory)
         text = configuration.agent_file(MEMBER._replace(address=ADDRESSES["db1"]), self.layout, lambda: "secret")
         text = configuration.with_store_host(
             configuration.for_host(text, self.name, self.address), self.address, self.layout
         )
-        certificates = (authority.make(self.layout), *authority.certify(self.layout, self.name, self.address))
+        certificates = (ca.create(self.layout), *ca.certify(self.layout, self.name, self.address))
         self.worker.run([*certificates, File(self.layout.configuration, text)])
 
     def join(self):
@@ -104,7 +104,7 @@ def test_a_host_that_joins_gets_a_vote_and_a_later_run_finds_it(two):
     first, second = two
     joined = join_both(first, second)
     assert {(member.name, member.learner) for member in joined} == {("db1", False), ("db2", False)}
-    assert etcd_members.votes(joined) == "2 votes, none may fail"
+    assert etcd_members.fault_tolerance(joined) == "2 votes, none may fail"
     second.start = Command(("true",))
     assert {member.id for member in second.join()} == {member.id for member in joined}
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
@@ -118,5 +118,7 @@ def test_a_host_whose_vote_was_taken_gets_another_one_over_its_old_data(two):
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
     members.remove(mine, within=services.PATIENCE)
     joined = second.join()
-    assert etcd_members.votes(joined) == "2 votes, none may fail" and mine.id not in {member.id for member in joined}
+    assert etcd_members.fault_tolerance(joined) == "2 votes, none may fail" and mine.id not in {
+        member.id for member in joined
+    }
     members.close()

@@ -16,4 +16,4 @@ def test_the_page_names_keys_that_there_are() -> None:
     (text,) = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
     changed = merge.merge_patch(document, yaml.safe_load(re.sub("^   ", "", text, flags=re.MULTILINE)))[0]
     assert changed["postgresql"]["authentication"]["replication"]["previous_password"] == "the old one"
-    assert check.faults(changed) == check.faults(document)
+    assert check.problems(changed) == check.problems(document)

@@ -45,7 +45,7 @@ def configuration(tmp_path_factory: pytest.TempPathFactory) -> Configuration:
     document["restapi"] |= {"verify_client": "optional"}
     reader = Reader(document)
     found = build.configuration(reader, source="", run_dir=lambda named, _: named, home="")
-    assert reader.faults == []
+    assert reader.problems == []
     return found._replace(rest=replace(found.rest, listen_port=0))
 
 

@@ -7,7 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts
 from pgctl.primitives.errors import UsageError
-from pgctl.setup import authority, configuration, contact, etcd_members, etcd_program, host, next_host, plan
+from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, plan
 from pgctl.setup.next_host import Newcomer
 from pgctl.setup.steps import File
 
@@ -60,12 +60,12 @@ def join(
     scope, chosen = configuration.names(text)
     context.print_message(f"{chosen} ({own}) joins {scope}")
     host.Worker(layout).run([plan.READ_UNITS])
-    if configuration.has_vote(text, layout):
+    if configuration.has_own_etcd(text, layout):
         plan.check(here)
         host.Worker(layout).run(plan.prepare_etcd(here))
         etcd_program.check(chosen, configuration.section(text, "etcd3"), context.clock)
         members = next_host.join_etcd(chosen, own, layout, context.clock)
-        context.print_message(f"etcd: {etcd_members.votes(members)}")
+        context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
     if not configuration.section(text, "postgresql"):
         return
     hosts.use_file_of_agent(context)
@@ -78,13 +78,13 @@ def join(
 def _print_plan(context: CommandContext, new: Newcomer, member: str) -> None:
     """Prints the steps of a dry run. Files from the other host are placeholders, for fetching them uses up the token."""
     layout, (name, address, witness) = hosts.LAYOUT, new
-    files = (layout.authority, layout.certificate, *(() if witness else (layout.authority_key,)))
+    files = (layout.ca_certificate, layout.certificate, *(() if witness else (layout.ca_key,)))
     theirs = f"(from {member}, which signs this host's certificate)"
     peers = {"OTHERS": "...", name: configuration.peer_url(address)}
     hosts.print_steps(
         context,
         (
-            authority.ask(layout, name),
+            ca.request_certificate(layout, name),
             *(File(path, theirs) for path in files),
             File(layout.configuration, f"(that of {member}, with the name {name} and the address {address})"),
             File(layout.etcd, configuration.etcd_file(name, address, peers, layout)),

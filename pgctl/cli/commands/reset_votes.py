@@ -33,7 +33,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     hosts.act_as_owner()
     layout = hosts.LAYOUT
     text = hosts.own_file("make a new one")
-    if text is None or not configuration.has_vote(text, layout) or host.empty(f"{layout.etcd_data}/member"):
+    if text is None or not configuration.has_own_etcd(text, layout) or host.empty(f"{layout.etcd_data}/member"):
         raise ConfigError(
             "this host has no vote", hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd."
         )

@@ -12,7 +12,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.setup import first_host, hosts
 from pgctl.model.values import sql_names
 from pgctl.primitives.errors import UsageError
-from pgctl.setup import authority, configuration, host, plan
+from pgctl.setup import ca, configuration, host, plan
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
@@ -61,7 +61,7 @@ def setup(
     here = hosts.read_host(context, etcd)
     if not dry_run:
         plan.check(here, etcd=False)
-    if database and (why := authority.name_fault(database)):
+    if database and (why := ca.name_error(database)) is not None:
         raise UsageError(why, hint="A database's name must follow the rules for a host name.")
     text = hosts.own_file("make a new one")
     if text and wanted["networks"]:
@@ -108,7 +108,7 @@ def setup(
 def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str:
     """Creates the role and its database if they are missing. Returns the new password, or "" if the role existed.
 
-    `name` has passed `authority.name_fault`. Raises SqlError.
+    `name` has passed `ca.name_error`. Raises SqlError.
     """
     password = ""
     with session.Session(*leader, session.Login(*context.configuration().superuser, "postgres")) as opened:

@@ -11,7 +11,7 @@ from pgctl.cli.doctor.reading import Fact, Host, Reading, Severity
 from pgctl.model.cluster import Cluster
 from pgctl.model.values.votes import largest
 from pgctl.primitives.units import show_bytes
-from pgctl.setup import authority
+from pgctl.setup import ca
 from pgctl.setup.layout import Layout
 
 
@@ -47,10 +47,10 @@ def _local(find: Callable[[Host, Reading], Iterable[Fact]]) -> Callable[[Reading
 def _store(reading: Reading) -> Iterator[Fact]:
     if error := reading.store_error:
         known = reading.host.certificates if reading.host else ()
-        own_etcd = any(each.place == "etcd3.cacert" and each.path == Layout().authority for each in known)
+        own_etcd = any(each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known)
         remedy = _START_ETCD if own_etcd else error.hint or "look at the store's own servers"
-        if own_etcd and authority.NOT_YET_VALID in (error.detail or ""):
-            remedy = f"set the clock of this host if it is behind. {authority.BEGIN_AGAIN}"
+        if own_etcd and ca.NOT_YET_VALID in (error.detail or ""):
+            remedy = f"set the clock of this host if it is behind. {ca.BEGIN_AGAIN}"
         yield Fact(error.message, error.detail or "no answer in time", remedy)
 
 

@@ -188,7 +188,7 @@ def read_host(path: str | None) -> Host | None:
     load.act_for_files(document, agent=True)
     reader = Reader(document)
     machine = ThisMachine() if _owns(reader.text("postgresql.data_dir")) else _SeenByAnother()
-    faults = check.faults(document, known, machine=machine, listen_ports=False)
+    faults = check.problems(document, known, machine=machine, listen_ports=False)
     return Host(
         f"{source}, read by {local_user()}",
         reader.text("scope"),

@@ -7,7 +7,7 @@ from datetime import datetime
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.config.reader import Fault
+from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
@@ -61,7 +61,7 @@ class Host:
     source: str
     scope: str
     name: str
-    faults: tuple[Fault, ...] = ()
+    faults: tuple[Problem, ...] = ()
     certificates: tuple[Certificate, ...] = ()
     postgres: PostgresSection | None = None
     """None if the configuration does not say where the server listens."""

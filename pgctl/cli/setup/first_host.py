@@ -14,7 +14,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import addresses
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.primitives.spelling import did_you_mean
-from pgctl.setup import authority, configuration, host, plan
+from pgctl.setup import ca, configuration, host, plan
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
 
@@ -34,7 +34,7 @@ class Wanted(NamedTuple):
 
 def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, look_only: bool) -> Member:
     """Returns the first member. Raises UsageError, ConfigError, StoreUnreachable, and Declined if the user says no."""
-    if why := authority.name_fault(wanted.scope):
+    if (why := ca.name_error(wanted.scope)) is not None:
         raise UsageError(why, hint="Name the cluster with --cluster.")
     address, store = _address(here, wanted.address, ask=ask), _store(wanted.store, wanted.scope) if wanted.store else None
     server = next((each for each in here.servers if each.port == wanted.port and each.used), None)
@@ -73,7 +73,7 @@ def read_member(text: str) -> Member:
     server = configuration.section(text, "postgresql")
     place = addresses.split(str(server.get("connect_address")), 5432) or ("", 5432)
     scope, name = configuration.names(text)
-    store = None if configuration.has_vote(text, hosts.LAYOUT) else load.load_ctl(hosts.LAYOUT.configuration, None).store
+    store = None if configuration.has_own_etcd(text, hosts.LAYOUT) else load.load_ctl(hosts.LAYOUT.configuration, None).store
     superuser = (server.get("authentication") or {}).get("superuser", {}).get("username", "postgres")
     directories = str(server.get("data_dir")), str(server.get("bin_dir"))
     return Member(scope, name, *place, *directories, store=store, superuser=superuser)

@@ -12,7 +12,7 @@ from pgctl.model import addresses
 from pgctl.model.member import State
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
-from pgctl.setup import admission, authority, configuration, etcd_members, host
+from pgctl.setup import admission, ca, configuration, etcd_members, host
 from pgctl.setup.facts import Host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Step, show
@@ -48,7 +48,7 @@ def read_host(context: CommandContext, etcd: str | None = None) -> Host:
 def member_name(given: str | None, here: Host) -> str:
     """Returns the given name, else the host's. Raises UsageError if it is not valid."""
     chosen = given or here.name
-    if why := authority.name_fault(chosen):
+    if (why := ca.name_error(chosen)) is not None:
         raise UsageError(why, hint="Name this member with --name.")
     return chosen
 
@@ -57,7 +57,7 @@ def own_file(purpose: str) -> str | None:
     """Returns the configuration that an earlier run wrote, if any. Raises ConfigError if the file has another origin."""
     text = host.text_of(LAYOUT.configuration)
     if text is not None and not (
-        configuration.has_vote(text, LAYOUT) or configuration.section(text, "ctl").get("cacert") == LAYOUT.authority
+        configuration.has_own_etcd(text, LAYOUT) or configuration.section(text, "ctl").get("cacert") == LAYOUT.ca_certificate
     ):
         raise ConfigError(
             f"this host has a configuration already: {LAYOUT.configuration}",
@@ -103,10 +103,10 @@ def wait_until_up(context: CommandContext, name: str) -> None:
 def new_token(context: CommandContext) -> str:
     """Creates a token, and returns the command by which another host joins. Raises ConfigError if hosts cannot join so."""
     own = context.configuration()
-    privileges.act_for(LAYOUT.authority_key, LAYOUT.configuration)
+    privileges.act_for(LAYOUT.ca_key, LAYOUT.configuration)
     certificate = host.text_of(own.ctl.cacert) if own.ctl.cacert else None
-    if certificate is None or host.text_of(LAYOUT.authority_key) is None:
-        if configuration.has_vote(host.text_of(LAYOUT.configuration) or "", LAYOUT):
+    if certificate is None or host.text_of(LAYOUT.ca_key) is None:
+        if configuration.has_own_etcd(host.text_of(LAYOUT.configuration) or "", LAYOUT):
             raise ConfigError("a witness cannot create tokens", hint="Run this on a host that has a server.")
         raise ConfigError(
             "hosts cannot join this cluster by a token",

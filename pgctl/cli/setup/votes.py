@@ -17,7 +17,7 @@ _LEAVE_WITHIN = Seconds(20.0)
 def read(context: CommandContext, options: Mapping[str, object]) -> tuple[Vote, ...]:
     """Reads the vote of each host. Returns none if etcd does not answer, which the command has already reported."""
     try:
-        return etcd_members.read_votes(options, context.clock, context.budget(_ANSWER_WITHIN))
+        return etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
     except (StoreUnreachable, OutcomeUnknown):
         return ()
 
@@ -45,4 +45,4 @@ def take(context: CommandContext, options: Mapping[str, object], name: str) -> s
         for member in members.list():
             if member.name == name:
                 members.remove(member, _LEAVE_WITHIN)
-        return f"{name} has no vote any more. etcd: {etcd_members.votes(members.list())}"
+        return f"{name} has no vote any more. etcd: {etcd_members.fault_tolerance(members.list())}"

@@ -1,4 +1,4 @@
-"""Every fault at once, each with its place; and the sample, which has none."""
+"""Every problem at once, each with its place; and the sample, which has none."""
 
 import json
 import os
@@ -54,14 +54,18 @@ def told(change: dict[str, Any], machine: Told | None = None, *, errors: bool = 
         for section in sections:
             inner = inner.setdefault(section, {})
         inner[key] = value
-    return [f"{fault.place}: {fault.message}" for fault in check.faults(document, machine=machine) if fault.error is errors]
+    return [
+        f"{problem.place}: {problem.message}"
+        for problem in check.problems(document, machine=machine)
+        if problem.error is errors
+    ]
 
 
-def test_the_sample_loads_and_has_no_fault(tmp_path: Path) -> None:
+def test_the_sample_loads_and_has_no_problem(tmp_path: Path) -> None:
     path = tmp_path / "sample.yml"
     path.write_text(SAMPLE)
     found = local.read(str(path), {})
-    assert check.faults(GOOD, machine=Told()) == ()
+    assert check.problems(GOOD, machine=Told()) == ()
     assert (found.agent.scope, found.agent.name, found.rest.connect_address) == ("prod", "node1", "192.0.2.1:8008")
     assert "\n    ttl: 10  # how long a leader's lease lasts without renewal" in SAMPLE
     assert found.postgres.bin_dir == ""
@@ -97,7 +101,7 @@ def test_the_sample_names_programs_that_are_not_in_the_search_path() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "fault"),
+    ("change", "problem"),
     [
         ({"restapi.connect_address": "127.0.0.1:8008"}, 'restapi.connect_address: must not be "127.0.0.1"'),
         ({"postgresql.connect_address": "localhost:5432"}, 'postgresql.connect_address: must not be "localhost"'),
@@ -113,8 +117,8 @@ def test_the_sample_names_programs_that_are_not_in_the_search_path() -> None:
         ({"tags": ["nofailover"]}, "tags: must be a mapping of names to values"),
     ],
 )
-def test_an_error(change: dict[str, Any], fault: str) -> None:
-    assert told(change) == [fault]
+def test_an_error(change: dict[str, Any], problem: str) -> None:
+    assert told(change) == [problem]
 
 
 def test_roles_in_their_old_place_are_as_good() -> None:
@@ -141,8 +145,8 @@ def test_one_of_several_hosts_is_used_and_the_others_are_named() -> None:
 )
 @pytest.mark.parametrize("place", ["restapi.authentication", "postgresql.authentication.replication", "etcd3"])
 def test_a_password_that_is_none_is_refused_and_never_shown(place: str, password: str, why: str) -> None:
-    (fault,) = told({f"{place}.password": password})
-    assert fault.startswith(f"{place}.password: {why}") and "s\n" not in fault
+    (problem,) = told({f"{place}.password": password})
+    assert problem.startswith(f"{place}.password: {why}") and "s\n" not in problem
 
 
 @pytest.mark.parametrize(
@@ -167,7 +171,7 @@ def test_other_accounts_need_the_one_by_which_members_know_each_other() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "fault"),
+    ("change", "problem"),
     [
         ({"postgresql.paramters": {}}, 'postgresql.paramters: unknown key (did you mean "parameters"?)'),
         ({"restapi.conect_address": "x"}, 'restapi.conect_address: is no known key (did you mean "connect_address"?)'),
@@ -214,22 +218,22 @@ def test_other_accounts_need_the_one_by_which_members_know_each_other() -> None:
         ({"watchdog.mode": "sometimes"}, 'watchdog.mode: must be automatic, off or required, not "sometimes": off is used'),
     ],
 )
-def test_a_warning(change: dict[str, Any], fault: str) -> None:
-    assert (told(change), told(change, errors=False)) == ([], [fault])
+def test_a_warning(change: dict[str, Any], problem: str) -> None:
+    assert (told(change), told(change, errors=False)) == ([], [problem])
 
 
 def test_the_password_of_a_key_that_every_monitor_may_read_is_a_warning() -> None:
-    (fault,) = told({"postgresql.authentication.replication.sslpassword": "hush"}, errors=False)
-    assert fault.startswith("postgresql.authentication.replication.sslpassword: is readable in primary_conninfo")
-    assert "hush" not in fault
+    (problem,) = told({"postgresql.authentication.replication.sslpassword": "hush"}, errors=False)
+    assert problem.startswith("postgresql.authentication.replication.sslpassword: is readable in primary_conninfo")
+    assert "hush" not in problem
     assert told({"postgresql.authentication.rewind.sslpassword": "hush"}, errors=False) == []
 
 
 def test_members_that_do_not_verify_each_other_are_a_warning() -> None:
-    fault = "ctl.cacert: is missing: members do not verify each other's certificates"
+    problem = "ctl.cacert: is missing: members do not verify each other's certificates"
     served = {"restapi.certfile": "/a.crt", "restapi.cafile": "/clients.crt"}
-    assert fault in told(served, errors=False)
-    assert fault not in told({**served, "ctl.cacert": "/ca.crt"}, errors=False)
+    assert problem in told(served, errors=False)
+    assert problem not in told({**served, "ctl.cacert": "/ca.crt"}, errors=False)
 
 
 def test_custom_tags_and_clone_methods_are_no_unknown_keys() -> None:
@@ -238,7 +242,7 @@ def test_custom_tags_and_clone_methods_are_no_unknown_keys() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "machine", "fault"),
+    ("change", "machine", "problem"),
     [
         ({}, Told(busy=8008), "restapi.listen: cannot be used: port 8008 is in use, or this host does not have the address"),
         (
@@ -256,8 +260,8 @@ def test_custom_tags_and_clone_methods_are_no_unknown_keys() -> None:
         ({"log.dir": "/logs"}, Told(), "log.dir: must be an existing directory, not /logs"),
     ],
 )
-def test_what_the_machine_tells(change: dict[str, Any], machine: Told, fault: str) -> None:
-    assert told(change, machine) == [fault]
+def test_what_the_machine_tells(change: dict[str, Any], machine: Told, problem: str) -> None:
+    assert told(change, machine) == [problem]
 
 
 @pytest.mark.parametrize(
@@ -283,12 +287,12 @@ def test_a_name_by_which_postgresql_cannot_know_a_standby(name):
 
 
 def test_ports_may_be_in_use_when_that_is_expected() -> None:
-    assert check.faults(GOOD, machine=Told(busy=5432), listen_ports=False) == ()
+    assert check.problems(GOOD, machine=Told(busy=5432), listen_ports=False) == ()
 
 
 def test_errors_come_before_warnings_and_none_twice() -> None:
-    found = check.faults({"zzz": 1, "restapi": {"authentication": {"password": "p"}}})
-    assert [fault.error for fault in found] == sorted((fault.error for fault in found), reverse=True)
+    found = check.problems({"zzz": 1, "restapi": {"authentication": {"password": "p"}}})
+    assert [problem.error for problem in found] == sorted((problem.error for problem in found), reverse=True)
     assert len(found) == len(set(found)) > 5
 
 
@@ -296,7 +300,7 @@ def test_addresses_of_one_host_are_fine_for_a_store_of_one_host() -> None:
     document = deepcopy(GOOD) | {"sqlite": {"path": "/x"}}
     del document["etcd3"]
     document["restapi"]["connect_address"] = "127.0.0.1:8008"
-    assert check.faults(document) == ()
+    assert check.problems(document) == ()
 
 
 def test_a_socket_that_another_server_has(tmp_path: Path) -> None:

@@ -103,9 +103,9 @@ def test_the_older_form_of_an_account_counts(tmp_path: Path, section: str) -> No
 def test_of_a_section_that_occurs_twice_the_last_one_wins_with_a_warning(tmp_path: Path) -> None:
     twice = "  parameters: {synchronous_commit: 'off'}\n  parameters: {work_mem: 8MB}\n"
     path = written(tmp_path / "x.yml", f"postgresql:\n{twice}tags: {{nofailover: true}}\ntags: {{}}\n")
-    document, _, faults = load.document(path, {})
+    document, _, problems = load.document(path, {})
     assert document == {"postgresql": {"parameters": {"work_mem": "8MB"}}, "tags": {}}
-    assert sorted((fault.place, fault.message, fault.error) for fault in faults) == [
+    assert sorted((problem.place, problem.message, problem.error) for problem in problems) == [
         ("postgresql.parameters", f"occurs twice in {path}, in lines 2 and 3: the last one wins", False),
         ("tags", f"occurs twice in {path}, in lines 4 and 5: the last one wins", False),
     ]
@@ -351,7 +351,7 @@ def test_nothing_to_load(tmp_path: Path, make: str) -> None:
         local.read(None if make == "nothing" else str(path), {})
 
 
-def test_every_fault_is_told_with_its_place(tmp_path: Path) -> None:
+def test_every_problem_is_told_with_its_place(tmp_path: Path) -> None:
     change = {
         "name": "a/b",
         "scope": None,

@@ -73,7 +73,7 @@ def test_the_embedded_store_does_not_bring_the_network_with_it() -> None:
 
 def test_the_embedded_store_says_what_it_is_for() -> None:
     assert "this host only" in factory.start_warning(StoreSection("sqlite"))
-    assert factory.start_warning(StoreSection("etcd3")) == ""
+    assert factory.start_warning(StoreSection("etcd3")) is None
 
 
 class CountingClock:

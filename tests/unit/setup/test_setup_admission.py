@@ -14,7 +14,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import Seconds, Wall
 from pgctl.rest import certificates
-from pgctl.setup import admission, authority, configuration, host, renewal
+from pgctl.setup import admission, ca, configuration, host, renewal
 from pgctl.setup.admission import Admission
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File
@@ -41,17 +41,17 @@ class FirstHost:
         self.store = ClusterStore(InprocStore(SharedStore(self.clock), "db1", self.clock), "prod")
         self.layout, self.other = Layout(str(root / "db1")), Layout(str(root / "db2"))
         text = configuration.agent_file(MEMBER, self.layout, lambda: "secret")
-        steps = (authority.make(self.layout), *authority.certify(self.layout, "db1", "192.0.2.1"))
+        steps = (ca.create(self.layout), *ca.certify(self.layout, "db1", "192.0.2.1"))
         host.Worker(self.layout).run([*steps, File(self.layout.configuration, text)])
         reader = Reader(configuration.section(f"all:\n{text}".replace("\n", "\n  "), "all"))
         self.own = build.configuration(reader, source=self.layout.configuration, run_dir=lambda named, _: named, home="")
         self.admission = Admission(self.store, self.clock)
-        certificate = host.text_of(self.layout.authority)
+        certificate = host.text_of(self.layout.ca_certificate)
         self.token = admission.new_token(self.store, certificate, SECRET, self.clock.wall())
 
     def ask(self, name="db2", secret=SECRET, **more):
         layout = Layout(f"{self.other.directory}-{name}")
-        host.Worker(layout).run([authority.ask(layout, name)])
+        host.Worker(layout).run([ca.request_certificate(layout, name)])
         body = {"secret": secret, "name": name, "address": "192.0.2.2", "time": self.clock.wall()}
         return self.admission.admit({**body, "certificate": host.text_of(layout.request), **more}, self.own)
 
@@ -64,13 +64,13 @@ def first(tmp_path):
 def test_a_token_names_the_authority_and_brings_all_that_a_member_needs(first, tmp_path):
     fingerprint, secret = join_tokens.read_token(first.token)
     answer = first.ask(secret=secret)
-    assert authority.fingerprint(answer.authority).startswith(fingerprint)
+    assert ca.fingerprint(answer.authority).startswith(fingerprint)
     (tmp_path / "ca").write_text(answer.authority)
     (tmp_path / "crt").write_text(answer.certificate)
     checks = ["-purpose", "sslclient", "-verify_ip", "192.0.2.2", "-verify_hostname", "db2"]
     subprocess.run(["openssl", "verify", "-CAfile", tmp_path / "ca", *checks, tmp_path / "crt"], check=True)
-    assert authority.split(answer.certificate)[1] == answer.authority
-    assert answer.authority_key == host.text_of(first.layout.authority_key)
+    assert ca.split(answer.certificate)[1] == answer.authority
+    assert answer.authority_key == host.text_of(first.layout.ca_key)
     assert "password: secret" in answer.configuration
     assert configuration.store_hosts(host.text_of(first.layout.configuration)) == ("192.0.2.1:2379", "192.0.2.2:2379")
     assert admission.read_answer(join_tokens.json_values.dump(answer._asdict())) == answer
@@ -106,7 +106,7 @@ def test_it_counts_for_an_hour_and_can_be_taken_back(first):
 
 def test_the_store_has_no_secret(first):
     (token,), _ = first.store.read_tokens(budget=Seconds(1))
-    assert SECRET not in join_tokens.write_tokens([token]) and token.id == authority.digest(SECRET)[:8]
+    assert SECRET not in join_tokens.write_tokens([token]) and token.id == ca.digest(SECRET)[:8]
 
 
 def test_a_clock_that_is_a_day_off_is_told_and_costs_no_token(first):
@@ -131,7 +131,7 @@ def test_a_cluster_without_an_authority_lets_nobody_in(first, tmp_path):
 
 
 def test_with_a_store_elsewhere_there_is_nothing_to_be_a_witness_for(first):
-    text = host.text_of(first.layout.configuration).replace(f"cacert: {first.layout.authority}\n  cert:", "cert:")
+    text = host.text_of(first.layout.configuration).replace(f"cacert: {first.layout.ca_certificate}\n  cert:", "cert:")
     host.Worker(first.layout).run([File(first.layout.configuration, text)])
     with pytest.raises(RequestRefused, match="has no use for a witness"):
         first.ask(witness=True)
@@ -144,23 +144,23 @@ def days_left(path):
 
 def test_a_certificate_is_renewed_before_it_ends_and_not_earlier(first):
     layout, now = first.layout, first.clock.wall()
-    assert renewal.has_authority(first.own) and not renewal.renew(first.own, now)
+    assert renewal.has_ca(first.own) and not renewal.renew(first.own, now)
     assert days_left(layout.certificate)[0] > 700
-    words = authority.sign(layout, layout.request, layout.extensions)
+    words = ca.sign(layout, layout.request, layout.extensions)
     short = host.run([word.replace("-days 800", "-days 1") for word in words])
     host.Worker(layout).run([File(layout.certificate, short, 0o644)])
     assert days_left(layout.certificate)[0] < 1
     assert renewal.renew(first.own, now) and not renewal.renew(first.own, now)
     assert days_left(layout.certificate)[0] > 700
     checks = ["-purpose", "sslserver", "-verify_ip", "192.0.2.1", "-verify_hostname", "db1"]
-    subprocess.run(["openssl", "verify", "-CAfile", layout.authority, *checks, layout.certificate], check=True)
+    subprocess.run(["openssl", "verify", "-CAfile", layout.ca_certificate, *checks, layout.certificate], check=True)
     key = host.run(["openssl", "pkey", "-in", layout.key, "-pubout"])
     assert host.run(["openssl", "x509", "-in", layout.certificate, "-pubkey", "-noout"]) == key
 
 
 def test_without_the_authoritys_key_nothing_is_renewed(first):
-    assert not renewal.has_authority(first.own._replace(rest=replace(first.own.rest, certfile="/etc/ssl/own.crt")))
-    assert days_left(first.layout.authority)[0] > 36000
+    assert not renewal.has_ca(first.own._replace(rest=replace(first.own.rest, certfile="/etc/ssl/own.crt")))
+    assert days_left(first.layout.ca_certificate)[0] > 36000
 
 
 def test_a_witness_has_no_agent_and_keeps_its_certificate(first, tmp_path):

@@ -74,18 +74,18 @@ def test_etcd_is_ended_and_comes_back_as_what_is_installed(etcd, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("installed", "running", "fault"),
+    ("installed", "running", "conflict"),
     [
         ("3.4.23", ["3.5.16", "3.5.16"], "etcd 3.4.23 is installed on db3, and cannot replace the newer 3.5.16"),
-        ("3.4.23", ["3.5.16", "3.4.23"], ""),
-        ("3.5.16", ["3.4.23", "3.4.23"], ""),
+        ("3.4.23", ["3.5.16", "3.4.23"], None),
+        ("3.5.16", ["3.4.23", "3.4.23"], None),
         ("3.6.1", ["3.4.23", "3.4.23"], "3.4.23 runs on db1, and etcd 3.6.1 cannot follow it: install 3.5 first"),
-        ("3.4.23", ["", ""], ""),
+        ("3.4.23", ["", ""], None),
     ],
 )
-def test_a_host_that_joins_has_an_etcd_that_can_be_beside_the_others(installed, running, fault):
+def test_a_host_that_joins_has_an_etcd_that_can_be_beside_the_others(installed, running, conflict):
     found = [
         Vote(name, "", "" if version else "timed out", version)
         for name, version in zip(("db1", "db2"), running, strict=True)
     ]
-    assert etcd_program.version_fault("db3", installed, found) == fault
+    assert etcd_program.version_conflict("db3", installed, found) == conflict

@@ -26,7 +26,7 @@ def text(member=MEMBER):
 
 @pytest.mark.parametrize("address", ["192.0.2.1", "2001:db8::1"])
 def test_the_agent_finds_no_fault_in_its_file(address):
-    assert check.faults(yaml.safe_load(text(MEMBER._replace(address=address)))) == ()
+    assert check.problems(yaml.safe_load(text(MEMBER._replace(address=address)))) == ()
 
 
 def test_applications_get_in_from_the_networks_that_were_named():
@@ -96,7 +96,7 @@ def test_what_a_host_lacks_is_said_at_once():
     assert refused.value.message == "this host lacks etcd, postgres"
     assert refused.value.hint == "apt install etcd-server, or name another one with --etcd; apt install postgresql"
     with pytest.raises(ConfigError, match="the disk is full: etcd needs 200 MB, and has 30 MB"):
-        plan.check(HOST._replace(etcd_room=30 * 1024**2))
+        plan.check(HOST._replace(etcd_space=30 * 1024**2))
     with pytest.raises(ConfigError, match="only root"):
         plan.check(HOST._replace(is_root=False))
     plan.check(HOST)
@@ -120,7 +120,7 @@ def test_a_dry_run_shows_every_file_and_command():
 def test_a_store_that_was_there_before_is_taken_as_it_is(url, section, options):
     member = MEMBER._replace(store=dcs_url.section(url, {}))
     document = yaml.safe_load(text(member))
-    assert check.faults(document) == () and (document[section], document["namespace"]) == (options, "ha")
+    assert check.problems(document) == () and (document[section], document["namespace"]) == (options, "ha")
     assert configuration.with_store_host(text(member), "192.0.2.2", LAYOUT) == text(member)
     shown = "".join(map(steps.show, plan.first_host(member, HOST._replace(spare_etcd=True), LAYOUT, "scope: prod")))
     assert "etcd.conf" not in shown and "systemctl disable" not in shown and "enable --now pgctl-agent" in shown
@@ -143,7 +143,7 @@ def test_a_server_with_data_is_adopted_with_those_who_got_in():
     member = plan.adopted(MEMBER, main, hba, {"max_connections": "500"})
     document = yaml.safe_load(text(member))
     settings = document["bootstrap"]["dcs"]["postgresql"]
-    assert check.faults(document) == () and document["postgresql"]["data_dir"] == main.data_dir
+    assert check.problems(document) == () and document["postgresql"]["data_dir"] == main.data_dir
     assert settings["pg_hba"][-2:] == ["local all postgres peer", 'host "odd name" all 0.0.0.0/0 md5']
     assert settings["parameters"]["max_connections"] == "500"
     assert document["postgresql"]["authentication"]["superuser"]["username"] == "pgctl"

@@ -17,7 +17,7 @@ RELEASES = pytest.mark.parametrize("files", [Path(__file__).with_name("released"
 @RELEASES
 def test_a_members_file_serves_agent_setup_and_join(files):
     text = (files / "pgctl.yaml").read_text()
-    assert check.faults(yaml.safe_load(text)) == ()
+    assert check.problems(yaml.safe_load(text)) == ()
     wanted = Member("prod", "db1", "192.0.2.1", 5432, "/var/lib/postgresql/data", "/usr/lib/postgresql/15/bin")
     assert first_host.read_member(text) == wanted
     other = configuration.with_store_host(configuration.for_host(text, "db2", "192.0.2.2"), "192.0.2.2", Layout())
@@ -29,6 +29,6 @@ def test_a_members_file_serves_agent_setup_and_join(files):
 def test_a_witnesss_files_serve_the_command_line_and_reset_votes(files):
     text, etcd = (files / "witness.yaml").read_text(), (files / "etcd.conf").read_text()
     assert load.load_ctl(str(files / "witness.yaml"), environment={}).store.kind == "etcd3"
-    assert configuration.has_vote(text, Layout()) and configuration.own_store_host(etcd) == "192.0.2.1:2379"
+    assert configuration.has_own_etcd(text, Layout()) and configuration.own_store_host(etcd) == "192.0.2.1:2379"
     once, *_ = plan.reset_votes(text, etcd, "192.0.2.1:2379", Layout())
     assert yaml.safe_load(once.text) == {**yaml.safe_load(etcd), "force-new-cluster": True}

@@ -24,21 +24,21 @@ BEGIN_AGAIN = (
 _NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
 
 
-def name_fault(name: str) -> str:
-    """Why a host cannot have this name, which appears in certificates, files and commands; empty if it can."""
+def name_error(name: str) -> str | None:
+    """Why a host cannot have this name, which appears in certificates, files and commands; None if it can."""
     fits = re.fullmatch(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?", name)
-    return "" if fits else f'"{name}" is not the name of a host: use letters, digits, "-" and "."'
+    return None if fits else f'"{name}" is not the name of a host: use letters, digits, "-" and "."'
 
 
-def make(layout: Layout) -> Step:
+def create(layout: Layout) -> Step:
     """Makes the authority."""
-    names = (layout.authority_key, layout.authority)
+    names = (layout.ca_key, layout.ca_certificate)
     about = ("-subj", "/CN=pgctl", "-days", str(_FOR_GOOD), "-addext", "keyUsage=critical,keyCertSign,cRLSign")
     words = ("openssl", "req", "-x509", *_NEW_KEY, *about, "-keyout", names[0], "-out", names[1])
     return Command(words, makes=names)
 
 
-def ask(layout: Layout, name: str) -> Step:
+def request_certificate(layout: Layout, name: str) -> Step:
     """Makes this host's key, which never leaves it, and its request for a certificate."""
     names = (layout.key, layout.request)
     words = ("openssl", "req", "-new", *_NEW_KEY, "-subj", f"/CN={name}", "-keyout", names[0], "-out", names[1])
@@ -60,16 +60,16 @@ def sign(layout: Layout, request: str, extensions: str, *, renewed: bool = True)
     A witness has no agent, so its certificate is not `renewed`, and lasts as long as the authority.
     """
     days = str(_DAYS if renewed else _FOR_GOOD)
-    known = ("-CA", layout.authority, "-CAkey", layout.authority_key, "-days", days, "-extfile", extensions)
+    known = ("-CA", layout.ca_certificate, "-CAkey", layout.ca_key, "-days", days, "-extfile", extensions)
     words = ("openssl", "x509", "-req", "-in", request, *known)
-    return ("sh", "-c", f"{shlex.join(words)} && cat {shlex.quote(layout.authority)}")
+    return ("sh", "-c", f"{shlex.join(words)} && cat {shlex.quote(layout.ca_certificate)}")
 
 
 def certify(layout: Layout, name: str, address: str) -> tuple[Step, ...]:
     """The steps that create the key and the certificate of the host that has the authority."""
     words = sign(layout, layout.request, layout.extensions)
     return (
-        ask(layout, name),
+        request_certificate(layout, name),
         File(layout.extensions, extensions(name, address)),
         Command(words, makes=(layout.certificate,), output=layout.certificate),
     )
