@@ -1,7 +1,17 @@
-"""The table of commands, whose modules are imported only when they are called."""
+"""The table of commands, whose modules are imported only when they are called.
+
+A row is name → ("module:attribute" of the click command, summary for --help). The core's modules are below `cli.commands`,
+and a feature gives the full names of its own.
+"""
 
 from importlib import import_module
 from types import ModuleType
+
+import click
+
+from pgctl import features
+
+Commands = dict[str, tuple[str, str]]
 
 INSPECT = {
     "list": ("inspect.list:list_", "Show the members of a cluster."),
@@ -10,7 +20,7 @@ INSPECT = {
     "explain": ("inspect.explain:explain", "Show why each member does what it does."),
     "doctor": ("inspect.doctor:doctor", "Find what is wrong or risky, and say what to do."),
     "show-config": ("inspect.show_config:show_config", "Print the cluster-wide settings."),
-    "dsn": ("dsn:dsn", "Print how to connect to a server."),
+    "dsn": ("inspect.dsn:dsn", "Print how to connect to a server."),
     "psql": ("inspect.psql:psql", "Open a session on a member, by default the leader."),
     "query": ("inspect.query:query", "Run SQL on a member."),
     "version": ("inspect.version:version", "Show the version of this program, or of each member."),
@@ -24,25 +34,50 @@ CONTROL = {
     "pause": ("control.pause:pause", "Turn automatic failover off (maintenance mode)."),
     "resume": ("control.pause:resume", "Turn automatic failover on again."),
     "flush": ("control.flush:flush", "Cancel a scheduled restart or switchover."),
-    "upgrade": ("control.upgrade:upgrade", "Have all servers run the minor version that is installed on their hosts."),
-    "recover": ("control.recover:recover", "Take a cluster back to an earlier moment, or fetch rows from there."),
+}
+
+RARE_CONTROL = {
     "forget": ("control.forget:forget", "Forget a member that is gone for good, and drop its replication slot."),
     "demote-cluster": ("control.standby_cluster:demote_cluster", "Make a whole cluster follow a primary elsewhere."),
     "promote-cluster": ("control.standby_cluster:promote_cluster", "Make a standby cluster accept writes."),
 }
 SET_UP = {
-    "setup": ("setup:setup", "Make this host the first one of a cluster."),
-    "join": ("join:join", "Make this host a member of a cluster that `setup` has made."),
-    "token": ("token:token", "Make, list and take back the tokens by which hosts join."),
-    "reset-votes": ("reset_votes:reset_votes", "Go on with this host's vote alone, when most are lost for good."),
-    "edit-config": ("edit_config:edit_config", "Change the cluster-wide settings."),
-    "haproxy": ("haproxy:haproxy", "Print a configuration for HAProxy, by which clients follow the primary."),
-    "completion": ("completion:completion", "Print the completion script of a shell."),
-    "demo": ("demo:demo", "Start a cluster of three on this host, to try pgctl."),
-    "remove": ("remove:remove", "Delete a cluster's keys from the store."),
+    "setup": ("set_up.setup:setup", "Make this host the first one of a cluster."),
+    "join": ("set_up.join:join", "Make this host a member of a cluster that `setup` has made."),
+    "token": ("set_up.token:token", "Make, list and take back the tokens by which hosts join."),
+    "reset-votes": ("set_up.reset_votes:reset_votes", "Go on with this host's vote alone, when most are lost for good."),
+    "edit-config": ("set_up.edit_config:edit_config", "Change the cluster-wide settings."),
+    "haproxy": ("set_up.haproxy:haproxy", "Print a configuration for HAProxy, by which clients follow the primary."),
+    "completion": ("set_up.completion:completion", "Print the completion script of a shell."),
+    "demo": ("set_up.demo:demo", "Start a cluster of three on this host, to try pgctl."),
+    "remove": ("set_up.remove:remove", "Delete a cluster's keys from the store."),
 }
-COMMANDS: dict[str, tuple[str, str]] = {**INSPECT, **CONTROL, **SET_UP}
-"""Name → ("module:attribute" of the click command below `cli.commands`, summary for --help)."""
+CORE: Commands = {**INSPECT, **CONTROL, **RARE_CONTROL, **SET_UP}
+
+
+def sections() -> dict[str, Commands]:
+    """Returns the sections of --help, with the commands of the features."""
+    return {"Inspect": INSPECT, "Control": {**CONTROL, **_of_features(), **RARE_CONTROL}, "Set up": SET_UP}
+
+
+def all_commands() -> Commands:
+    """Returns every command, in the order of --help."""
+    return {name: row for section in sections().values() for name, row in section.items()}
+
+
+def _of_features() -> Commands:
+    return {name: row for table in features.load("cli.table", "COMMANDS") for name, row in table.items()}
+
+
+def load_command(name: str) -> click.Command | None:
+    """Imports a command, or returns None if there is none of that name. A command of the core imports no feature."""
+    package, row = ("pgctl.cli.commands.", CORE[name]) if name in CORE else ("", _of_features().get(name))
+    if row is None:
+        return None
+    module, _, attribute = row[0].partition(":")
+    command = getattr(import_module(package + module), attribute)
+    assert isinstance(command, click.Command)
+    return command
 
 
 def load_module(name: str) -> ModuleType:

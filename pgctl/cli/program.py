@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 import pgctl
-from pgctl.cli.command_table import COMMANDS, CONTROL, INSPECT, SET_UP, load_module
+from pgctl.cli.command_table import CORE, all_commands, load_command, load_module, sections
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.config import privileges
@@ -61,27 +61,22 @@ class Program(click.Group):
         return code
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
+        return list(all_commands())
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in COMMANDS:
-            return None
-        module, _, attribute = COMMANDS[cmd_name][0].partition(":")
-        command = getattr(load_module(f"commands.{module}"), attribute)
-        assert isinstance(command, click.Command)
-        return command
+        return load_command(cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
-        if name not in COMMANDS and not name.startswith("-") and not ctx.resilient_parsing:
-            raise UsageError(
-                f'there is no command "{name}"', hint=did_you_mean(name, COMMANDS) or "`pgctl --help` lists the commands."
-            )
+        known = name in CORE or name in all_commands()  # the first test spares `list` the import of the features
+        if not known and not name.startswith("-") and not ctx.resilient_parsing:
+            hint = did_you_mean(name, all_commands()) or "`pgctl --help` lists the commands."
+            raise UsageError(f'there is no command "{name}"', hint=hint)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Uses the table, so that help imports no command."""
-        for title, commands in (("Inspect", INSPECT), ("Control", CONTROL), ("Set up", SET_UP)):
+        for title, commands in sections().items():
             with formatter.section(title):
                 formatter.write_dl([(name, summary) for name, (_, summary) in commands.items()])
 

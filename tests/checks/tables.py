@@ -48,7 +48,7 @@ RESTRICTED = (
             "postgresql/run.py",
             "agent/fencing/fence.py",
             "agent/system/init.py",
-            "cli/commands/demo*.py",
+            "cli/commands/set_up/demo.py",
             "cli/commands/inspect/psql.py",
             "cli/demo/*",
             "dcs/kubernetes/exec_plugin.py",
@@ -75,7 +75,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("secrets", "uuid.uuid1", "uuid.uuid4"),
-        ("cli/demo/*", "cli/setup/*", "cli/commands/setup.py", "agent/main.py"),
+        ("cli/demo/*", "cli/setup/*", "cli/commands/set_up/setup.py", "agent/main.py"),
         "what is set up gets passwords and tokens of its own; nothing that decides is random",
     ),
     Restricted(
@@ -138,7 +138,7 @@ RESTRICTED = (
     Restricted(("consul",), ("dcs/consul/client.py",), "a store's client library is used by its backend alone"),
     Restricted(("kazoo",), ("dcs/zookeeper/*",), "a store's client library is used by its backend alone"),
     Restricted(("sqlite3",), ("dcs/sqlite/*",), "a store's client library is used by its backend alone"),
-    Restricted(("click",), ("cli/*",), "the agent does not need what the command line needs"),
+    Restricted(("click",), ("cli/*", "*/cli/*"), "the agent does not need what the command line needs"),
     Restricted(("prettytable",), ("cli/output/formats.py",), "a formatter is imported when its format is asked for"),
 )
 

@@ -33,7 +33,7 @@ def test_each_metric_is_there(place, expression):
 def test_each_alert_waits_and_says_what_to_do(rule):
     assert rule["for"] and rule["labels"]["severity"] in ("critical", "warning", "info") and rule["annotations"]["summary"]
     commands = re.findall(r"`pgctl ([a-z-]+)", rule["annotations"]["description"])
-    assert commands and set(commands) <= set(command_table.COMMANDS)
+    assert commands and set(commands) <= set(command_table.all_commands())
 
 
 def test_prometheus_fires_the_alerts_when_it_should():

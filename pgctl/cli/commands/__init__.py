@@ -1,1 +1,4 @@
-"""One file for each command: the click command, its checks, and `render`, which turns the result into output."""
+"""One file for each command: the click command, its checks, and `render`, which turns the result into output.
+
+The folders are the sections of `pgctl --help`. The commands of a feature are in that feature's package.
+"""

@@ -1,4 +1,4 @@
-"""The table of checks, most urgent first. Pure.
+"""The table of checks, most urgent first. Each feature adds its own.
 
 A check is a function from a reading to facts. Its row adds the severity, the risk, and an id that programs rely on.
 """
@@ -6,6 +6,7 @@ A check is a function from a reading to facts. Its row adds the severity, the ri
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
+from pgctl import features
 from pgctl.cli.doctor import cluster, host, members
 from pgctl.cli.doctor.reading import Fact, Host, Reading, Severity
 from pgctl.model.cluster import Cluster
@@ -32,9 +33,11 @@ class Check(NamedTuple):
     severity: Severity
     risk: str
     find: Callable[[Reading], Iterable[Fact]]
+    after: str | None = None
+    """For a feature's check: the id of the core's check that it follows. By default it comes last."""
 
 
-def _stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
+def stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
     """Wraps a check so that it runs only if the store has answered."""
     return lambda reading: find(reading.cluster, reading) if reading.cluster else ()
 
@@ -89,32 +92,37 @@ _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
     Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary stops taking writes.", _store),
-    Check("leader", _ERROR, "Writes fail, or soon may.", _stored(cluster.leader)),
-    Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", _stored(cluster.successor)),
-    Check("standby", _ERROR, "One server fewer can take over, and its data grows old.", _stored(cluster.standbys)),
+    Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader)),
+    Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", stored(cluster.successor)),
+    Check("standby", _ERROR, "One server fewer can take over, and its data grows old.", stored(cluster.standbys)),
     Check("agent", _ERROR, "It accepts no orders, and cannot be asked during a failover.", members.unreachable),
     Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.", members.replay),
     Check("vote", _WARNING, "With fewer votes the store stops, and no member can be promoted.", _votes),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks),
-    Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", _stored(cluster.slots)),
+    Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots)),
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving),
     Check("login", _ERROR, "Its agent cannot ask its server, or the server cannot follow another one.", _local(host.logins)),
-    Check("backup", _WARNING, "The rows of a dropped table could not be restored.", _stored(cluster.backups)),
     Check("configuration", _ERROR, "The agent does not work as configured, or cannot restart.", _local(host.errors)),
     Check("certificate", _WARNING, "Once it expires, connections that use it are refused.", _local(host.certificates)),
-    Check("maintenance", _WARNING, "No standby takes over if the leader fails.", _stored(cluster.paused)),
-    Check("unfit", _WARNING, "It does not take over if the leader fails.", _stored(cluster.unfit)),
-    Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", _stored(cluster.open_apis)),
-    Check("way-back", _WARNING, "The cluster cannot return to its former major version.", _stored(cluster.no_way_back)),
+    Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused)),
+    Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.unfit)),
+    Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.", _local(host.pooler_logins)),
     Check("rewind", _WARNING, "After a failover the former leader is copied again, which may take hours.", members.rewind),
     Check("clock", _WARNING, "Scheduled orders run at the wrong time, and logs cannot be compared.", members.clocks),
-    Check("restart", _WARNING, "The next restart changes how the server behaves.", _stored(cluster.pending_restarts)),
+    Check("restart", _WARNING, "The next restart changes how the server behaves.", stored(cluster.pending_restarts)),
     Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.", members.server_versions),
     Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions),
-    Check("settings", _WARNING, "It has no effect, or not the one that was meant.", _stored(cluster.stored_settings)),
+    Check("settings", _WARNING, "It has no effect, or not the one that was meant.", stored(cluster.stored_settings)),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.", _local(host.warnings)),
 )  # fmt: skip
+
+
+def all_checks() -> list[Check]:
+    """Returns the checks of the core, with those of the features in their places."""
+    added = [check for table in features.load("cli.doctor", "CHECKS") for check in table]
+    places = {check.id: place for place, check in enumerate(CHECKS)}
+    return sorted((*CHECKS, *added), key=lambda check: places.get(check.after or check.id, len(places)))
 
 
 def finding(fact: Fact, check: str, severity: Severity, risk: str) -> Finding:
@@ -124,5 +132,5 @@ def finding(fact: Fact, check: str, severity: Severity, risk: str) -> Finding:
 
 def findings(reading: Reading) -> tuple[Finding, ...]:
     """Runs all checks. Errors come first, and otherwise the order is that of the table."""
-    found = [finding(fact, check.id, check.severity, check.risk) for check in CHECKS for fact in check.find(reading)]
+    found = [finding(fact, check.id, check.severity, check.risk) for check in all_checks() for fact in check.find(reading)]
     return tuple(sorted(found, key=lambda finding: finding.severity is not Severity.ERROR))

@@ -131,15 +131,6 @@ def test_standbys_far_behind_in_replay(prod: FakeCluster) -> None:
     assert "replay b" in rows and "2020-01-01 00:00:00" in rows["replay b"]["evidence"] and "replay c" not in rows
 
 
-def test_a_base_backup_that_is_missing_is_a_command(prod: FakeCluster) -> None:
-    prod.member("a", "primary", pgctl={"archive": ["there is no base backup"]})
-    assert "pgbackrest --stanza=NAME backup" in found(prod)["backup"]["remedy"]
-    prod.create({"postgresql": {"backup_directory": "/the backups"}})
-    prod.member("a", "primary", pgctl={"archive": ["there is no base backup"]})
-    command = "pg_basebackup -h a.example -p 5432 -U ROLE -c fast -D '/the backups/'$(date +%F)"
-    assert found(prod)["backup"]["remedy"] == f"make a base backup: {command}"
-
-
 def test_nobody_could_take_over(prod: FakeCluster) -> None:
     prod.member("b", tags={"nofailover": True})
     assert found(prod) == {}

@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 import pgctl
+from pgctl import features
 from pgctl.cli import command_table, main
 from pgctl.cli.program import cli
 from pgctl.config import load
@@ -21,15 +22,15 @@ ROOT = Path(__file__).parents[3]
 
 def test_help_names_every_command() -> None:
     text = CliRunner().invoke(cli, ["--help"]).stdout
-    assert all(f"  {name} " in text for name in command_table.COMMANDS)
+    assert all(f"  {name} " in text for name in command_table.all_commands())
 
 
-@pytest.mark.parametrize("name", command_table.COMMANDS)
+@pytest.mark.parametrize("name", command_table.all_commands())
 def test_the_table_says_what_the_command_says(name: str) -> None:
     assert isinstance(cli, click.Group)
     command = cli.get_command(click.Context(cli), name)
     assert command is not None and command.name == name
-    assert name == "demo" or (command.help or "").split("\n")[0] == command_table.COMMANDS[name][1]
+    assert name == "demo" or (command.help or "").split("\n")[0] == command_table.all_commands()[name][1]
 
 
 def test_version() -> None:
@@ -84,7 +85,7 @@ def test_ctrl_c_while_the_program_loads_is_one_line(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_fault_of_ours_is_one_line_and_debug_tells_all(prod: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(command_table.COMMANDS, "list", ("look.list:no_such_command", ""))
+    monkeypatch.setitem(command_table.CORE, "list", ("inspect.list:no_such_command", ""))
     result = prod.run("list")
     assert result.exit_code == 1
     assert result.stderr.startswith("error: this is a fault of pgctl (AttributeError)") and "--debug" in result.stderr
@@ -98,6 +99,7 @@ def test_list_does_not_load_what_only_other_commands_need(prod: FakeCluster) -> 
     assert "pgctl.cli.views.cluster" in loaded
     ours = {"cli.target", "cli.views.events", "cli.views.namespace", "cli.views.without_store", "rest.client"}
     assert not loaded & {"click.shell_completion", "psycopg2", "tabulate", *(f"pgctl.{name}" for name in ours)}
+    assert not [name for name in loaded if name.startswith(features.PACKAGES)]
 
 
 def test_closed_pipe_is_quiet(prod: FakeCluster) -> None:
@@ -137,7 +139,7 @@ def test_no_traceback_and_no_output_for_a_malformed_store(cluster: FakeCluster) 
 def test_every_command_is_in_the_reference() -> None:
     reference = (ROOT / "docs" / "cli.md").read_text(encoding="utf-8")
     headings = " ".join(line for line in reference.splitlines() if line.startswith("###"))
-    assert [name for name in command_table.COMMANDS if f"`{name}`" not in headings] == []
+    assert [name for name in command_table.all_commands() if f"`{name}`" not in headings] == []
 
 
 def test_the_nearest_option_is_suggested(cluster: FakeCluster) -> None:

@@ -568,7 +568,6 @@ def test_remove_without_anybody_to_ask(prod: FakeCluster) -> None:
         (("dsn", "-m", "d"), 1, "the address of d is not known, as it is silent"),
         (("switchover", "--candidate", "d", "--force"), 1, "d is silent: look at pgctl-agent on its host"),
         (("reload", "--force"), 1, "d"),
-        (("upgrade", "--check"), 1, "d is silent"),
     ],
     ids=lambda value: value[0] if isinstance(value, tuple) else "",
 )

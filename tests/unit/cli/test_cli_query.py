@@ -205,9 +205,8 @@ def test_without_psql_the_other_command_is_named(prod: FakeCluster, monkeypatch:
     assert result.exit_code == 1 and "pgctl query" in result.stderr
 
 
-@pytest.mark.parametrize("command", [("query", "-c", "SELECT 1"), ("upgrade", "--to", "99")])
-def test_a_password_is_not_shown_while_it_is_typed(prod: FakeCluster, command: tuple[str, ...]) -> None:
-    with prod.terminal(*command, "--password") as terminal:
+def test_a_password_is_not_shown_while_it_is_typed(prod: FakeCluster) -> None:
+    with prod.terminal("query", "-c", "SELECT 1", "--password") as terminal:
         terminal.until("Password: ")
         terminal.type("open sesame\n")
         assert terminal.end() != 0
@@ -222,9 +221,8 @@ def test_the_end_of_input_is_no_password(prod: FakeCluster) -> None:
     assert "none was typed" in terminal.shown
 
 
-@pytest.mark.parametrize("command", [("query", "-c", "SELECT 1"), ("upgrade", "--to", "99"), ("upgrade", "--finish")])
-def test_the_question_for_a_password_needs_an_answer(prod: FakeCluster, command: tuple[str, ...]) -> None:
-    refused = prod.run(*command, "--password")
+def test_the_question_for_a_password_needs_an_answer(prod: FakeCluster) -> None:
+    refused = prod.run("query", "-c", "SELECT 1", "--password")
     assert refused.exit_code == 2
     assert refused.stderr.startswith("Password: \nerror: an answer is needed"), refused.stderr
     assert refused.stderr.endswith("hint: Use PGPASSFILE or PGPASSWORD instead.\n")

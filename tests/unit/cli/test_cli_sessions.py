@@ -1,145 +1,15 @@
-r"""Recorded terminal sessions: what a user types and sees, 80 columns wide. `pytest --rewrite` writes what is seen now.
+"""The recorded terminal sessions of the core's commands: see `recorded`."""
 
-    # why this session is there
-    silent c                            how the cluster of a, b and c differs from a healthy one: `GIVEN` has the words
-    $ pgctl restart                     a command, and what stands on the terminal in the end
-    ^C at restarting b                  Ctrl-C is pressed as soon as these words are there
-    Restart b, a in this order? [y/N]: y      an answer is recorded as the terminal shows it
-    ~ restarting b, then a              a line that was shown for a while, until the next one took its place
-    [1]                                 the exit code, where it is not 0
-
-Seconds, ports and the person's name are replaced, for they differ each time.
-"""
-
-import re
-import signal
-import threading
-from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import pytest
 
-from pgctl.cli.context import local_user
-from pgctl.rest import schema
-from pgctl.upgrade.host_report import HostReport, write_host_report
-from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed
+from tests.unit.cli import recorded
+from tests.unit.cli.fake_cluster import FakeCluster
 
 FILES = sorted(Path(__file__).with_name("sessions").glob("*.txt"))
-INTERRUPT = "^C at "
-ANSWER = re.compile(r"\[y/N\]: (\S*)$")
-CHANGING = (
-    (r"^ *\d+\.\ds  ", "   0.0s  "),
-    (r"127\.0\.0\.1:\d+", "127.0.0.1:8008"),
-    (r"python -m pgctl\.cli\.main", "pgctl"),
-    (re.escape(local_user()), "alice@db1"),
-)
-
-
-# --- how the cluster differs from a healthy one -----------------------------------------------------------------------
-
-
-def silent(cluster: FakeCluster, name: str) -> None:
-    """Its key has run out, and the leader keeps its slot."""
-    cluster.store.delete(f"members/{name}", budget=BUDGET)
-    cluster.put("status", {"optime": OPTIME, "retain_slots": ["a", "b", "c"]})
-
-
-def patroni(cluster: FakeCluster, *names: str) -> None:
-    """They know only what Patroni knows."""
-    for name in names:
-        for path in (schema.CONFIG, schema.UPGRADE_CHECK):
-            cluster.agent(name).answers["POST", path] = (501, "Unsupported method ('POST')")
-        cluster.agent(name).answers["GET", schema.EXPLAIN] = cluster.agent(name).answers["GET", "/patroni"]
-
-
-def answers(cluster: FakeCluster) -> None:
-    """Agents of pgctl on hosts that run what is installed there."""
-    host = write_host_report(HostReport("/usr/lib/postgresql/17/bin", 170005, ("/usr/lib/postgresql/17/bin",)))
-    for name, agent in cluster.agents.items():
-        sentence = "all is well" if name == "a" else "another member leads: follow it"
-        rule = {"name": name, "rule": "lead.90" if name == "a" else "follow.90", "sentence": sentence, "since_s": 60}
-        agent.answers |= {
-            ("GET", schema.EXPLAIN): (200, {**rule, "role": "primary" if name == "a" else "replica", "leader": "a"}),
-            ("POST", schema.UPGRADE_CHECK): (200, host),
-            ("POST", schema.RELOAD): (202, "reload scheduled"),
-            ("POST", schema.RESTART): (200, "restarted successfully"),
-        }
-
-
-def slow(cluster: FakeCluster, name: str) -> None:
-    """Its server takes long to restart."""
-    cluster.agent(name).answers["POST", schema.RESTART] = delayed(30, (200, "restarted successfully"))
-
-
-def waits(cluster: FakeCluster, name: str) -> None:
-    """The leader does not begin a switchover to that member, says why when it is asked, and gives it up then."""
-    asked = threading.Event()
-    reason = f"{name} lags 20 MB"
-    waiting = {"name": "a", "rule": "lead.65", "sentence": "a standby is catching up: wait a moment", "reason": reason}
-
-    def explain(_: object) -> Reply:
-        asked.set()
-        return 200, waiting
-
-    def switch_over(_: object) -> Reply:
-        cluster.agent("a").answers["GET", schema.EXPLAIN] = explain
-        cluster.put("failover", {"leader": "a", "member": name})
-        asked.wait(20)
-        threading.Timer(1.0, cluster.put, ("failover", {})).start()
-        return 503, f"Switchover failed: {reason}"
-
-    cluster.agent("a").answers["POST", schema.SWITCHOVER] = switch_over
-
-
-GIVEN: Mapping[str, Callable[..., None]] = {
-    "silent": silent,
-    "patroni": patroni,
-    "slow": slow,
-    "waits": waits,
-}
-
-
-# --- the terminal -----------------------------------------------------------------------------------------------------
-
-
-def seen(shown: str) -> list[str]:
-    """The lines in the end. One that was replaced begins with `~`, and is named once."""
-    lines: list[str] = []
-    for line in shown.replace("\r\n", "\n").split("\n"):
-        *replaced, last = line.replace("\x1b[K", "").split("\r")
-        gone = [f"~ {' '.join(part.split())}" for part in replaced if part.strip()]
-        lines += [part for part in gone if part not in lines]
-        lines.append(last.rstrip())
-    for pattern, word in CHANGING:
-        lines = [re.sub(pattern, word, line) for line in lines]
-    return lines[:-1] if lines and not lines[-1] else lines
-
-
-def replay(cluster: FakeCluster, command: str, before: list[str]) -> list[str]:
-    """What the command shows now, when the same is typed as before."""
-    interrupted = [line for line in before if line.startswith(INTERRUPT)]
-    with cluster.terminal(*command.split()[2:], COLUMNS="80", TERM="xterm") as terminal:
-        for answer in filter(None, map(ANSWER.search, before)):
-            terminal.until("[y/N]: ")
-            terminal.type(f"{answer[1]}\n")
-        for line in interrupted:
-            terminal.until(line.removeprefix(INTERRUPT))
-            terminal.signal(signal.SIGINT)
-        code = terminal.end()
-    return [command, *interrupted, *seen(terminal.shown), *([f"[{code}]"] if code else [])]
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
 def test_session(path: Path, prod: FakeCluster, request: pytest.FixtureRequest) -> None:
-    before = path.read_text(encoding="utf-8").splitlines()
-    starts = [place for place, line in enumerate(before) if line.startswith("$ ")]
-    answers(prod)
-    for word, *names in (line.split() for line in before[: starts[0]] if not line.startswith("#")):
-        GIVEN[word](prod, *names)
-    now = before[: starts[0]]
-    for start, end in zip(starts, [*starts[1:], len(before)], strict=True):
-        now += replay(prod, before[start], before[start + 1 : end])
-    if request.config.getoption("--rewrite"):
-        path.write_text("\n".join(now) + "\n", encoding="utf-8")
-    else:
-        assert now == before
+    recorded.check(path, prod, request)

@@ -5,7 +5,8 @@ import re
 import pytest
 import yaml
 
-from pgctl.cli.commands import dsn, setup
+from pgctl.cli.commands.inspect import dsn
+from pgctl.cli.commands.set_up import setup
 from pgctl.config import check, dcs_url
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, plan, steps

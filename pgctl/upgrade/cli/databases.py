@@ -4,9 +4,9 @@ import re
 from collections.abc import Iterator, Sized
 
 from pgctl.cli.doctor.reading import Fact
-from pgctl.cli.upgrade.reading import Database, Reading, Row
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_count
+from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.objects import KEEPS_REPLICATION, KINDS, Kind, listed
 
 _CHECKS_GENERATED = 18

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from pgctl.cli import options, session
-from pgctl.cli.commands import dsn
+from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.setup import first_host, hosts
 from pgctl.model.values import sql_names

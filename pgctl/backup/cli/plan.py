@@ -5,13 +5,13 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
+from pgctl.backup.cli import follow
 from pgctl.backup.rules import catalog as backup_lists
 from pgctl.backup.rules.catalog import Backup, BackupList, read_backups
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import times
-from pgctl.cli.recovery import follow
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, measured

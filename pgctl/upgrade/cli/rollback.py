@@ -59,7 +59,7 @@ def forecast(cluster: Cluster, with_room: Collection[str] = ()) -> Forecast:
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
     loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
-    missing = "" if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.way_back(cluster) or _NONE
+    missing = "" if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
     problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies))))
     return Forecast("return", steps if plan.keeper else (), WritesWait("about as long as in a switchover"), loss, problems)
 

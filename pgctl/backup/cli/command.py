@@ -4,12 +4,12 @@ from datetime import datetime
 
 import click
 
+from pgctl.backup.cli import follow, plan
 from pgctl.cli import choices, options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import formats, prompt, times
-from pgctl.cli.recovery import follow, plan
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member

@@ -7,9 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.cli import target
-from pgctl.cli.doctor import cluster as doctor
 from pgctl.cli.doctor.reading import Reading
-from pgctl.cli.upgrade import major, way_back
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views import cluster as views
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
@@ -17,6 +15,7 @@ from pgctl.model.documents.cluster import write_upgrade
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags
 from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
+from pgctl.upgrade.cli import doctor, major, rollback
 from pgctl.upgrade.host_report import HostReport
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -33,31 +32,31 @@ def led_by(leader: str, plan: UpgradePlan = KEPT, *names: str) -> Cluster:
 
 def test_a_standby_for_the_new_version_comes_before_a_way_back() -> None:
     three, two = led_by("a", UpgradePlan()), led_by("a", UpgradePlan(), "a", "b")
-    assert way_back.wanted(three, None) and not way_back.wanted(three, False)
-    assert not way_back.wanted(two, None) and way_back.wanted(two, True)
+    assert rollback.wanted(three, None) and not rollback.wanted(three, False)
+    assert not rollback.wanted(two, None) and rollback.wanted(two, True)
     tied = three._replace(members=(*three.members[:2], three.members[2]._replace(tags=Tags(nofailover=True))))
-    assert not way_back.wanted(tied, None)
-    assert "--way-back would keep one" in way_back.promise(two, 15, False)
-    assert "no member can take over" in way_back.promise(two, 15, True)
-    assert "no member" not in way_back.promise(three, 15, True)
+    assert not rollback.wanted(tied, None)
+    assert "--way-back would keep one" in rollback.promise(two, 15, False)
+    assert "no member can take over" in rollback.promise(two, 15, True)
+    assert "no member" not in rollback.promise(three, 15, True)
 
 
 def test_the_way_back_says_who_has_a_standby_and_for_how_long_nobody_has() -> None:
     host = HostReport(fixed="", free=9 * MB, size=5 * MB)
-    room = way_back.roomy(
+    room = rollback.roomy(
         {"a": host, "b": host, "c": host, "d": replace(host, size=10 * MB), "e": "silent", "f": HostReport(free=9)}
     )
     assert room == ("a", "b", "c")
     found = led_by("b")
     streaming = found._replace(members=tuple(each._replace(replication_state="streaming") for each in found.members))
-    steps = way_back.forecast(streaming, room).steps
+    steps = rollback.forecast(streaming, room).steps
     assert "The data of a are copied to c, beside the present ones." in steps
     assert (
         "Some seconds later it has a standby, c. Until then none can take over. Its data are copied to b afterwards."
         in steps
     )
     assert (
-        "Its data are copied to b, c. Until the first is done no member can take over." in way_back.forecast(streaming).steps
+        "Its data are copied to b, c. Until the first is done no member can take over." in rollback.forecast(streaming).steps
     )
 
 
@@ -79,11 +78,11 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
 def test_why_there_is_no_way_back_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
     cluster = led_by("b", KEPT._replace(**changes))  # type: ignore[arg-type]
     assert words in views.footer(cluster)[0]
-    (found,) = doctor.no_way_back(cluster, Reading("prod", AT))
+    (found,) = doctor.no_rollback(cluster, Reading("prod", AT))
     assert words in found.problem and found.remedy == "pgctl upgrade prod --finish"
     finished = led_by("b", KEPT._replace(back_step=Step.GIVEN_UP, back=""))
-    assert views.footer(finished) == () and not list(doctor.no_way_back(finished, Reading("prod", AT)))
-    assert not list(doctor.no_way_back(led_by("b"), Reading("prod", AT)))
+    assert views.footer(finished) == () and not list(doctor.no_rollback(finished, Reading("prod", AT)))
+    assert not list(doctor.no_rollback(led_by("b"), Reading("prod", AT)))
 
 
 def test_nobody_waits_for_the_former_version_to_stream() -> None:

@@ -4,11 +4,11 @@ from datetime import UTC, datetime
 
 import pytest
 
+from pgctl.backup.cli import follow, plan
+from pgctl.backup.cli.plan import RecoveryPlan
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.members import RequestOutcome
-from pgctl.cli.recovery import follow, plan
-from pgctl.cli.recovery.plan import RecoveryPlan
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags

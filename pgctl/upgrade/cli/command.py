@@ -14,16 +14,15 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login
-from pgctl.cli.upgrade import checks, databases, etcd, major, major_run, minor, minor_run, read
-from pgctl.cli.upgrade import hosts as host_checks
-from pgctl.cli.upgrade import way_back as ways_back
-from pgctl.cli.upgrade.checks import Obstacle
-from pgctl.cli.upgrade.reading import Reading
 from pgctl.config import privileges
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.upgrade import BACK
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, read, rollback
+from pgctl.upgrade.cli import hosts as host_checks
+from pgctl.upgrade.cli.checks import Obstacle
+from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import Way
 
 _OTHER_WAY = " With --in-place nothing is in the way; writes then wait for some seconds."
@@ -38,6 +37,7 @@ _BY_HAND = 3
 @click.option("--in-place", is_flag=True, help="With --to: by pg_upgrade, while writes wait for some seconds.")
 @click.option(
     "--way-back/--no-way-back",
+    "keep_rollback",
     default=None,
     help="With --to: whether the former leader keeps the old version, and follows.  [default: with three members or more]",
 )
@@ -55,7 +55,7 @@ def upgrade(
     cluster: str | None,
     to: int | None,
     in_place: bool,
-    way_back: bool | None,
+    keep_rollback: bool | None,
     back: bool,
     check: bool,
     sql: bool,
@@ -78,7 +78,7 @@ def upgrade(
         context.output_format = Format.JSON
     if back + finish + (to is not None) > 1:
         raise UsageError("--to, --back and --finish exclude each other")
-    if way_back is not None and (to is None or in_place or check):
+    if keep_rollback is not None and (to is None or in_place or check):
         raise UsageError("--way-back and --no-way-back are for a live upgrade", hint="Name its version, such as --to 17.")
     if sql and (to is None or not check):
         raise UsageError("--sql belongs to --check --to")
@@ -87,7 +87,7 @@ def upgrade(
     privileges.keep_login()
     found, look_only = context.read_cluster(cluster), check or dry_run
     if back:
-        return _back(context, found, look_only, force)
+        return _roll_back(context, found, look_only, force)
     if to is None and not finish:
         return _minor(context, found, look_only, force)
     login = Login(username, prompt.ask_password() if ask_password else None)
@@ -107,7 +107,7 @@ def upgrade(
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
     way = Way.IN_PLACE if in_place else Way.LIVE
-    return _major(context, found, reading, login, way, way_back, dry_run=dry_run, force=force)
+    return _major(context, found, reading, login, way, keep_rollback, dry_run=dry_run, force=force)
 
 
 def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
@@ -129,7 +129,7 @@ def _major(
     force: bool,
 ) -> ExitCode:
     found, live = checks.obstacles(reading), way is Way.LIVE
-    kept = live and ways_back.wanted(cluster, keep)
+    kept = live and rollback.wanted(cluster, keep)
     plan = major.forecast_live(cluster, reading, found, kept) if live else major.forecast(cluster, reading, found)
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
@@ -151,13 +151,13 @@ def _agree(context: CommandContext, plan: Forecast, question: str, refused: str,
         prompt.confirm(question)
 
 
-def _back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
+def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
     """Returns the cluster to its former major version, or follows a return that is under way."""
     if cluster.upgrade.open and cluster.upgrade.returns:
         return _follow(context, cluster, Login(None, None), dry_run)
-    roomy = ways_back.roomy(read.read_hosts(context, cluster))
-    plan = ways_back.forecast(cluster, roomy)
-    plan = plan._replace(problems=plan.problems or major_run.check_way_back(context, cluster))
+    roomy = rollback.roomy(read.read_hosts(context, cluster))
+    plan = rollback.forecast(cluster, roomy)
+    plan = plan._replace(problems=plan.problems or major_run.check_rollback(context, cluster))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     question, hint = f"Return {cluster.scope} to its former major version?", "`pgctl list` shows the members."
@@ -180,7 +180,7 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
 
 def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) -> ExitCode:
     hosts = read.read_hosts(context, cluster)
-    plan = minor.plan(cluster, hosts)
+    plan = minor.make_plan(cluster, hosts)
     for fact in host_checks.plugins(cluster.scope, hosts):
         plan = plan._replace(objections=(*plan.objections, f"{fact.problem}, and {fact.evidence}: `{fact.remedy}`"))
     stores, done = etcd.read(context, cluster), minor.is_done(hosts)
@@ -201,7 +201,7 @@ def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) 
     if not force:
         context.print_message(*told.steps)
         prompt.confirm(f"Upgrade {cluster.scope}?")
-    results = minor_run.run(context, cluster, plan)
+    results = minor.run(context, cluster, plan)
     if member_operations.exit_code(results) is ExitCode.DONE:
         results += etcd.run(context, cluster)
     return context.print_output(member_operations.render(results, already_printed=True))

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from pgctl.cli.doctor.checks import finding
 from pgctl.cli.doctor.reading import Fact, Severity
-from pgctl.cli.upgrade import databases, hosts
-from pgctl.cli.upgrade.reading import Reading
+from pgctl.upgrade.cli import databases, hosts
+from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import KINDS, Way
 
 

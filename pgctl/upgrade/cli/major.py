@@ -2,15 +2,15 @@
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from pgctl.cli.upgrade import checks, hosts, way_back
-from pgctl.cli.upgrade.checks import Obstacle
-from pgctl.cli.upgrade.reading import Reading
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, poolers_wait
 from pgctl.model.health import is_leading, is_streaming
 from pgctl.model.member import Member
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.primitives.units import show_bytes, show_seconds, show_version
+from pgctl.upgrade.cli import checks, hosts, rollback
+from pgctl.upgrade.cli.checks import Obstacle
+from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.objects import Way
 from pgctl.upgrade.rules import parts as live_upgrade
@@ -84,7 +84,7 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     else:
         yield lines[Step(plan.step)]
     if plan.step == Step.DONE:
-        yield from way_back.phases(plan)
+        yield from rollback.phases(plan)
         yield from (f"{name} streams from it" for name in sorted(follows(cluster)))
 
 
@@ -106,7 +106,7 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
         *((f"Its data are copied to {', '.join(parts.copies)}, beside the old ones: {size}.",) if parts.copies else ()),
         "Rows and definitions are compared. Changed tables, functions or roles would stop the upgrade.",
         f"{leader} is shut down, and the new version leads.",
-        way_back.promise(cluster, reading.running // 10000, keep),
+        rollback.promise(cluster, reading.running // 10000, keep),
         *poolers_wait(cluster),
     ]
     if _may_lead(member for member in others if member.name in parts.copies):

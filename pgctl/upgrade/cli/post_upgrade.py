@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.session import Login, Session, SqlError
-from pgctl.cli.upgrade import read
 from pgctl.model.cluster import Cluster
 from pgctl.model.values.sql_names import quoted
+from pgctl.upgrade.cli import read
 
 _DATABASES = "SELECT datname FROM pg_catalog.pg_database WHERE datallowconn AND datname <> 'template0' ORDER BY 1"
 _VERSION = "SELECT current_setting('server_version_num')::int / 10000"
@@ -24,7 +24,7 @@ _STAGES = (
 _BRINGS_STATISTICS = 18
 
 
-def tend(
+def run(
     context: CommandContext, cluster: Cluster, login: Login, *, extensions: bool = True, statistics: bool = True
 ) -> Iterator[str]:
     """Updates and analyzes every database, and yields a line for each step. A failure is reported and left to the operator.

@@ -7,13 +7,13 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.session import Login
-from pgctl.cli.upgrade import afterwards, major
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import BACK, IN_PLACE, Step, UpgradePlan
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest import schema
+from pgctl.upgrade.cli import major, post_upgrade
 
 _LOOK_AGAIN = 5.0
 _BACK_WITHIN = 15.0
@@ -30,7 +30,7 @@ def order(context: CommandContext, cluster: Cluster, body: Mapping[str, object])
         raise PgctlError(f"{cluster.leader_name} did not begin the upgrade", detail=result.text)
 
 
-def check_way_back(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
+def check_rollback(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
     """Asks the leader's agent for its objections to a return."""
     if cluster.leader_member is None:
         return ("there is no leader",)
@@ -64,7 +64,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
             )
         if plan.step == Step.DONE and not tended:
             tended = True
-            for line in afterwards.tend(context, now, login, extensions=not plan.keeper):
+            for line in post_upgrade.run(context, now, login, extensions=not plan.keeper):
                 context.print_message(f"{context.clock.now() - started:6.1f}s  {line}")
             continue
         missing = major.missing(now)
@@ -91,22 +91,22 @@ def _again(scope: str, ordered: UpgradePlan) -> str:
 def _next(cluster: Cluster, plan: UpgradePlan) -> str:
     """Returns what the operator can do next."""
     if plan.keeper:
-        return f"{cluster_view.way_back(cluster)}."
+        return f"{cluster_view.rollback_state(cluster)}."
     return f"`pgctl upgrade {cluster.scope} --finish` removes the former version's files."
 
 
 def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[MemberResult]:
     """Ends the way back, and has every member remove what it keeps of former versions."""
     if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
-        cluster = _end_way_back(context, cluster)
+        cluster = _end_rollback(context, cluster)
     plan = cluster.upgrade
     if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the way back ended by itself
-        for line in afterwards.tend(context, cluster, login, statistics=False):
+        for line in post_upgrade.run(context, cluster, login, statistics=False):
             context.print_message(line)
     return member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
 
 
-def _end_way_back(context: CommandContext, cluster: Cluster) -> Cluster:
+def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     """Ends the way back, and waits until its member is a standby of the new version. Raises PgctlError."""
     plan, result = cluster.upgrade, _ask(context, cluster, "DELETE")
     if result.outcome not in SUCCESSFUL:

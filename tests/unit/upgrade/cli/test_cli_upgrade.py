@@ -7,17 +7,16 @@ from typing import Any
 
 import pytest
 
-from pgctl.cli.commands.control import upgrade
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members
-from pgctl.cli.upgrade import checks, databases, major, major_run
-from pgctl.cli.upgrade.reading import Database, Reading, Row
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName, RejectedParameter
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.values.votes import EtcdHost
 from pgctl.rest import schema
+from pgctl.upgrade.cli import checks, command, databases, major, major_run
+from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import PLUGINS, HostReport, write_host_report
 from pgctl.upgrade.objects import Way
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
@@ -37,7 +36,7 @@ def b(**changes: Any) -> dict[str, object]:
 
 def test_nothing_is_in_the_way() -> None:
     assert checks.obstacles(CLEAR) == ()
-    assert upgrade.render(CLEAR, ()).pretty == (
+    assert command.render(CLEAR, ()).pretty == (
         "prod to PostgreSQL 17, live: nothing in the way, in place: nothing in the way",
     )
 
@@ -159,7 +158,7 @@ def test_an_obstacle_has_its_way_and_its_remedy(
     assert words in found.remedy
     blocked = {each for each in (Way.LIVE, Way.IN_PLACE) if checks.in_the_way((found,), each)}
     assert blocked == (set() if severity == "warning" else {Way.LIVE, Way.IN_PLACE} if way is Way.BOTH else {way})
-    assert f"  way:  {way}" in upgrade.render(reading, (found,)).pretty
+    assert f"  way:  {way}" in command.render(reading, (found,)).pretty
 
 
 @pytest.mark.parametrize("query", ("subscription", "logical-slot"))
@@ -208,7 +207,7 @@ def test_one_script_mends_all_that_a_statement_for_each_object_can() -> None:
         "ALTER TABLE child ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT;",
         "ALTER TABLE alone ADD pgctl_key bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, REPLICA IDENTITY DEFAULT;",
     ]
-    assert upgrade.render(reading, checks.obstacles(reading)).pretty[-1].endswith("pgctl upgrade prod --check --to 17 --sql")
+    assert command.render(reading, checks.obstacles(reading)).pretty[-1].endswith("pgctl upgrade prod --check --to 17 --sql")
     later = "ALTER TABLE acl ALTER COLUMN old TYPE text;"
     assert later not in databases.mends(replace(reading, running=160004)), "16 changed it"
 
@@ -373,7 +372,7 @@ def test_no_session_on_the_leader_is_an_error_with_its_reason(prod: FakeCluster)
 
 def test_findings_are_objects_for_programs() -> None:
     reading = replace(CLEAR, wal_level="replica")
-    output = upgrade.render(reading, checks.obstacles(reading))
+    output = command.render(reading, checks.obstacles(reading))
     (row,) = json.loads(json.dumps(output.value))
     assert list(row) == ["check", "severity", "member", "problem", "evidence", "risk", "remedy", "way"]
 

@@ -6,13 +6,13 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.session import NEEDS_PASSWORD, Login, Session, SqlError
 from pgctl.cli.target import server_addresses
-from pgctl.cli.upgrade import catalogs
-from pgctl.cli.upgrade.reading import Database, Reading, Row
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import schema
+from pgctl.upgrade.cli import catalogs
+from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import HostReport, read_host_report
 
 _AGENT = 305.0

@@ -1,0 +1,24 @@
+"""What `doctor` says about base backups."""
+
+import json
+
+from pgctl.cli.doctor import checks
+from tests.unit.cli.fake_cluster import FakeCluster
+
+
+def remedy(cluster: FakeCluster) -> str:
+    rows = json.loads(cluster.run("doctor", "--json").stdout)
+    return next(row["remedy"] for row in rows if row["check"] == "backup")
+
+
+def test_a_base_backup_that_is_missing_is_a_command(prod: FakeCluster) -> None:
+    prod.member("a", "primary", pgctl={"archive": ["there is no base backup"]})
+    assert "pgbackrest --stanza=NAME backup" in remedy(prod)
+    prod.create({"postgresql": {"backup_directory": "/the backups"}})
+    prod.member("a", "primary", pgctl={"archive": ["there is no base backup"]})
+    command = "pg_basebackup -h a.example -p 5432 -U ROLE -c fast -D '/the backups/'$(date +%F)"
+    assert remedy(prod) == f"make a base backup: {command}"
+
+
+def test_the_check_has_its_place_among_those_of_the_core() -> None:
+    assert "login backup configuration" in " ".join(check.id for check in checks.all_checks())
