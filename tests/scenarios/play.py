@@ -10,7 +10,8 @@ from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.types.view import Decision, View
 from tests.scenarios import reader
 
-FILES = sorted(Path(__file__).parent.glob("*.txt"))
+FOLDER = Path(__file__).parent
+FILES = sorted(FOLDER.rglob("*.txt"))
 
 
 def blocks(path: Path) -> list[list[str]]:

@@ -11,9 +11,8 @@ member a  primary  [state running]  timeline 3  lsn 0/50  [streams] [nofailover]
         [noaddress]  [refuses]                  its server refuses its agent's login; the same word on `server`
 server standby  version 15  timeline 3  lsn 0/50  streaming  control "shut down"  rewind  silent 20
         kept                                    with a copy of the settings beside its data
-        prepared  |  upgraded                   data of the new version wait beside these, or have taken their place
-        copy  |  half-copy                      a copy of the new version's data lies beside these
-        former                                  they are the former version's, which follows the new one
+        upgraded                                the data is the new major version's
+        former                                  it is the former version's, which follows the new one
         restored                                the data is of an earlier moment
         replayed 0/40                           and no further
         ends 0/50                               it is down or starting, and has WAL up to there
@@ -33,7 +32,7 @@ lease 20 [failsafe session 5]                  seconds left, and of the store's 
 request  leader a  candidate b  at +60  fault  [seen 3]     a switchover or failover
 request  candidate b  back                     the cluster goes back to the moment of its data
 job promote  [irrevocable]  |  job promote ended ok  |  job start ended failed
-job hand-over taken                            it ran beside the server, and has taken that over
+job beside taken                               it ran beside the server, and has taken that over
 upgrade ordered|upgrading|upgraded|done|given-up  [by b]     the plan, whose leader is this member, or b
 upgrade ordered|published|following|upgraded  first b  [by a]  [fault]  [copies c,d]  [copied c]     a live one
         [keeper a  [follows|ended]  [returns]]      a is to keep the former version; it leads back there
@@ -53,7 +52,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         awaiting 20  gave-up 3                      for how long a race has waited; when it gave up the lead
         known 9                                     for how long the store has not known the cluster, which it knew
         keys-lost 5                                 the store has lost all keys; seconds that the former lease may last
-        unfed 90  ready feed  copied 9  grew 0  stands 5  unfollowed 60
+        unfed 90  ready feed  copied 9  grew 0  stands 5
         away 20  crashes 2  primary-up  yielding    seconds since the server is away; past crashes; up at the last look
         unready 5                                   seconds since another member could not take the lead yet
         seen-primary                                this agent has seen its server as a primary
@@ -62,9 +61,13 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
    HoldLease; StartJob promote
 """
 
+import importlib
 import shlex
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import cache
+from pathlib import Path
+from types import ModuleType
 
 from pgctl.backup.rules import jobs as backup_jobs
 from pgctl.backup.rules.jobs import RecoverRequest
@@ -98,13 +101,17 @@ from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant, Wall
-from pgctl.upgrade.rules import jobs as upgrade_jobs
-from pgctl.upgrade.rules.rollback import FormerVersion
 from tests.scenarios import timeline_words
 
 NOW, WALL, IDENTIFIER = Instant(1000.0), Wall(1_700_000_000.0), "7000000000000000001"
 UPGRADED = "7000000000000000002"
 MOMENT = datetime(2023, 11, 14, 12, 0, tzinfo=UTC)
+
+
+class Beside(jobs.Job, name="beside", owns=jobs.Owns.NOTHING, backs_off=False):
+    """Any job that leaves the server running."""
+
+
 JOBS: dict[str, jobs.Job] = {
     "promote": jobs.Promote(),
     "stop": jobs.Stop(),
@@ -119,14 +126,7 @@ JOBS: dict[str, jobs.Job] = {
     "restart": jobs.Restart(),
     "restart-primary": jobs.Restart(conf=ServerConfig(standby=False)),
     "bootstrap": jobs.Bootstrap(),
-    "prepare-upgrade": upgrade_jobs.PrepareUpgrade(to=17),
-    "upgrade": upgrade_jobs.UpgradeData(),
-    "publish": upgrade_jobs.PublishUpgrade(),
-    "unpublish": upgrade_jobs.UnpublishUpgrade(),
-    "build": upgrade_jobs.BuildUpgrade(to=17),
-    "follow": upgrade_jobs.FollowUpgrade(),
-    "hand-over": upgrade_jobs.HandOverUpgrade(),
-    "copy-upgrade": upgrade_jobs.CopyUpgrade(to=17),
+    "beside": Beside(),
 }
 
 
@@ -190,6 +190,16 @@ class Draft:
     memory: Memory = Memory()
 
 
+@cache
+def features() -> tuple[ModuleType, ...]:
+    """`words` of each folder here, which holds the scenarios of a feature.
+
+    It has `JOBS`, `READERS` that continue the reading of a line, `word` for effects, and `verbs` for jobs.
+    """
+    found = sorted(Path(__file__).parent.glob("*/words.py"))
+    return tuple(importlib.import_module(f"tests.scenarios.{path.parent.name}.words") for path in found)
+
+
 def read(lines: list[str]) -> View:
     """The view that the lines before `=>` describe. Raises ValueError on a word that it does not know."""
     draft = Draft()
@@ -198,6 +208,9 @@ def read(lines: list[str]) -> View:
         if name:
             words = Words(rest)
             READERS[name](draft, words)
+            for feature in features():
+                if name in feature.READERS:
+                    feature.READERS[name](draft, words)
             words.check(line)
     peers = tuple(draft.peers) if draft.peers is not None else None
     if draft.cluster is not None and draft.memory.of(Vacancy).known_members == ():
@@ -400,8 +413,6 @@ def server(draft: Draft, words: Words) -> None:
         senders=senders,
         replay_paused=words.flag("starved"),
         upgraded_from=IDENTIFIER if identifier == UPGRADED else UPGRADED if words.flag("former") else "",
-        prepared_upgrade=UPGRADED if words.flag("prepared") else "",
-        upgraded_copy=UPGRADED if words.flag("copy") else "unfinished" if words.flag("half-copy") else "",
         restored_to=MOMENT.isoformat() if words.flag("restored") else "",
         pending_restart=(PendingParameter("max_connections", "50", "150"),) if "starved" in words.words else (),
     )
@@ -578,15 +589,16 @@ def request(draft: Draft, words: Words) -> None:
 def job(draft: Draft, words: Words) -> None:
     name = words.first()
     ended, ok, failed = words.flag("ended"), words.flag("ok"), words.flag("failed")
+    known = JOBS | {word: each for feature in features() for word, each in feature.JOBS.items()}
     draft.job = JobState(
-        JOBS[name],
+        known[name],
         Instant(NOW - 1),
         ended,
         ok,
         "it broke" if failed else "",
         words.flag("irrevocable"),
         not_begun=words.flag("unreached"),
-        taken=jobs.Owns.SERVER if words.flag("taken") or (ok and name == "hand-over") else jobs.Owns.NOTHING,
+        taken=jobs.Owns.SERVER if words.flag("taken") else jobs.Owns.NOTHING,
     )
 
 
@@ -648,7 +660,6 @@ def memory(draft: Draft, words: Words) -> None:
             remote_silent_since=ago("unfed"),
         ),
         Handover(words.value("handover") or None, ago("offered")),
-        FormerVersion(Lsn(0x50), at) if (at := ago("unfollowed")) else FormerVersion(),
         CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),
         Preferred(words.value("fit") or None, ago("for")),

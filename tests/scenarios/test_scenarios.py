@@ -25,11 +25,12 @@ def show(decision: Decision) -> list[str]:
 
 def word(effect: object) -> str:
     """One effect in a few words."""
+    for feature in reader.features():
+        if (found := feature.word(effect)) is not None:
+            return found
     match effect:
         case e.StartJob(job):
             extra = [job.source.name] if isinstance(job, jobs.Clone | jobs.Rebuild | jobs.Rewind) and job.source else []
-            if isinstance(job, jobs.Rebuild) and job.former:
-                extra += ["keeping the former version's data"]
             if isinstance(job, jobs.Stop):
                 extra = [str(job.mode), *(["handover"] if job.handover else [])]
             if isinstance(job, jobs.StartStandby | jobs.StartPrimary):
@@ -56,8 +57,7 @@ def word(effect: object) -> str:
         case e.RunCallback(action, role):
             return f"RunCallback {action} {role}"
         case e.WriteUpgrade(plan):
-            copied = f" copied {','.join(plan.copied)}" if plan.copied else ""
-            return f"WriteUpgrade {plan.step}{copied}" + (f": {plan.fault}" if plan.fault else "")
+            return f"WriteUpgrade {plan.step}" + (f": {plan.fault}" if plan.fault else "")
         case e.WriteInitialize(value):
             return f"WriteInitialize {value or 'empty'}"
     return type(effect).__name__
@@ -101,7 +101,7 @@ def replay(block: list[str]) -> list[str]:
     return [*play.given(block), *show(play.decided(block)[1])]
 
 
-@pytest.mark.parametrize("path", play.FILES, ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", play.FILES, ids=lambda path: str(path.relative_to(play.FOLDER).with_suffix("")))
 def test_scenarios(path: Path, request: pytest.FixtureRequest) -> None:
     before = play.blocks(path)
     now = [replay(block) for block in before]

@@ -6,8 +6,7 @@ from pgctl.backup.rules import jobs as backup_jobs
 from pgctl.ha.types import effects, jobs
 from pgctl.model.server import RUNNING, Phase
 from pgctl.postgresql.server.transitions import ALLOWED, Operation
-from pgctl.upgrade.rules import jobs as upgrade_jobs
-from tests.scenarios import play
+from tests.scenarios import play, reader
 
 FIRST: dict[type[jobs.Job], Operation] = {
     jobs.Bootstrap: Operation.BOOTSTRAP,
@@ -18,31 +17,18 @@ FIRST: dict[type[jobs.Job], Operation] = {
     jobs.Restart: Operation.STOP,
     jobs.CopySlots: Operation.STOP,
     jobs.Promote: Operation.PROMOTE,
-    upgrade_jobs.UpgradeData: Operation.STOP,
-    upgrade_jobs.BuildUpgrade: Operation.STOP,
-    upgrade_jobs.HandOverUpgrade: Operation.STOP,
-    upgrade_jobs.ChangeOver: Operation.STOP,
 }
-BESIDE = (
-    upgrade_jobs.PrepareUpgrade,
-    upgrade_jobs.PublishUpgrade,
-    upgrade_jobs.UnpublishUpgrade,
-    upgrade_jobs.CopyUpgrade,
-    upgrade_jobs.DropUpgradeCopy,
-)
-"""The server goes on meanwhile."""
 
 
 def verbs(job: jobs.Job, phase: Phase) -> list[Operation]:
     """The verbs that a job uses from this phase, up to the first that changes it."""
+    for feature in reader.features():
+        if (found := feature.verbs(job, phase)) is not None:
+            return found
     if isinstance(job, jobs.Rebuild | backup_jobs.Recover | jobs.Rewind) and phase in RUNNING:
         return [Operation.STOP]
     if isinstance(job, jobs.Bootstrap | jobs.RecoverBackup) and phase is not Phase.EMPTY:  # one that was cut short
         return [Operation.STOP if phase in RUNNING else Operation.START]
-    if isinstance(job, upgrade_jobs.FollowUpgrade):
-        return [] if phase in RUNNING else [Operation.START]
-    if isinstance(job, BESIDE):
-        return []
     if isinstance(job, jobs.Restart) and phase is Phase.DOWN:
         return [Operation.START]
     if isinstance(job, jobs.Rebuild | backup_jobs.Recover):

@@ -4,10 +4,7 @@ import pytest
 
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents.cluster import read_upgrade, write_upgrade
-from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import SLOTS, Step, UpgradePlan
-from pgctl.upgrade.rules import parts
 
 OLD, NEW = "7000000000000000001", "7000000000000000002"
 
@@ -25,21 +22,6 @@ def test_a_plan_is_read_as_it_was_written(plan: UpgradePlan) -> None:
 def test_what_cannot_be_read_is_no_plan_and_unknown_fields_are_passed_over() -> None:
     assert [read_upgrade(text) for text in ("", "{}", "[17]", '{"to":"soon"}', "{")] == [UpgradePlan()] * 5
     assert read_upgrade('{"to":17,"leader":7,"live":{"first":"b"}}') == UpgradePlan(17)
-
-
-def member(name: str, **more: object) -> Member:
-    return Member(MemberName(name), state="running", replication_state="streaming", **more)
-
-
-def test_who_has_no_room_for_a_copy_is_upgraded_and_the_others_copy_it() -> None:
-    """Rather than one for which commits wait; and never one that may not lead."""
-    fixed = member("e", tags=Tags(nofailover=True))
-    cluster = Cluster("prod", members=(member("a"), member("b"), member("c"), member("d"), fixed))
-    assert parts.assign(cluster, "a") == ("b", ())
-    assert parts.assign(cluster, "a", ["a", "b", "c", "e", "gone"]) == ("d", ("b", "c", "e"))
-    synchronous = cluster._replace(sync=SyncState("a", ("b",)))
-    assert parts.assign(synchronous, "a", "abcde") == ("c", ("b", "d", "e"))
-    assert parts.assign(Cluster("prod", members=(member("a"), fixed)), "a", "ae") == (None, ())
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""How long a way back from a live upgrade is kept: never until the new leader's disk is full."""
+"""How long a rollback from a live upgrade stays possible: never until the new leader's disk is full."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from pgctl.model.member import MemberName
 from pgctl.model.server import DiskRoom, Phase, ServerState, Slot
 from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
 from pgctl.primitives.units import Instant, Wall
-from pgctl.upgrade.rules import rollback as way_back
+from pgctl.upgrade.rules import rollback
 
 KEPT = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)
 MB = 1024**2
@@ -24,4 +24,4 @@ def test_what_is_kept_for_it_never_takes_more_room_than_is_left(free: int, ends:
     server = ServerState(Phase.PRIMARY, lsn=Lsn(200 * MB), slots=slots, disk=DiskRoom(0, 0, free * MB, 1000 * MB))
     cluster = Cluster("c", Leader(MemberName("b"), Revision(1)), upgrade=KEPT)
     view = View(Instant(1), Wall(1), Host(MemberName("b"), "", "", ""), server, cluster)
-    assert way_back.blocker(view) == ("a is 50 MB behind, and b has no room for as much again" if ends else None)
+    assert rollback.blocker(view) == ("a is 50 MB behind, and b has no room for as much again" if ends else None)

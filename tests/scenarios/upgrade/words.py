@@ -1,0 +1,76 @@
+"""What the scenarios of major upgrades say, beside the words of `reader`. The plan itself is the core's: `upgrade` there.
+
+job prepare-upgrade|upgrade|publish|unpublish|build|follow|hand-over|copy-upgrade
+server ... prepared                            a data directory of the new version is prepared beside this one
+server ... copy  |  half-copy                  a clone of the new version lies beside this data directory
+memory ... unfollowed 60                       seconds for which the former version has made no progress
+"""
+
+from dataclasses import replace
+
+from pgctl.ha.types import effects
+from pgctl.ha.types.jobs import Job, Owns, Rebuild
+from pgctl.model.lsn import Lsn
+from pgctl.model.server import RUNNING, Phase
+from pgctl.postgresql.server.transitions import Operation
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.rules import jobs
+from pgctl.upgrade.rules.rollback import FormerVersion
+from tests.scenarios.reader import NOW, UPGRADED, Draft, Words
+
+JOBS: dict[str, Job] = {
+    "prepare-upgrade": jobs.PrepareUpgrade(to=17),
+    "upgrade": jobs.UpgradeData(),
+    "publish": jobs.PublishUpgrade(),
+    "unpublish": jobs.UnpublishUpgrade(),
+    "build": jobs.BuildUpgrade(to=17),
+    "follow": jobs.FollowUpgrade(),
+    "hand-over": jobs.HandOverUpgrade(),
+    "copy-upgrade": jobs.CopyUpgrade(to=17),
+}
+
+
+def server(draft: Draft, words: Words) -> None:
+    draft.server = replace(
+        draft.server,
+        prepared_upgrade=UPGRADED if words.flag("prepared") else "",
+        upgraded_copy=UPGRADED if words.flag("copy") else "unfinished" if words.flag("half-copy") else "",
+    )
+
+
+def job(draft: Draft, words: Words) -> None:
+    """A handover that succeeded has stopped the server."""
+    if draft.job.ok and isinstance(draft.job.job, jobs.HandOverUpgrade):
+        draft.job = replace(draft.job, taken=Owns.SERVER)
+
+
+def memory(draft: Draft, words: Words) -> None:
+    if seconds := words.number("unfollowed"):
+        draft.memory = draft.memory.put(FormerVersion(Lsn(0x50), Instant(NOW - seconds)))
+
+
+READERS = {"server": server, "job": job, "memory": memory}
+
+
+def word(effect: object) -> str | None:
+    """An effect with what only an upgrade puts into it."""
+    match effect:
+        case effects.StartJob(Rebuild(former=True) as rebuild):
+            return f"StartJob {rebuild.name} {rebuild.source.name} keeping the former version's data"
+        case effects.WriteUpgrade(plan) if plan.copied:
+            return f"WriteUpgrade {plan.step} copied {','.join(plan.copied)}" + (f": {plan.fault}" if plan.fault else "")
+    return None
+
+
+def verbs(job: Job, phase: Phase) -> list[Operation] | None:
+    """As `test_transitions.verbs`; None for a job that is not an upgrade's."""
+    match job:
+        case jobs.UpgradeData() | jobs.BuildUpgrade() | jobs.HandOverUpgrade() | jobs.ChangeOver():
+            return [Operation.STOP]
+        case jobs.FollowUpgrade():
+            return [] if phase in RUNNING else [Operation.START]
+        case jobs.PrepareUpgrade() | jobs.PublishUpgrade() | jobs.UnpublishUpgrade():
+            return []
+        case jobs.CopyUpgrade() | jobs.DropUpgradeCopy():
+            return []
+    return None
