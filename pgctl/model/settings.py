@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pgctl.model.member import nothing
-from pgctl.model.values import plain_values, postgresql_section, slot_settings
+from pgctl.model.values import plain_values, postgresql_section
 from pgctl.model.values.merge import merge_patch as merge_patch
-from pgctl.model.values.setting_types import MOST, READERS, Kind, plain_number, shown
+from pgctl.model.values.setting_types import MOST, READERS, Kind, plain_number, shown, slot_errors
 from pgctl.model.values.setting_types import StandbyCluster as StandbyCluster
 from pgctl.model.values.setting_types import SyncMode as SyncMode
 
@@ -199,7 +199,7 @@ def faults(document: Mapping[str, object]) -> tuple[str, ...]:
         *(f"{key} has no effect here: it belongs to {place}" for key, place in misplaced.items()),
         *(f"{name} {why}" for name, why in rejected),
         *_odd_parameters(values),
-        *slot_settings.errors(values.get("slots", {}), values.get("ignore_slots", ())),
+        *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
         *(f"standby_cluster: {why}" for why in postgresql_section.unknown(remote, known)),
         *(f"postgresql.{key}: {why}" for key, why in postgresql_section.faults(inner, local=False, settings=names)),
     ]

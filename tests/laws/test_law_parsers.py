@@ -23,7 +23,7 @@ from pgctl.config import dcs_url
 from pgctl.model import addresses, settings, sync
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.sync import SyncNames
-from pgctl.model.values import hba_lines, json_values, managed_parameters, plain_values
+from pgctl.model.values import json_values, managed_parameters, plain_values, postgresql_section
 from pgctl.primitives import units
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, UsageError
@@ -269,7 +269,7 @@ def test_no_text_stops_a_parser_of_one_line(text: str) -> None:
     addresses.split(text, 5432)
     addresses.host_port(text)
     sync.parse_sync_names(text)
-    assert isinstance(hba_lines.fault(text), str)
+    assert isinstance(postgresql_section.hba_error(text), str | None)
 
 
 @given(
@@ -291,4 +291,4 @@ HBA = st.tuples(
 
 @given(HBA, st.sampled_from([" ", "\t", "  "]))
 def test_a_line_of_pg_hba_that_postgresql_takes_has_no_fault(words: tuple[str, ...], space: str) -> None:
-    assert hba_lines.fault(space.join(words)) == ""
+    assert postgresql_section.hba_error(space.join(words)) is None

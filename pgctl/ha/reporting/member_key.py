@@ -1,7 +1,8 @@
 """The own member key, and the status document, as this view says they should be. Pure."""
 
+from datetime import UTC, datetime
+
 from pgctl.ha.replication import divergence, kept_settings, remote_primary
-from pgctl.ha.reporting import archive_state
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
@@ -15,6 +16,9 @@ from pgctl.model.cluster import Status
 from pgctl.model.member import Member, Role, State
 from pgctl.model.server import Phase
 from pgctl.primitives.units import show_bytes
+
+ARCHIVE_FAILING_FOR = 300.0
+"""Seconds: an archive may be away for a moment."""
 
 _OF_PHASE = {
     Phase.PRIMARY: State.RUNNING,
@@ -136,7 +140,7 @@ def member(view: View) -> Member:
         overrides=server.overrides,
         problems=problems(view),
         warnings=host.warnings,
-        archive_problems=archive_state.problems(view),
+        archive_problems=archive_problems(view),
         settings_copy=kept_settings.of_leader(view),
         kept=view.stored.kept if view.leads else {},
     )
@@ -171,3 +175,40 @@ def final_status(view: View) -> Status:
     before = view.stored.status
     control = view.server.control
     return Status(control.checkpoint_lsn if control else before.optime, before.slots, before.retain_slots)
+
+
+# --- the archive ---------------------------------------------------------------------------------------------------------
+
+
+def archive_problems(view: View) -> tuple[str, ...]:
+    """What would prevent point-in-time recovery, as the leader sees it, a sentence each.
+
+    They change only with their cause: the member key is written for each change.
+    """
+    if view.server.phase is not Phase.PRIMARY or not view.leads:
+        return ()
+    return tuple(filter(None, (_archiver(view), _backups(view))))
+
+
+def _archiver(view: View) -> str:
+    server, since = view.server, view.server.archive_failing_since
+    if since is None or view.wall - since <= ARCHIVE_FAILING_FOR:
+        return ""
+    last = f" since {_time(server.archived_at)}" if server.archived_at is not None else ""
+    return f"no WAL has been archived{last}: archive_command fails on {server.archive_failure}; the server's log says why"
+
+
+def _backups(view: View) -> str:
+    last, most = view.server.last_backup, view.settings.maximum_backup_age
+    if last is None or not most:
+        return ""
+    if last.fault:
+        return f"the last base backup is not known: {last.fault}"
+    if last.ended is None:
+        return "there is no base backup"
+    late = view.wall - last.ended > most
+    return f"the last base backup is of {_time(last.ended)}, which is longer ago than maximum_backup_age" if late else ""
+
+
+def _time(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="seconds")

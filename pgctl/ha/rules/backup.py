@@ -6,24 +6,57 @@ target another member leads then, if one can. Otherwise correct the settings in 
 `recovery.signal` to start the data as it is.
 """
 
-from pgctl.ha.actions import backup, lead
+from dataclasses import replace
+
+from pgctl.ha.actions import lead, reconcile, timeline_claim
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import leadership, server
+from pgctl.ha.failover import successors
+from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.rules import common
-from pgctl.ha.types.rule import rule
+from pgctl.ha.types.effects import StartJob
+from pgctl.ha.types.jobs import RecoverBackup
+from pgctl.ha.types.rule import Plan, rule
+from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
+
+
+def acquire_lock_to_recover(view: View) -> Plan:
+    return replace(lead.acquire_lock(view), reason=str(view.server.to_recover))
+
+
+def recover(view: View) -> Plan:
+    """The recovery opens a new timeline. The claim makes its number this cluster's, so no other member opens the same."""
+    timeline = timeline_claim.free_timeline(view)
+    conf = replace(upstreams.primary_conf(view), timelines=upstreams.known_timelines(view))
+    job = RecoverBackup(timeline=timeline, conf=conf)
+    claim = timeline_claim.claim(view, timeline)
+    return Plan((*claim, *reconcile.fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
+
+
+def let_others_lead(view: View) -> Plan:
+    names = successors.substitutes_for_backup(view)
+    known = all(view.stored.sync.lists(name) for name in names)
+    return wait(view) if known else reconcile.add(wait(view), lead.name_successors(view, names))
+
+
+def wait(view: View) -> Plan:
+    memory = view.memory.put(view.recall(Vacancy)._replace(others_unready_at=backup_facts.others_unready_at(view)))
+    return replace(lead.wait_soon(view), memory=memory, reason=str(view.server.to_recover))
+
 
 BACKUP = (
     rule(
         "backup.05",
         "no member that `/sync` names has come up, and another has newer data than the backup: let it lead",
         [backup_facts.outlived],
-        backup.let_others_lead,
+        let_others_lead,
     ),
     rule(
         "backup.10",
         "there is no leader, and a backup was restored here: take the lead, to recover it",
         [server.leaderless, backup_facts.meant_to_lead, leadership.free_to_lead],
-        backup.acquire_lock_to_recover,
+        acquire_lock_to_recover,
     ),
     rule(
         "backup.25",
@@ -42,12 +75,12 @@ BACKUP = (
         "backup.40",
         "this member leads, and a backup was restored here: recover it as configured",
         [server.holds_lock, backup_facts.recovery_due],
-        backup.recover,
+        recover,
     ),
     rule(
         "backup.90",
         "a backup was restored here: wait until it is recovered, or another member leads",
         [],
-        backup.wait,
+        wait,
     ),
 )

@@ -3,10 +3,11 @@
 It is for checking what a person wrote; `postgresql.options` reads the values.
 """
 
+import re
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from pgctl.model.values import hba_lines, managed_parameters, parameter_names, poolers
+from pgctl.model.values import managed_parameters, parameter_names, poolers
 from pgctl.primitives import spelling
 
 SHAPES: dict[str, tuple[type, ...]] = {
@@ -92,6 +93,15 @@ IGNORED_IN_STORE = frozenset(key.name for key in TABLE if key.scope == "L")
 PARAMETERS = ("parameters", "recovery_conf", *(f"parameters_{role}" for role in ROLES))
 """The keys that hold server parameters."""
 
+_HBA_TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc")
+_HBA_INCLUDES = ("include", "include_if_exists", "include_dir")
+_HBA_ADDRESS = r"(?a:[\d.]+|[\da-fA-F.]*:[\da-fA-F:.]*)\Z"
+"""An address without a prefix length. Its mask follows in the next field."""
+_HBA_METHODS = frozenset({
+    "trust", "reject", "scram-sha-256", "md5", "password", "gss", "sspi", "ident", "peer", "ldap", "radius", "cert", "pam",
+    "bsd", "oauth",
+})  # fmt: skip
+
 
 def replica_methods(value: object) -> tuple[str, ...]:
     """The names in `create_replica_methods`: a list or comma text, or a mapping of names to the methods' own options."""
@@ -160,7 +170,7 @@ def faults(written: Mapping[str, object], *, local: bool, settings: Collection[s
         elif key.shape in ("list", "names") and isinstance(value, (list, tuple)) and None in value:
             result.append((name, f"item {value.index(None) + 1} is empty and is left out"))
         elif name.startswith("pg_hba") and isinstance(value, (list, tuple)):
-            faults_of_lines = ((line, hba_lines.fault(line)) for line in value if isinstance(line, str))
+            faults_of_lines = ((line, hba_error(line)) for line in value if isinstance(line, str))
             result.extend((name, f'"{line}": {wrong}') for line, wrong in faults_of_lines if wrong)
         elif name == "poolers" and isinstance(value, (list, tuple)):
             result.extend((name, wrong) for wrong in map(poolers.fault, value) if wrong)
@@ -171,3 +181,19 @@ def _shape_of(value: object) -> str:
     if isinstance(value, Mapping):
         return "a mapping"
     return "a list" if isinstance(value, (list, tuple)) else f'"{value}"'
+
+
+def hba_error(line: str) -> str | None:
+    """An obvious error in a line of pg_hba.conf; None if it has none, or is too complex. The server reports the rest.
+
+    Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
+    """
+    words = line.partition("#")[0].split()
+    if not words or words[0] in _HBA_INCLUDES or '"' in line or any(word.endswith(",") for word in words):
+        return None
+    if words[0] not in _HBA_TYPES:
+        return f'"{words[0]}" is not a connection type: use one of {", ".join(_HBA_TYPES)}'
+    method = 3 if words[0] == "local" else 5 if len(words) > 3 and re.match(_HBA_ADDRESS, words[3]) else 4
+    if len(words) <= method:
+        return "has too few fields"
+    return None if words[method] in _HBA_METHODS else f'"{words[method]}" is no authentication method'

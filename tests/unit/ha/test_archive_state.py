@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha.reporting import archive_state
+from pgctl.ha.reporting import member_key
 from pgctl.model.server import LastBackup
 from tests.scenarios import reader
 
@@ -14,7 +14,7 @@ DAY = 86400
 def said(*, leader="a", **server):
     view = reader.read(["host a", f"leader {leader} leased", "server primary lsn 0/5000060"])
     ages = {name: view.wall - age for name, age in server.items() if isinstance(age, int)}
-    return archive_state.problems(replace(view, server=replace(view.server, **{**server, **ages})))
+    return member_key.archive_problems(replace(view, server=replace(view.server, **{**server, **ages})))
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.values import hba_lines
+from pgctl.model.values import postgresql_section
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ from pgctl.model.values import hba_lines
     ],
 )
 def test_a_line_that_may_be_right(line: str) -> None:
-    assert hba_lines.fault(line) == ""
+    assert postgresql_section.hba_error(line) is None
 
 
 @pytest.mark.parametrize(
@@ -36,4 +36,4 @@ def test_a_line_that_may_be_right(line: str) -> None:
     ],
 )
 def test_a_line_that_is_wrong(line: str, fault: str) -> None:
-    assert hba_lines.fault(line).startswith(fault)
+    assert postgresql_section.hba_error(line).startswith(fault)
