@@ -1,4 +1,4 @@
-"""Shell completion of cluster and member names. The store has half a second to answer, and an error offers nothing."""
+"""Shell completion of cluster and member names. The DCS has half a second to answer, and an error offers nothing."""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -15,7 +15,7 @@ FLUSHABLE = ("restart", "switchover")
 
 
 def clusters(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Offers the clusters in the store."""
+    """Offers the clusters in the DCS."""
     return _matching(_cluster_names(_context(ctx)), incomplete)
 
 

@@ -30,27 +30,27 @@ CONTROL = {
     "failover": ("control.switchover:failover", "Promote a member even if data may be lost."),
     "restart": ("control.restart:restart", "Restart the servers, the leader's last."),
     "reload": ("control.reload:reload", "Make members read their configuration files again."),
-    "reinit": ("control.reinit:reinit", "Delete a member's data and copy it again."),
+    "reinit": ("control.reinit:reinit", "Delete a member's data and clone it again."),
     "pause": ("control.pause:pause", "Turn automatic failover off (maintenance mode)."),
     "resume": ("control.pause:resume", "Turn automatic failover on again."),
     "flush": ("control.flush:flush", "Cancel a scheduled restart or switchover."),
 }
 
 RARE_CONTROL = {
-    "forget": ("control.forget:forget", "Forget a member that is gone for good, and drop its replication slot."),
+    "forget": ("control.forget:forget", "Forget a permanently lost member, and drop its replication slot."),
     "demote-cluster": ("control.standby_cluster:demote_cluster", "Make a whole cluster follow a primary elsewhere."),
     "promote-cluster": ("control.standby_cluster:promote_cluster", "Make a standby cluster accept writes."),
 }
 SET_UP = {
     "setup": ("set_up.setup:setup", "Make this host the first one of a cluster."),
     "join": ("set_up.join:join", "Make this host a member of a cluster that `setup` has made."),
-    "token": ("set_up.token:token", "Make, list and take back the tokens by which hosts join."),
-    "reset-votes": ("set_up.reset_votes:reset_votes", "Go on with this host's vote alone, when most are lost for good."),
+    "token": ("set_up.token:token", "Create, list and revoke the tokens by which hosts join."),
+    "reset-votes": ("set_up.reset_votes:reset_votes", "Rebuild etcd from this host after a permanent loss of quorum."),
     "edit-config": ("set_up.edit_config:edit_config", "Change the cluster-wide settings."),
     "haproxy": ("set_up.haproxy:haproxy", "Print a configuration for HAProxy, by which clients follow the primary."),
     "completion": ("set_up.completion:completion", "Print the completion script of a shell."),
     "demo": ("set_up.demo:demo", "Start a cluster of three on this host, to try pgctl."),
-    "remove": ("set_up.remove:remove", "Delete a cluster's keys from the store."),
+    "remove": ("set_up.remove:remove", "Delete a cluster's keys from the DCS."),
 }
 CORE: Commands = {**INSPECT, **CONTROL, **RARE_CONTROL, **SET_UP}
 

@@ -1,6 +1,6 @@
-"""The state of one run of the command line: its options, configuration, stores, deadline and output.
+"""The state of one run of the command line: its options, configuration, DCS connections, deadline and output.
 
-The configuration and the stores are opened on first use, and closed at the end of the run.
+The configuration and the DCS connections are opened on first use, and closed at the end of the run.
 """
 
 import pwd
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from pgctl.rest.client import MemberClient
 
 DEFAULT_TIMEOUT = Seconds(10.0)
-"""The time limit for the store and for short answers of members, unless --timeout is given."""
+"""The time limit for the DCS and for short answers of members, unless --timeout is given."""
 
-_EMPTY_STORE = "The store answers and holds no cluster at all: no agent has started yet, or it is another store."
+_EMPTY_DCS = "The DCS answers and holds no cluster at all: no agent has started yet, or it is another DCS."
 
 
 class GlobalOptions(NamedTuple):
@@ -69,7 +69,7 @@ class CommandContext:
         self.sent_requests: list[str] = []
         """Descriptions of the requests that Ctrl-C can no longer cancel."""
         self.not_begun = ""
-        """The part of an order for several members that Ctrl-C would leave undone."""
+        """The part of a request for several members that Ctrl-C would leave undone."""
         self._progress: dict[str, str] = {}
         self._started = self.clock.now()
         self._configuration: CtlConfiguration | None = None
@@ -108,11 +108,11 @@ class CommandContext:
     @cached_property
     def client(self) -> "MemberClient":
         """The client of the members' REST APIs. Raises ConfigError when a certificate cannot be used."""
-        from pgctl.rest.client import MemberClient  # noqa: PLC0415 - `list` asks the store alone
+        from pgctl.rest.client import MemberClient  # noqa: PLC0415 - `list` asks the DCS alone
 
         return MemberClient(self.configuration().ctl, clock=self.clock, requester=local_user())
 
-    # --- the store ----------------------------------------------------------------------------------------------------
+    # --- the DCS ----------------------------------------------------------------------------------------------------
 
     def configuration(self) -> CtlConfiguration:
         """Returns the configuration, which is read on the first call. Raises ConfigError."""
@@ -130,7 +130,7 @@ class CommandContext:
         return scope
 
     def store(self, scope: str) -> ClusterStore:
-        """Returns the store of one cluster, which is opened on the first call. Raises ConfigError."""
+        """Returns the DCS of one cluster, which is opened on the first call. Raises ConfigError."""
         if scope not in self._stores:
             section = self._store_section()
             self._stores[scope] = ClusterStore(factory.open_store(section._replace(scope=scope), self.clock), scope)
@@ -141,7 +141,7 @@ class CommandContext:
         if self.configuration().source in ("", "environment") and (unreadable := load.unreadable_defaults()):
             raise ConfigError(
                 f"you may not read {unreadable[0]}",
-                hint="Use `sudo pgctl ...`, or a file of your own: ~/.config/pgctl/pgctl.yaml, with `scope` and the store.",
+                hint="Use `sudo pgctl ...`, or a file of your own: ~/.config/pgctl/pgctl.yaml, with `scope` and the DCS.",
             )
 
     def _store_section(self) -> StoreSection:
@@ -150,15 +150,15 @@ class CommandContext:
             self._check_defaults()
             has_file = self.configuration().source not in ("", "environment")
             raise ConfigError(
-                "no store is configured",
+                "no DCS is configured",
                 detail="" if has_file else f"there is none of {', '.join(load.CTL_DEFAULTS)}",
-                hint="Name a configuration file with -c, or the store with -d.",
+                hint="Name a configuration file with -c, or the DCS with -d.",
             )
         return section
 
     @property
     def own_etcd(self) -> Mapping[str, object] | None:
-        """The store's options if it is the etcd that `pgctl setup` runs on the cluster's hosts, else None."""
+        """The DCS's options if it is the etcd that `pgctl setup` runs on the cluster's hosts, else None."""
         section = self.configuration().store
         own = section is not None and section.kind == "etcd3" and section.options.get("cacert") == Layout().ca_certificate
         return section.options if section is not None and own else None
@@ -179,7 +179,7 @@ class CommandContext:
         with self._open_namespace() as store:
             clusters = cluster_store.read_clusters(store, budget=self.budget())
         if not clusters:
-            raise NoSuchCluster("there is no cluster in the store", hint=_EMPTY_STORE)
+            raise NoSuchCluster("there is no cluster in the DCS", hint=_EMPTY_DCS)
         return clusters
 
     def cluster_names(self, budget: Seconds) -> tuple[str, ...]:
@@ -202,8 +202,8 @@ class CommandContext:
         elif known:
             hint = did_you_mean(scope, known) or f"Known clusters: {', '.join(known)}."
         else:
-            hint = _EMPTY_STORE
-        return NoSuchCluster(f'there is no cluster "{scope}" in the store', hint=hint)
+            hint = _EMPTY_DCS
+        return NoSuchCluster(f'there is no cluster "{scope}" in the DCS', hint=hint)
 
     def read_until(
         self, scope: str, deadline: Instant, reached: Callable[[Cluster], bool], longest: float = DEFAULT_TIMEOUT
@@ -279,7 +279,7 @@ class CommandContext:
 
 
 def local_user() -> str:
-    """Returns the user and host for the cluster's event journal, such as `alice@db1`."""
+    """Returns the user and host for the cluster's event history, such as `alice@db1`."""
     try:
         user = pwd.getpwuid(privileges.invoker()).pw_name
     except KeyError:

@@ -73,7 +73,9 @@ wait = click.option("--wait", is_flag=True, help="Wait until it is done.")
 dry_run = click.option(
     "--dry-run", is_flag=True, help="Change nothing: say what would happen, how long writes would wait, what could be lost."
 )
-no_wait = click.option("--no-wait", is_flag=True, help="Do not wait for the new leader.")
+no_wait = click.option(
+    "--no-wait", is_flag=True, help="Return once the request has arrived, without waiting for the new leader."
+)
 scheduled = click.option(
     "--scheduled", metavar="TIME", help="When, such as 18:00, +30min or 2030-01-31T18:00+01:00.  [default: now]"
 )

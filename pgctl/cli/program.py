@@ -117,7 +117,7 @@ def _output_failed(error: OSError) -> ExitCode:
 def _internal_error(error: Exception) -> ExitCode:
     """Reports a bug in pgctl in one line. --debug prints the traceback instead."""
     messages.print_error(
-        f"this is a fault of pgctl ({type(error).__name__})",
+        f"this is a bug in pgctl ({type(error).__name__})",
         detail=str(error),
         hint="Run it again as `pgctl --debug ...` and report what it prints.",
     )
@@ -156,6 +156,6 @@ def cli(ctx: click.Context, /, **parameters: object) -> None:
 
     CLUSTER can be left out when the configuration names one. `pgctl COMMAND --help` shows a command's options.
 
-    Exit codes: 0 done or already so, 1 refused or failed, 2 wrong usage, 3 outcome unknown, 4 the store does not answer.
+    Exit codes: 0 done or already so, 1 refused or failed, 2 wrong usage, 3 outcome unknown, 4 the DCS does not answer.
     """
     ctx.obj.configure(parameters)

@@ -11,7 +11,7 @@ from pgctl.primitives.spelling import did_you_mean
 
 
 def registered(cluster: Cluster) -> frozenset[str]:
-    """Returns the names of all members, including silent ones."""
+    """Returns the names of all members, including unreachable ones."""
     return frozenset(member.name for member in health.with_silent(cluster))
 
 
@@ -87,7 +87,7 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
     found = tuple((member, place[0], place[1]) for member, place in places if place)
     if not found and selected and selected[0].state == health.SILENT:
         raise PgctlError(
-            f"the address of {selected[0].name} is not known, as it is silent", hint="Look at pgctl-agent on its host."
+            f"the address of {selected[0].name} is not known, as it is unreachable", hint="Look at pgctl-agent on its host."
         )
     if not found:
         raise PgctlError(f"{cluster.scope} has no {name or role or 'leader'} with a known address")

@@ -1,4 +1,4 @@
-"""Repeats a command's output on every change in the store, and after the given interval at the latest."""
+"""Repeats a command's output on every change in the DCS, and after the given interval at the latest."""
 
 import io
 import sys
@@ -56,7 +56,7 @@ def _print(context: CommandContext, draw: Draw) -> Cluster | None:
 
 
 class _Screen:
-    """Keeps the last output on the screen until the next one is complete, also while the store does not answer."""
+    """Keeps the last output on the screen until the next one is complete, also while the DCS does not answer."""
 
     def __init__(self) -> None:
         self._last, self._last_at = "", ""

@@ -1,4 +1,4 @@
-"""The kinds of objects that prevent a major upgrade, each with its query and its remedy. Pure.
+"""The kinds of objects that prevent a major upgrade, each with its query and its fix. Pure.
 
 `pgctl upgrade --check` reports them all. A live upgrade checks again for those that clients may create meanwhile. Source:
 PostgreSQL 17, the error messages of pg_upgrade, and 29.8 Logical Replication, Restrictions.
@@ -193,4 +193,4 @@ WHERE tgenabled IN ('A', 'R') AND NOT tgisinternal ORDER BY 1""",
         "where the content is needed: {}", "ALTER TABLE {name} SET LOGGED", stops=False,
     ),
 )  # fmt: skip
-"""In the order in which a script mends them."""
+"""In the order in which a script fixes them."""

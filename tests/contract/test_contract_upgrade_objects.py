@@ -74,7 +74,7 @@ def run(one: Member, *statements: str) -> None:
             cursor.execute(statement)
 
 
-def mends(one: Member, to: int) -> list[str]:
+def fixes(one: Member, to: int) -> list[str]:
     """The statements that `pgctl upgrade --check --sql` prints for its database."""
     ((version,),) = one.sql("SELECT current_setting('server_version_num')::int")
     found = {
@@ -83,7 +83,7 @@ def mends(one: Member, to: int) -> list[str]:
         if version // 10000 >= catalogs.SINCE.get(query, 0)
     }
     reading = Reading("test", to, one.name, version, "logical", 0, (Database("postgres", found),), (), (), {})
-    return list(databases.mends(reading))[1:]
+    return list(databases.fixes(reading))[1:]
 
 
 @pytest.fixture
@@ -92,8 +92,8 @@ def pair(tmp_path: Path, bin_dir: Path, to: int) -> Iterator[tuple[Member, Membe
     with member(tmp_path, "old", bin_dir) as old, member(tmp_path, "first", bin_dir) as first:
         old.bootstrap(postgresql=CONF)
         run(old, *OBJECTS.strip().split("\n"), *KEYLESS.strip().split("\n"))
-        run(old, *mends(old, to))
-        assert mends(old, to) == []
+        run(old, *fixes(old, to))
+        assert fixes(old, to) == []
         standby = replace(first.standby_conf(old), postgresql=CONF)
         first.server.clone(old.upstream(first), standby)
         first.server.start(standby, deadline=soon())

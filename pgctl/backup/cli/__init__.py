@@ -1,1 +1,1 @@
-"""Point-in-time recovery: `plan` chooses the member and the backup, and `follow` orders the recovery and waits for it."""
+"""Point-in-time recovery: `plan` chooses the member and the backup, and `follow` requests the recovery and waits for it."""

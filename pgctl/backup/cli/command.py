@@ -20,66 +20,66 @@ from pgctl.primitives.errors import ExitCode, UsageError
 @options.cluster
 @click.option(
     "--to",
-    "moment",
+    "target",
     metavar="TIME",
     required=True,
-    help='Which moment, such as 14:05, "yesterday 14:05", "30 minutes ago", or "2026-12-18 14:05".',
+    help='The recovery target, such as 14:05, "yesterday 14:05", "30 minutes ago", or "2026-12-18 14:05".',
 )
 @click.option("-m", "--member", "name", metavar="NAME", shell_complete=choices.members, help="Restore on this member.")
 @click.option("--only", is_flag=True, help="Leave the cluster as it is, and restore beside it, to fetch rows back.")
 @options.force
 @options.dry_run
 def recover(
-    context: CommandContext, cluster: str | None, moment: str, name: str | None, only: bool, force: bool, dry_run: bool
+    context: CommandContext, cluster: str | None, target: str, name: str | None, only: bool, force: bool, dry_run: bool
 ) -> ExitCode:
-    """Take a cluster back to an earlier moment, or fetch rows from there.
+    """Point-in-time recovery of the cluster, or of one standby.
 
-    One member is restored from a base backup and the archived WAL while the cluster keeps running. Then it takes the lead,
-    and the cluster loses what was written since that moment. The former leader keeps a copy of that data. With --only the
+    One member is restored from a base backup and the archived WAL while the cluster keeps running. Then it is promoted,
+    and the cluster loses what was written after the recovery target. The former leader keeps that data. With --only the
     member is opened for reading instead, until `pgctl reinit` makes it a standby again.
     """
     if only and name is None:
         raise UsageError("--only needs --member", hint="Name a member that the cluster can do without.")
-    to, found = plan.moment(context, moment), context.read_cluster(cluster)
+    to, found = plan.parse_target(context, target), context.read_cluster(cluster)
     statuses = member_operations.ask_status(context, found.members)
     member = plan.select_member(found, statuses, name, to, only=only)
     there = any(follow.holds(status, to) for status in statuses if status.name == member.name)
     wanted = None if there else plan.make(context, found, member, to)
     if not only:
         plan.check(context, found, member, to, wanted.backup.size if wanted else 0)
-    told = plan.forecast(found, member, to, wanted, only=only)
+    expected = plan.forecast(found, member, to, wanted, only=only)
     if dry_run:
-        return context.print_output(forecast.render(found.scope, told))
-    context.print_message(*told.steps, f"Writes wait: {told.writes.text}.", f"Lost: {told.loss}.")
+        return context.print_output(forecast.render(found.scope, expected))
+    context.print_message(*expected.steps, f"Writes wait: {expected.writes.text}.", f"Lost: {expected.loss}.")
     if not force and not (there and only):
-        prompt.confirm(f"Restore {member.name}?" if only else f"Take {found.scope} back to {times.to_text(to)}?")
+        prompt.confirm(f"Restore {member.name}?" if only else f"Recover {found.scope} to {times.to_text(to)}?")
     again = plan.command(found.scope, member, to, only=only)
     if plan.alone(found) and not only:
         before = follow.last_recovery(context, member)
         context.sent_requests.append(f"recovery of {member.name}, which changes over by itself")
         if not there:
-            follow.order(context, member, to)
+            follow.request_recovery(context, member, to)
         follow.wait_alone(context, member, before, again)
         return _finish(context, found, member, to)
     if not there:
-        take_back = f"`pgctl reinit {found.scope} {member.name}` takes it back"
-        context.sent_requests.append(f"recovery of {member.name}. {again} goes on from there; {take_back}")
-        follow.order(context, member, to)
+        cancel = f"`pgctl reinit {found.scope} {member.name}` cancels it"
+        context.sent_requests.append(f"recovery of {member.name}. {again} continues it; {cancel}")
+        follow.request_recovery(context, member, to)
     text = follow.wait(context, found.scope, member, to)
     if only:
         value = {"cluster": found.scope, "member": member.name, "to": times.to_text(to)}
         context.print_output(formats.single_result(f"{member.name} {text}", {**value, "result": "restored"}))
-        _tell_use(context, found, member)
+        _print_usage(context, found, member)
         return ExitCode.DONE
-    now = context.read_cluster(found.scope)  # another member may lead by now
-    context.sent_requests[:] = [f"{member.name} takes the lead of {found.scope}, with the data of {times.to_text(to)}"]
+    now = context.read_cluster(found.scope)  # another member may be the leader by now
+    context.sent_requests[:] = [f"{member.name} becomes the leader of {found.scope}, with the data of {times.to_text(to)}"]
     follow.hand_over(context, now, member, to, again)
     return _finish(context, now, member, to)
 
 
 def _finish(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
     """Prints the result. `before` is the cluster under its former leader."""
-    line = f"{before.scope} is back at {times.to_text(to)}, and {member.name} leads"
+    line = f"{before.scope} is back at {times.to_text(to)}, and {member.name} is the leader"
     value = {"cluster": before.scope, "member": member.name, "to": times.to_text(to), "result": "recovered"}
     context.print_output(formats.single_result(line, value))
     kept = f"today's data is on {before.leader_name}, in <data_dir>.diverged-<date>"
@@ -87,7 +87,7 @@ def _finish(context: CommandContext, before: Cluster, member: Member, to: dateti
     return ExitCode.DONE
 
 
-def _tell_use(context: CommandContext, cluster: Cluster, member: Member) -> None:
+def _print_usage(context: CommandContext, cluster: Cluster, member: Member) -> None:
     host, port = addresses.host_port(member.conn_url or "") or ("HOST", 5432)
     context.print_message(
         f"read it:       pgctl query {cluster.scope} -m {member.name} -d DATABASE -c 'SELECT ...'",

@@ -1,4 +1,4 @@
-"""Orders a member to recover to a point in time, waits for it, and then may make it the cluster's leader."""
+"""Asks a member to recover to a point in time, waits for it, and then may make it the cluster's leader."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -20,7 +20,7 @@ from pgctl.rest import schema
 
 _BEGUN_WITHIN = 155.0
 _INTERVAL = Seconds(1.0)
-_PATIENCE = 90.0
+_NO_PROGRESS_TIMEOUT = 90.0
 """Seconds without an answer, after which the command gives up waiting."""
 _IDLE = 20.0
 """Seconds without a job and without an event for its end, after which the recovery counts as interrupted."""
@@ -33,14 +33,14 @@ def holds(status: PeerStatus, to: datetime) -> bool:
 
 
 def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime) -> Progress:
-    """The progress of a member that was ordered to recover to that moment."""
+    """The progress of a member that was asked to recover to that target."""
     if not status.body:
         return RequestOutcome.UNKNOWN, f"does not answer ({status.problem or 'no reason known'})"
-    if job := member_operations.job(explanation):
+    if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     if not holds(status, to):
-        told = _last_recovery(explanation).get("failed")
-        return RequestOutcome.FAILED, str(told or "the recovery was cut short, and the member is made a standby again")
+        failed = _last_recovery(explanation).get("failed")
+        return RequestOutcome.FAILED, str(failed or "the recovery was cut short, and the member is made a standby again")
     if status.state == State.RESTORED:
         return RequestOutcome.DONE, f"has the data of {times.to_text(to)}"
     failure = str(explanation.get("last_failure") or "")
@@ -52,8 +52,8 @@ def _last_recovery(explanation: Mapping[str, object]) -> Mapping[str, object]:
     return next((row for row in reversed(json_values.rows(explanation.get("deeds"))) if row.get("what") == "recover"), {})
 
 
-def order(context: CommandContext, member: Member, to: datetime) -> None:
-    """Orders the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
+def request_recovery(context: CommandContext, member: Member, to: datetime) -> None:
+    """Requests the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
     body = {"to": to.isoformat()}
     result = member_operations.call(context, member, "POST", schema.RECOVER, body, _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
@@ -75,7 +75,7 @@ def wait(context: CommandContext, scope: str, member: Member, to: datetime) -> s
 
 
 def wait_alone(context: CommandContext, member: Member, before: str, again: str) -> None:
-    """Waits for the recovery of a cluster's only member, which keeps leading meanwhile.
+    """Waits for the recovery of a cluster's only member, which stays the leader meanwhile.
 
     `before` is the time of its previous recovery, and `again` the command that retries. Raises PgctlError, OutcomeUnknown.
     """
@@ -83,22 +83,22 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
     deadline = context.deadline(LONGEST)
     while True:
         (explanation,) = member_operations.explain(context, member)
-        if job := member_operations.job(explanation):
+        if (job := member_operations.job(explanation)) is not None:
             context.print_progress(member.name, job)
         heard = context.clock.now() if explanation else heard
         last = _last_recovery(explanation)
-        if not job and last.get("at", before) != before:
+        if job is None and last.get("at", before) != before:
             if failed := last.get("failed"):
-                raise PgctlError(f"{member.name} is not recovered, and goes on with today's data", detail=str(failed))
+                raise PgctlError(f"{member.name} is not recovered, and continues with today's data", detail=str(failed))
             return
-        busy = context.clock.now() if job or not explanation else busy
+        busy = context.clock.now() if job is not None or not explanation else busy
         if context.clock.now() - busy > _IDLE:
             hint = f"Its agent ended meanwhile. To try it again: {again}."
-            raise PgctlError(f"the recovery was cut short, and {member.name} goes on with today's data", hint=hint)
-        if context.clock.now() - heard > _PATIENCE:
+            raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
+        if context.clock.now() - heard > _NO_PROGRESS_TIMEOUT:
             raise OutcomeUnknown(f"the agent of {member.name} does not answer any more")
         if context.clock.now() >= deadline:
-            raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery goes on", detail=job)
+            raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")
         context.clock.sleep(_INTERVAL)
 
 
@@ -117,16 +117,16 @@ def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: dat
     if result.code is not ExitCode.DONE:
         kind = OutcomeUnknown if result.code is ExitCode.UNKNOWN else PgctlError
         raise kind(
-            f"{member.name} does not lead: {result.result}",
+            f"{member.name} is not the leader: {result.result}",
             detail=result.detail,
-            hint=f"{result.leader or cluster.leader_name} leads, with today's data. To try it again: {again}.",
+            hint=f"{result.leader or cluster.leader_name} is the leader, with today's data. To try it again: {again}.",
         )
-    context.print_message(f"{member.name} leads, and takes writes")
+    context.print_message(f"{member.name} is the leader, and accepts writes")
     _wait_for_standbys(context, cluster)
 
 
 def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
-    """Waits until the standbys stream again, except those that were silent before. Raises OutcomeUnknown."""
+    """Waits until the standbys stream again, except those that were unreachable before. Raises OutcomeUnknown."""
     deadline = context.deadline(LONGEST)
     while context.clock.now() < deadline:
         try:

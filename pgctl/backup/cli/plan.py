@@ -37,7 +37,7 @@ class RecoveryPlan(NamedTuple):
     ago: float
 
 
-def moment(context: CommandContext, text: str) -> datetime:
+def parse_target(context: CommandContext, text: str) -> datetime:
     """Parses the target time. Raises UsageError unless it is a time in the past."""
     now = context.local_time()
     found = times.parse_past(text, now)
@@ -65,12 +65,14 @@ def select_member(cluster: Cluster, statuses: Iterable[PeerStatus], name: str | 
     if name is not None:
         (member,) = target.select_members(cluster, (name,))
         if member not in able:
-            why = "is tagged nofailover" if member in others else "is the leader, and goes on serving"
+            why = "is tagged nofailover" if member in others else "is the leader, and continues to serve"
             hint = f"Others are {', '.join(each.name for each in able)}." if able else "Add a member to restore on."
             raise PgctlError(f"{name} {why}", hint=hint)
         return member
     if not able:
-        raise PgctlError("no member can be restored beside the leader", hint="Add one that may lead: see docs/members.md.")
+        raise PgctlError(
+            "no member can be restored beside the leader", hint="Add one that can be promoted: see docs/members.md."
+        )
     return min(able, key=lambda member: (member.name not in holds, cluster.sync.lists(member.name), member.name))
 
 
@@ -90,7 +92,7 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
         raise PgctlError(
             f"there is no backup from before {times.to_text(to)}",
             detail=f"{found.archive}, as {member.name} sees it, has {len(own) or 'no'} backups of {cluster.scope}",
-            hint=f"The oldest moment to be had is {_local(first.ended)}." if first else "",
+            hint=f"The earliest possible recovery target is {_local(first.ended)}." if first else "",
         )
     written, age = lsns.lag(cluster.status.optime, backup.end_lsn), max(1.0, now - backup.ended)
     since = now - to.timestamp()
@@ -106,15 +108,15 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
     body = {"to": to.isoformat(), "candidate": member.name, "dry_run": True}
     result = member_operations.call(context, leader, "POST", schema.RECOVER, body)
     if result.outcome not in member_operations.SUCCESSFUL:
-        raise PgctlError(f"{cluster.scope} cannot go back now", detail=f"{leader.name}: {result.text}")
+        raise PgctlError(f"{cluster.scope} cannot be recovered now", detail=f"{leader.name}: {result.text}")
     (status,) = member_operations.ask_status(context, [leader])
     disk = json_values.fields(json_values.fields(status.body.get("pgctl")).get("disk"))
     free = json_values.integer(json_values.fields(disk.get("data")).get("free"))
     if free is not None and free < needed:
         raise PgctlError(
-            f"the disk of {leader.name} has no room for another copy beside today's data, which is kept there",
+            f"the disk of {leader.name} has no space for a base backup beside today's data, which is kept there",
             detail=f"{show_bytes(free)} are free, and {show_bytes(needed)} are needed",
-            hint="Free room there, or move the lead to a member with more of it first: `pgctl switchover`.",
+            hint="Free disk space there, or first switch over to a member that has more: `pgctl switchover`.",
         )
 
 
@@ -140,11 +142,11 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
             f"  WAL     about {show_bytes(plan.wal)} from the archive",
         ]
     if only:
-        steps.append(f"{cluster.scope} goes on without {member.name}, which can be read from.")
+        steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
         return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), "nothing")
     steps += [
         f"Only then {leader} stops, and "
-        + ("starts on that data." if member.name == leader else f"{member.name} takes the lead. All others follow it."),
+        + ("starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."),
         f"Today's data is kept on {leader}, beside its data directory.",
     ]
     lost = f", about {show_bytes(plan.lost)} of WAL" if plan is not None else ""

@@ -1,5 +1,5 @@
 """The commands that this feature adds to `pgctl`. It imports nothing, because --help reads it."""
 
 COMMANDS = {
-    "recover": ("pgctl.backup.cli.command:recover", "Take a cluster back to an earlier moment, or fetch rows from there."),
+    "recover": ("pgctl.backup.cli.command:recover", "Point-in-time recovery of the cluster, or of one standby."),
 }

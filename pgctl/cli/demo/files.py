@@ -54,13 +54,13 @@ def check_directory(directory: str) -> None:
         )
 
 
-def last_error(plan: Plan) -> str:
-    """Returns the last error in the log of the first member that has one, else ""."""
+def last_error(plan: Plan) -> str | None:
+    """Returns the last error in the log of the first member that has one, else None."""
     for node in plan.nodes:
         with suppress(OSError), open(plan.log_file(node.name), encoding="utf-8", errors="replace") as log:
             if errors := [line.partition("error: ")[2].strip() for line in log if "error: " in line]:
                 return f"{node.name}: {errors[-1]}"
-    return ""
+    return None
 
 
 # --- the lock of the supervisor ---------------------------------------------------------------------------------------
@@ -81,7 +81,7 @@ def take_lock(plan: Plan) -> IO[str] | None:
 
 
 def supervisor(directory: str) -> int:
-    """Returns the process id of this demo's supervisor, or 0 if none runs. Raises ServerError if it cannot be told."""
+    """Returns the process id of this demo's supervisor, or 0 if none runs. Raises ServerError if that is unknown."""
     with suppress(FileNotFoundError), open(Path(directory, "demo.lock"), encoding="utf-8") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -121,12 +121,12 @@ def wait_for_end(directory: str) -> None:
 # --- the user's own configuration file --------------------------------------------------------------------------------
 
 
-def demo_of(target: str) -> str:
-    """Returns the directory of the demo that wrote this configuration file, or "" if no demo did."""
+def demo_of(target: str) -> str | None:
+    """Returns the directory of the demo that wrote this configuration file, or None if no demo did."""
     with suppress(OSError, UnicodeDecodeError):
         text = Path(target).read_text(encoding="utf-8")
-        return text.rpartition(_OWNER_MARK)[2].rstrip("\n") if text.startswith(plans.MARK) else ""
-    return ""
+        return text.rpartition(_OWNER_MARK)[2].rstrip("\n") if text.startswith(plans.MARK) else None
+    return None
 
 
 def write_user_file(plan: Plan, target: str) -> None:
@@ -135,7 +135,8 @@ def write_user_file(plan: Plan, target: str) -> None:
     A file is left alone if no demo wrote it, or if it points to another demo that is running.
     """
     other = demo_of(target)
-    if target and (not os.path.exists(target) or other) and (other == plan.directory or not supervisor(other)):
+    free = not os.path.exists(target) if other is None else other == plan.directory or not supervisor(other)
+    if target and free:
         with suppress(OSError):
             os.makedirs(os.path.dirname(target), mode=0o700, exist_ok=True)
             _write(target, f"{_yaml(plans.ctl_document(plan))}{_OWNER_MARK}{plan.directory}\n")

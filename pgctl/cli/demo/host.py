@@ -1,4 +1,4 @@
-"""Finds what a demo needs on this host: the programs of PostgreSQL and of the store, and free ports."""
+"""Finds what a demo needs on this host: the binaries of PostgreSQL and of the DCS, and free ports."""
 
 import os
 import secrets
@@ -15,7 +15,7 @@ _tried = count(secrets.randbelow(len(_PORTS)))
 
 
 def find_postgres() -> str:
-    """Returns the directory of the server's programs: from the search path, else the distribution's newest version."""
+    """Returns the directory of the server's binaries: from the search path, else the distribution's newest version."""
     hint = "Install the server's package, such as `apt-get install postgresql` or `dnf install postgresql-server`."
     return os.path.dirname(os.path.realpath(find("initdb", hint, *versioned_directories())))
 

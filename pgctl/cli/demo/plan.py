@@ -18,12 +18,12 @@ VERSION = 1
 SCOPE = "demo"
 SUPERUSER = "postgres"
 KINDS: Mapping[str, tuple[str, int]] = {"etcd3": ("etcd", 2), "etcd": ("etcd", 2), "consul": ("consul", 4)}
-"""The configuration's section of a store → its program, and the number of ports that it needs."""
+"""The configuration's section of a DCS → its program, and the number of ports that it needs."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoreServer:
-    """The server of a store on the loopback; clients use the first port."""
+    """The server of a DCS on the loopback; clients use the first port."""
 
     kind: str
     binary: str
@@ -68,14 +68,14 @@ class Plan:
     bin_dir: str
     nodes: tuple[Node, ...]
     server: StoreServer | None = None
-    """The store's server; None for the embedded store."""
+    """The DCS's server; None for the embedded DCS."""
     scope: str = SCOPE
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
     """Role → password; the roles are superuser, replication, rewind and restapi."""
     dcs_settings: Mapping[str, object] = field(default_factory=dict)
     """Cluster-wide settings that override the demo's own, for tests and benchmarks."""
     outside: Mapping[str, dict[str, object]] = field(default_factory=dict)
-    """The configuration's section of a store that runs already, for tests."""
+    """The configuration's section of a DCS that runs already, for tests."""
 
     @property
     def dcs(self) -> str:
@@ -95,7 +95,7 @@ class Plan:
         return self.path(node.name, "agent.yaml")
 
     def log_file(self, name: str) -> str:
-        """The log file of an agent or of the store."""
+        """The log file of an agent or of the DCS."""
         return self.path("dcs", f"{name}.log") if self.server and name == self.server.name else self.path(name, "agent.log")
 
     def is_standby(self, name: str) -> bool:
@@ -151,7 +151,7 @@ def from_document(document: Any, directory: str) -> Plan:
 
 
 def store_section(plan: Plan) -> dict[str, dict[str, object]]:
-    """Returns the store's section, which the agents and the command line share."""
+    """Returns the DCS's section, which the agents and the command line share."""
     if plan.outside:
         return dict(plan.outside)
     if plan.server:

@@ -1,4 +1,4 @@
-"""The demo's supervisor. Like systemd, it starts the store and the agents, restarts them, and stops them in order.
+"""The demo's supervisor. Like systemd, it starts the DCS and the agents, restarts them, and stops them in order.
 
 Run it as `python -m pgctl.cli.demo.supervisor DIRECTORY [--detached]`. Without --detached its stdin is a pipe from `pgctl
 demo`, and it stops the cluster when the pipe closes. If the supervisor is killed, the kernel sends SIGTERM to its children.

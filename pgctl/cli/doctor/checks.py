@@ -38,7 +38,7 @@ class Check(NamedTuple):
 
 
 def stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
-    """Wraps a check so that it runs only if the store has answered."""
+    """Wraps a check so that it runs only if the DCS has answered."""
     return lambda reading: find(reading.cluster, reading) if reading.cluster else ()
 
 
@@ -51,28 +51,28 @@ def _store(reading: Reading) -> Iterator[Fact]:
     if error := reading.store_error:
         known = reading.host.certificates if reading.host else ()
         own_etcd = any(each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known)
-        remedy = _START_ETCD if own_etcd else error.hint or "look at the store's own servers"
+        remedy = _START_ETCD if own_etcd else error.hint or "check the servers of the DCS"
         if own_etcd and ca.NOT_YET_VALID in (error.detail or ""):
             remedy = f"set the clock of this host if it is behind. {ca.BEGIN_AGAIN}"
         yield Fact(error.message, error.detail or "no answer in time", remedy)
 
 
-def _votes(reading: Reading) -> Iterator[Fact]:
-    """Checks that etcd can keep a majority, and its size. Another check warns of a cluster with only one member."""
+def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
+    """Checks that etcd can keep a quorum, and its size. Another check warns of a cluster with only one member."""
     for vote in reading.votes:
         if vote.problem:
             gone = reading.command("forget", vote.name)
-            remedy = f"on its host: journalctl -u pgctl-etcd, and df for a full disk. If it is gone for good: {gone}"
+            remedy = f"on its host: journalctl -u pgctl-etcd, and df for a full disk. If it is permanently lost: {gone}"
             yield Fact(f"etcd on {vote.name} does not answer", f"{vote.url}: {vote.problem}", remedy, vote.name)
     have = {vote.name for vote in reading.votes}
     others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
     print_line = "run what this prints: pgctl token new"
     if len(have) == 1 and others:
-        yield Fact("the store has one vote", f"without one: {', '.join(others)}", f"on each of these hosts, {print_line}")
+        yield Fact("etcd has only one member", f"without etcd: {', '.join(others)}", f"on each of these hosts, {print_line}")
     if len(have) == 2:
-        evidence = "more than half of the votes have to answer, and half of two is one"
+        evidence = "a quorum is more than half of the members, so both have to answer"
         where = others[0] if others else "a third host, however small, with --witness"
-        yield Fact("the store has two votes, which is as fragile as one", evidence, f"on {where}, {print_line}")
+        yield Fact("etcd has two members, which is as fragile as one", evidence, f"on {where}, {print_line}")
     if largest(reading.votes) > _MUCH_ETCD:
         evidence = f"its database has {show_bytes(largest(reading.votes))}, and may have {show_bytes(_MOST_ETCD)}"
         remedy = (
@@ -82,7 +82,7 @@ def _votes(reading: Reading) -> Iterator[Fact]:
 
 
 _START_ETCD = (
-    "on the hosts: systemctl restart pgctl-etcd. More than half of them have to run; if these are lost for good, on one "
+    "on the hosts: systemctl restart pgctl-etcd. More than half of them have to run; if the quorum is permanently lost, on one "
     "that is left: pgctl reset-votes --dry-run"
 )
 _MOST_ETCD = 2 * 1024**3
@@ -91,13 +91,13 @@ _MUCH_ETCD = _MOST_ETCD * 3 // 4
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
-    Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary stops taking writes.", _store),
+    Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary stops accepting writes.", _store),
     Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader)),
-    Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", stored(cluster.successor)),
-    Check("standby", _ERROR, "One server fewer can take over, and its data grows old.", stored(cluster.standbys)),
-    Check("agent", _ERROR, "It accepts no orders, and cannot be asked during a failover.", members.unreachable),
+    Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", stored(cluster.candidate)),
+    Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys)),
+    Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable),
     Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.", members.replay),
-    Check("vote", _WARNING, "With fewer votes the store stops, and no member can be promoted.", _votes),
+    Check("vote", _WARNING, "Without a quorum etcd stops, and no member can be promoted.", _etcd_quorum),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots)),
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving),
@@ -105,11 +105,11 @@ CHECKS = (
     Check("configuration", _ERROR, "The agent does not work as configured, or cannot restart.", _local(host.errors)),
     Check("certificate", _WARNING, "Once it expires, connections that use it are refused.", _local(host.certificates)),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused)),
-    Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.unfit)),
+    Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible)),
     Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.", _local(host.pooler_logins)),
-    Check("rewind", _WARNING, "After a failover the former leader is copied again, which may take hours.", members.rewind),
-    Check("clock", _WARNING, "Scheduled orders run at the wrong time, and logs cannot be compared.", members.clocks),
+    Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),
+    Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.", members.clocks),
     Check("restart", _WARNING, "The next restart changes how the server behaves.", stored(cluster.pending_restarts)),
     Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.", members.server_versions),
     Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions),

@@ -12,11 +12,11 @@ SOON = timedelta(days=30)
 
 
 def _faults(host: Host, reading: Reading, *, error: bool) -> Iterator[Fact]:
-    """Reports the faults of the configuration, except those that the member publishes: another check reports them."""
+    """Reports the errors of the configuration, except those that the member publishes: another check reports them."""
     member = reading.cluster.member(host.name) if reading.cluster else None
-    told = member.warnings if member else ()
+    published = member.warnings if member else ()
     for fault in host.faults:
-        if fault.error is error and not any(warning in fault.message for warning in told):
+        if fault.error is error and not any(warning in fault.message for warning in published):
             then = reading.command("reload", host.name) if host.name else "pgctl-agent --validate-config"
             remedy = f"{fault.hint or 'Correct it there.'} Then: {then}"
             yield Fact(f"{fault.place} {fault.message}", host.source, remedy, host.name)
@@ -30,7 +30,7 @@ def certificates(host: Host, reading: Reading) -> Iterator[Fact]:
     for place, path, ends in host.certificates:
         yield from _ending(f"the certificate {path}", f"{place} in {host.source}", ends, host, reading)
     if host.server_certificate:
-        yield from _ending("the server's certificate", "ssl_cert_file, as in force", host.server_certificate, host, reading)
+        yield from _ending("the server's certificate", "ssl_cert_file, as in effect", host.server_certificate, host, reading)
 
 
 def _ending(what: str, place: str, ends: datetime, host: Host, reading: Reading) -> Iterator[Fact]:
@@ -61,7 +61,7 @@ def pooler_logins(host: Host, reading: Reading) -> Iterator[Fact]:
 def _login(login: Login, host: Host, reading: Reading, to_renew: str) -> Fact:
     place = f"{login.place} in {host.source}"
     if login.by_previous:
-        problem = f"{login.server} takes only the previous password of {login.role}"
+        problem = f"{login.server} accepts only the previous password of {login.role}"
         return Fact(problem, place, to_renew, host.name, Severity.WARNING)
     remedy = refusals.of_login(login, host, reading, to_renew)
     return Fact(f"{login.server} does not let {login.role} in", f"{login.refusal}; {place}", remedy, host.name)

@@ -15,7 +15,7 @@ from pgctl.primitives.units import show_bytes, show_seconds, show_version
 
 APART = 5.0
 """Seconds by which clocks may differ. Answers take up to three seconds, and their dates have whole seconds."""
-LITTLE_ROOM, NO_ROOM = 0.15, 0.05
+LOW_SPACE, NO_SPACE = 0.15, 0.05
 """The free fractions of a file system that cause a warning, and an error."""
 SEGMENT, LATE = 16 * 1024**2, 300.0
 """The replay lag in bytes, and in seconds. A busy standby normally stays below at least one of them."""
@@ -32,7 +32,7 @@ _SIZES = (
 
 
 def unreachable(reading: Reading) -> Iterator[Fact]:
-    """Reports agents that do not answer. Another check reports those that are also silent in the store."""
+    """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS."""
     silent = health.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
         if not answer.body and answer.name not in silent:
@@ -91,24 +91,26 @@ def replay(reading: Reading) -> Iterator[Fact]:
 
 def disks(reading: Reading) -> Iterator[Fact]:
     for answer in reading.answers:
-        for place, room in json_values.fields(own_fields(answer).get("disk")).items():
-            sizes = json_values.fields(room)
+        for place, space in json_values.fields(own_fields(answer).get("disk")).items():
+            sizes = json_values.fields(space)
             free, total = (json_values.integer(sizes.get(key)) for key in ("free", "total"))
-            if free is None or not total or free / total > LITTLE_ROOM:
+            if free is None or not total or free / total > LOW_SPACE:
                 continue
             yield Fact(
                 f"{answer.name} has {show_bytes(free)} left for its {place}",
                 f"{free / total:.0%} of {show_bytes(total)}",
-                _room(reading, answer.name, place),
+                _disk_fix(reading, answer.name, place),
                 answer.name,
-                Severity.ERROR if free / total <= NO_ROOM else None,
+                Severity.ERROR if free / total <= NO_SPACE else None,
             )
 
 
-def _room(reading: Reading, name: str, place: str) -> str:
-    """Returns the remedy, with a query for the likely cause: slots on a file system for pg_wal alone, else tables."""
+def _disk_fix(reading: Reading, name: str, place: str) -> str:
+    """Returns the fix, with a query for the likely cause: slots on a file system for pg_wal alone, else tables."""
     what = reading.command("query", "-m", name, "-c", _HELD_BY_SLOTS if place == "pg_wal" else _SIZES)
-    return f"make the file system larger, or free room on it; never delete files in pg_wal. To see what uses it: {what}"
+    return (
+        f"make the file system larger, or free disk space on it; never delete files in pg_wal. To see what uses it: {what}"
+    )
 
 
 def archiving(reading: Reading) -> Iterator[Fact]:

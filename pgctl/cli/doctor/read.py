@@ -1,4 +1,4 @@
-"""Reads all that the checks need: this host's configuration, the store, and every member at once. Changes nothing."""
+"""Reads all that the checks need: this host's configuration, the DCS, and every member at once. Changes nothing."""
 
 import os
 import socket
@@ -93,15 +93,15 @@ def _try(
     if not role.username or not role.password:
         return
     refusal = _refusal(role, role.password, place, keywords)
-    if refusal and by in refusal:
-        previous = bool(role.previous_password) and not _refusal(role, role.previous_password, place, keywords)
+    if refusal is not None and by in refusal:
+        previous = bool(role.previous_password) and _refusal(role, role.previous_password, place, keywords) is None
         yield Login(f"postgresql.authentication.{name}", role.username, server, refusal, previous)
 
 
-def _refusal(role: Credentials, password: str, place: tuple[str, int], keywords: Mapping[str, str]) -> str:
+def _refusal(role: Credentials, password: str, place: tuple[str, int], keywords: Mapping[str, str]) -> str | None:
     try:
         with Session(*place, session.Login(role.username, password, options={**role.options, **keywords})):
-            return ""
+            return None
     except SqlError as error:
         return error.message.rpartition("failed: ")[2]
 
@@ -124,7 +124,7 @@ def _shown(host: str, port: int) -> datetime | None:
 
 _OWN = (".certfile", ".cert", ".sslcert")
 _AUTHORITIES = (".cafile", ".cacert", ".sslrootcert")
-"""Suffixes of the keys that name this host's own certificates, and of those that name authorities."""
+"""Suffixes of the keys that name this host's own certificates, and of those that name CAs."""
 
 
 class _SeenByAnother(ThisMachine):
@@ -143,7 +143,7 @@ class _SeenByAnother(ThisMachine):
 def read(context: CommandContext, name: str | None) -> Reading:
     """Reads the cluster called `name`, else the configured one, as far as possible.
 
-    Raises NoSuchCluster. Raises ConfigError unless the cause is a fault in an agent's configuration, which the checks
+    Raises NoSuchCluster. Raises ConfigError unless the cause is an error in an agent's configuration, which the checks
     report.
     """
     context.options = context.options._replace(config_file=load.ctl_path(context.options.config_file))  # HOME may change
@@ -208,7 +208,7 @@ def _owns(data_dir: str) -> bool:
 
 
 def _certificates(reader: Reader) -> tuple[Certificate, ...]:
-    """Returns the configured certificates with their expiry: the earliest of a chain, the latest of several authorities."""
+    """Returns the configured certificates with their expiry: the earliest of a chain, the latest of several CAs."""
     found = []
     for place in (key.place for key in table.TABLE if key.place.endswith((*_OWN, *_AUTHORITIES))):
         path = reader.text(place)

@@ -78,12 +78,12 @@ class Reading:
     scope: str
     now: datetime
     cluster: Cluster | None = None
-    """None if the store did not answer, or is configured wrongly."""
+    """None if the DCS did not answer, or is configured wrongly."""
     store_error: PgctlError | None = None
     answers: tuple[PeerStatus, ...] = ()
     host: Host | None = None
     votes: tuple[Vote, ...] = ()
-    """The votes in etcd, if it runs on the cluster's own hosts."""
+    """The members of etcd, if it runs on the cluster's own hosts."""
 
     @property
     def by_name(self) -> Mapping[str, PeerStatus]:

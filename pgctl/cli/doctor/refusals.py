@@ -1,4 +1,4 @@
-"""The remedy for each reason why a server, a pooler or an agent refuses a login. Pure.
+"""The fix for each reason why a server, a pooler or an agent refuses a login. Pure.
 
 A server's messages may be translated, but the names of files and settings in them are not.
 """
@@ -18,22 +18,22 @@ _WHO_IS_CONNECTED = (
 
 
 def of_agent(answer: PeerStatus) -> str:
-    """Returns the remedy for an agent that does not answer with its member's state."""
+    """Returns the fix for an agent that does not answer with its member's state."""
     found = (remedy for words, remedy in _OF_AGENTS if words in answer.problem)
     return next(found, "on its host: systemctl status pgctl-agent")
 
 
 _OF_AGENTS = (
     ("answered 401", "set ctl.authentication here to an account of the section restapi in its configuration file"),
-    ("certificate verify failed", "name the authority of its certificate here: ctl.cacert"),
-    ("certificate", "name a certificate here that its authority has signed: ctl.certfile and ctl.keyfile"),
+    ("certificate verify failed", "name the CA of its certificate here: ctl.cacert"),
+    ("certificate", "name a certificate here that its CA has signed: ctl.certfile and ctl.keyfile"),
     ("answered 403", "add this host to restapi.allowlist in its configuration file"),
 )
-"""Part of the problem's text → remedy; the first match counts."""
+"""Part of the problem's text → fix; the first match counts."""
 
 
 def of_login(login: Login, host: Host, reading: Reading, to_renew: str) -> str:
-    """Returns the remedy for a refused login. `to_renew` says how to change the password on the other side."""
+    """Returns the fix for a refused login. `to_renew` says how to change the password on the other side."""
     found = next((remedy for words, remedy in _OF_LOGINS if re.search(words, login.refusal)), None)
     if found is not None:
         return found(login, reading)
@@ -60,7 +60,7 @@ def _address(refusal: str) -> str:
     return "ADDRESS"
 
 
-def _no_room(login: Login, reading: Reading) -> str:
+def _too_many_connections(login: Login, reading: Reading) -> str:
     who = reading.command("query", "-r", "leader", "-c", _WHO_IS_CONNECTED)
     return f"end unneeded sessions, or raise max_connections. To list them: {who}"
 
@@ -75,8 +75,8 @@ def _unknown_name(login: Login, reading: Reading) -> str:
 
 _OF_LOGINS: tuple[tuple[str, Callable[[Login, Reading], str]], ...] = (
     (r"pg_hba\.conf", _missing_line),
-    (r"too many (clients|connections)|connection slots", _no_room),
+    (r"too many (clients|connections)|connection slots", _too_many_connections),
     (r"the database system is", _not_ready),
     (r'role "[^"]*" does not exist', _unknown_name),
 )
-"""Pattern of the refusal → remedy. Any other refusal counts as a wrong password."""
+"""Pattern of the refusal → fix. Any other refusal counts as a wrong password."""

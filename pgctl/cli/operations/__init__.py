@@ -1,1 +1,1 @@
-"""Sends orders to agents or writes them to the store, and follows them until they end."""
+"""Sends requests to agents or writes them to the DCS, and follows them until they end."""

@@ -1,4 +1,4 @@
-"""Shows what an order would do, for `--dry-run` and before a confirmation. Changes nothing."""
+"""Shows what a request would do, for `--dry-run` and before a confirmation. Changes nothing."""
 
 from collections.abc import Sequence
 
@@ -15,7 +15,7 @@ from pgctl.rest import schema
 
 
 def render(scope: str, forecast: Forecast) -> CommandOutput:
-    """Returns a forecast as output. The exit code is the one that the order is expected to have."""
+    """Returns a forecast as output. The exit code is the one that the request is expected to have."""
     value = document(scope, forecast)
     lines = (
         *forecast.steps,
@@ -36,13 +36,13 @@ def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: st
 
 
 def unready(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
-    """Returns name → why a member would not accept an order now: it does not answer, or, with `busy`, it runs a job."""
+    """Returns name → why a member would not accept a request now: it does not answer, or, with `busy`, it runs a job."""
     calls = [member_operations.request(member, "GET", schema.EXPLAIN) for member in members]
     found = {}
     for answer in context.client.call_all(calls, budget=context.budget(3.0)):
         if answer.response is None:
             found[answer.call.name] = f"does not answer ({answer.problem})" if answer.call.api_url else "has no API"
             continue
-        if busy and (job := member_operations.job(answer.document)):
+        if busy and (job := member_operations.job(answer.document)) is not None:
             found[answer.call.name] = f"is busy: {job}"
     return found

@@ -1,4 +1,4 @@
-"""`pgctl restart --switchover`: another member takes the lead, and the former leader's server comes back as a standby.
+"""`pgctl restart --switchover`: another member becomes the leader, and the former leader's server comes back as a standby.
 
 The switchover stops and starts that server, so it needs no further restart. A refused switchover leaves it running.
 """
@@ -20,17 +20,17 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import Instant, version_number
 
 _JOURNAL_WITHIN = 5.0
-"""Seconds for the new leader to record how long writes were refused."""
+"""Seconds for the new leader to record the write downtime."""
 
 
 def restart(
     context: CommandContext, scope: str, member: Member, until: Instant, *, pending: bool = False, version: str | None = None
 ) -> MemberResult | None:
-    """Restarts the leader by a switchover. Returns None if the member no longer leads: it then needs an ordinary restart.
+    """Restarts the leader by a switchover. Returns None if the member is not the leader any more, and needs an ordinary restart.
 
     With `pending` the server restarts only if it needs to, and with `version` only if it is older than that.
     """
-    cluster = _await_other_orders(context, scope, member, until)
+    cluster = _await_other_switchover(context, scope, member, until)
     leader = cluster.leader_member
     if leader is None or leader.name != member.name:
         return None
@@ -38,7 +38,7 @@ def restart(
     runs = statuses[leader.name].version if leader.name in statuses else 0
     if (pending and not leader.pending_restart) or (version and runs >= version_number(version)):
         return MemberResult(member.name, RequestOutcome.ALREADY, "nothing to do: the conditions are not met")
-    if why := objection(context, cluster, statuses):
+    if (why := blocker(context, cluster, statuses)) is not None:
         return MemberResult(member.name, RequestOutcome.REFUSED, why)
     moved = switchover.run(context, cluster, FailoverRequest(member.name), statuses)
     now = context.read_cluster(scope)
@@ -53,18 +53,18 @@ def restart(
     return MemberResult(member.name, outcome, f"the switchover {moved.result}: {moved.detail}")
 
 
-def objection(context: CommandContext, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str:
-    """Returns why a switchover is not possible, or "" if it is."""
+def blocker(context: CommandContext, cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
+    """Returns why a switchover is not possible, or None if it is."""
     request = FailoverRequest(cluster.leader_name)
     try:
-        switchover.check_objections(cluster, request, statuses, context.local_time())
+        switchover.check_request(cluster, request, statuses, context.local_time())
     except PgctlError as error:
         return error.with_hint
-    return ""
+    return None
 
 
-def _await_other_orders(context: CommandContext, scope: str, member: Member, until: Instant) -> Cluster:
-    """Waits until no switchover is under way, because a cron job on another host may have ordered the same one."""
+def _await_other_switchover(context: CommandContext, scope: str, member: Member, until: Instant) -> Cluster:
+    """Waits until no switchover is under way, because a cron job on another host may have requested the same one."""
 
     def free(cluster: Cluster) -> bool:
         request = cluster.failover_request
@@ -75,7 +75,7 @@ def _await_other_orders(context: CommandContext, scope: str, member: Member, unt
 
 
 def _writes_waited(context: CommandContext, scope: str, before: Journal) -> str:
-    """Returns a text such as `; writes waited 0.3s` from the journal, or "" if the event does not arrive in time."""
+    """Returns a text such as `; writes waited 0.3s` from the event history. It is empty if the event comes too late."""
     known = {(event.at, event.member) for event in before.events}
 
     def refused(cluster: Cluster) -> Refused:

@@ -34,10 +34,10 @@ Progress = tuple[RequestOutcome, str]
 SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
 NO_ADDRESS = "the address of its API is not known: look at pgctl-agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
-_LOOK_EVERY = 1.0
+_POLL_INTERVAL = 1.0
 LONGEST = 7 * 86400.0
-"""Seconds to wait for a copy or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
-_PATIENCE = 90.0
+"""Seconds to wait for a clone or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
+_NO_PROGRESS_TIMEOUT = 90.0
 """Seconds after which the command stops waiting for a member that does not answer or does not begin."""
 
 
@@ -92,7 +92,7 @@ def follow(
 ) -> dict[str, MemberResult]:
     """Waits until each member is done or has failed, and prints the progress that `judge` reads from its answers.
 
-    Returns the results by name. The outcome is unknown for a member that stays silent or does not begin.
+    Returns the results by name. The outcome is unknown for a member that stays unreachable or does not begin.
     """
     deadline, waiting = context.deadline(LONGEST), {str(member.name): member for member in members}
     results: dict[str, MemberResult] = {}
@@ -106,18 +106,18 @@ def follow(
             if outcome is RequestOutcome.STARTED:
                 heard[status.name] = now
             under_way = outcome in (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)
-            if not under_way or now >= deadline or now - heard[status.name] > _PATIENCE:
+            if not under_way or now >= deadline or now - heard[status.name] > _NO_PROGRESS_TIMEOUT:
                 results[status.name] = MemberResult(status.name, RequestOutcome.UNKNOWN if under_way else outcome, text)
                 del waiting[status.name]
         if waiting:
-            context.clock.sleep(context.time_left(deadline, _LOOK_EVERY))
+            context.clock.sleep(context.time_left(deadline, _POLL_INTERVAL))
     return results
 
 
-def job(explanation: Mapping[str, object]) -> str:
-    """Returns the name and progress of the job that a member is running, or "" if there is none."""
+def job(explanation: Mapping[str, object]) -> str | None:
+    """Returns the name and progress of the job that a member is running, or None if there is none."""
     found = json_values.fields(explanation.get("job"))
-    return f"{found.get('name')}: {found.get('progress') or 'under way'}" if found and not found.get("ended") else ""
+    return f"{found.get('name')}: {found.get('progress') or 'under way'}" if found and not found.get("ended") else None
 
 
 def call(

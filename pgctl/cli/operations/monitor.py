@@ -1,4 +1,4 @@
-"""Follows a change of a cluster through its store."""
+"""Follows a change of a cluster through its DCS."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -31,20 +31,20 @@ class ClusterMonitor:
     started: Instant
     phases: Callable[[Cluster], Iterable[str]]
     """Returns a sentence for each phase that the cluster has reached."""
-    missing: Callable[[Cluster], str] = lambda _: ""
+    missing: Callable[[Cluster], str | None] = lambda _: None
     """Returns what has not happened yet."""
     printed: set[str] = field(default_factory=set)
 
     def read(self) -> Cluster:
-        """Reads the cluster and prints new phases. Returns the last reading while the store does not answer."""
+        """Reads the cluster and prints new phases. Returns the last reading while the DCS does not answer."""
         try:
             self.cluster = self.context.read_cluster(self.cluster.scope)
         except StoreUnreachable as error:
-            self.print(f"the store does not answer ({error}); waiting")
+            self.print(f"the DCS does not answer ({error}); waiting")
             return self.cluster
         for phase in self.phases(self.cluster):
             self.print(phase)
-        if missing := self.missing(self.cluster):
+        if (missing := self.missing(self.cluster)) is not None:
             self.context.print_status(f"         waiting for {missing}")
         return self.cluster
 

@@ -1,4 +1,4 @@
-"""Changes the cluster-wide settings through the leader's agent, else through another agent, else in the store itself."""
+"""Changes the cluster-wide settings through the leader's agent, else through another agent, else in the DCS itself."""
 
 from collections.abc import Mapping
 
@@ -14,7 +14,7 @@ from pgctl.rest import schema
 
 
 def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], action: str) -> str:
-    """Merges `patch` into the settings. Returns a remark when it was written to the store itself.
+    """Merges `patch` into the settings. Returns a remark when it was written to the DCS itself.
 
     `action` is what Ctrl-C reports as requested. Raises PgctlError, OutcomeUnknown, StoreUnreachable.
     """
@@ -58,7 +58,7 @@ def rejected_parameters(
 
 def _write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], why: str) -> str:
     if cluster.config is None and not any(value is not None for value in patch.values()):
-        raise PgctlError(f"the store has no settings, and {why}", hint="Start an agent: each member keeps a copy of them.")
+        raise PgctlError(f"the DCS has no settings, and {why}", hint="Start an agent: each member keeps a copy of them.")
     document, _ = merge.patch_settings(cluster.config or {}, dict(patch))
     written = context.store(cluster.scope).write_config(document, expect=cluster.revision("config"), budget=context.budget())
     if isinstance(written, Rejected):
@@ -66,4 +66,4 @@ def _write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
             "another user changed the settings meanwhile",
             hint="An agent may have made this change all the same: `pgctl show-config` shows it.",
         )
-    return f"{why}: written to the store itself"
+    return f"{why}: written to the DCS itself"

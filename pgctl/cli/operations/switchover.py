@@ -1,7 +1,7 @@
-"""Checks and requests a switchover or failover, and follows it through the store until it ends.
+"""Checks and requests a switchover or failover, and follows it through the DCS until it ends.
 
 The request goes to an agent that has just answered: the leader's, else the candidate's, else any. If none has, it is written
-to the store itself. A request that got no answer is never sent again.
+to the DCS itself. A request that got no answer is never sent again.
 """
 
 from collections.abc import Mapping
@@ -33,7 +33,7 @@ from pgctl.rest.client import ApiCall, PendingCall
 
 
 def is_requested(before: Cluster, now: Cluster) -> bool:
-    """Whether the leader of `before` still leads, or there is no leader."""
+    """Whether the leader of `before` is still the leader, or there is no leader."""
     return now.leader_name in (None, before.leader_name)
 
 
@@ -46,7 +46,9 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
     """Returns a sentence for each phase that has been reached, in their order."""
     demoted, former, leader = _last_demotion(now), before.leader_name, now.leader_member
     lines = [f"poolers: {demoted.poolers}"] if demoted.poolers and demoted.at > _last_demotion(before).at else []
-    lines += [f"{each.name} is {each.state}" for each in now.members if each.name == former and each.state in _DOWN]
+    lines += [
+        f"{each.name} is {each.state}" for each in now.members if each.name == former and each.state in _STOPPED_STATES
+    ]
     if now.leader is None:
         lines.append(f"{former} has given up the lease" if former else "no member holds the lease")
     elif now.leader_name != former:
@@ -58,31 +60,32 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def waiting_for(before: Cluster, now: Cluster) -> str:
-    """Returns what has not happened yet, or "" when the switchover is complete."""
+def waiting_for(before: Cluster, now: Cluster) -> str | None:
+    """Returns what has not happened yet, or None when the switchover is complete."""
     if is_requested(before, now):
         return "another leader"
     if not is_promoted(before, now):
         return f"the promotion of {now.leader_name}"
-    return ", ".join(monitor.standbys(before, now)[1])
+    return ", ".join(monitor.standbys(before, now)[1]) or None
 
 
 def _last_demotion(cluster: Cluster) -> Event:
-    """Returns the latest demotion. A member's key has the event before the journal does."""
-    told = (event for member in cluster.members for event in member.recent_events)
-    demotions = (event for event in (*cluster.journal.events, *told) if event.what == "demotion")
+    """Returns the latest demotion. A member's key has the event before the event history does."""
+    recent = (event for member in cluster.members for event in member.recent_events)
+    demotions = (event for event in (*cluster.journal.events, *recent) if event.what == "demotion")
     return max(demotions, key=lambda event: event.at, default=Event("", "demotion"))
 
 
-_DOWN = (State.STOPPING, State.STOPPED)
-_FIRST_ANSWER = 0.1
-"""Seconds between two checks whether a request has arrived."""
-_ANSWER_INTERVAL = 0.5
-"""Seconds between two checks for the agent's answer."""
-_SILENCE = 1.0
+_STOPPED_STATES = (State.STOPPING, State.STOPPED)
+_ARRIVAL_POLL_INTERVAL = 0.1
+"""Seconds between two polls for whether a request has arrived."""
+_ANSWER_POLL_INTERVAL = 0.5
+"""Seconds between two polls for the agent's answer."""
+_EXPLAIN_WAIT_AFTER = 1.0
 """Seconds without a new leader, after which the command asks the leader what it is waiting for."""
-_STORE_INTERVAL = 5.0
-_REJOIN = 60.0
+_DCS_POLL_INTERVAL = 5.0
+"""The most seconds between two reads of the DCS, once the agent has answered. A change ends the wait sooner."""
+_REJOIN_TIMEOUT = 60.0
 """Seconds for the standbys to stream again."""
 
 
@@ -99,7 +102,7 @@ class SwitchoverResult:
 
 @dataclass(slots=True)
 class SentRequest:
-    """A request to an agent, whose answer may still come. `pending` is None if the request was written to the store."""
+    """A request to an agent, whose answer may still come. `pending` is None if the request was written to the DCS."""
 
     sent_at: Instant
     pending: PendingCall | None = None
@@ -118,7 +121,7 @@ class SentRequest:
         return result if result is not None and result.outcome not in (*SUCCESSFUL, RequestOutcome.UNKNOWN) else None
 
 
-def check_objections(
+def check_request(
     cluster: Cluster,
     request: FailoverRequest,
     statuses: Mapping[str, PeerStatus],
@@ -127,23 +130,23 @@ def check_objections(
     *,
     final: bool = False,
 ) -> None:
-    """Raises RequestRefused with every objection. If no agent answers, only the state in the store is checked."""
+    """Raises RequestRefused with every blocker. If no agent answers, only the state in the DCS is checked."""
     any_answer = any(status.body for status in statuses.values())
     if not any_answer:
         _check_access(statuses)
-    objections = failover_checks.objections(
+    blockers = failover_checks.objections(
         cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover", final=final
     )
-    if objections:
+    if blockers:
         known, silent = target.registered(cluster), list[str]()
         mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
         if request.candidate in health.silent(cluster):
-            mistyped, silent = [], [f"{request.candidate} is silent: look at pgctl-agent on its host."]
-        hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(objection.hint for objection in objections)]
+            mistyped, silent = [], [f"{request.candidate} is unreachable: look at pgctl-agent on its host."]
+        hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]
         goal = f"{action} to {request.candidate}" if request.candidate else action
         raise RequestRefused(
             f"no {goal}",
-            detail="; ".join(objection.text for objection in objections),
+            detail="; ".join(blocker.text for blocker in blockers),
             hint=" ".join(dict.fromkeys(filter(None, hints))),
         )
 
@@ -154,19 +157,19 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
     while True:
         statuses = member_operations.ask_cluster(context, cluster, path=schema.DETAILED)
         try:
-            return check_objections(cluster, request, statuses, context.local_time(), action, final=True)
+            return check_request(cluster, request, statuses, context.local_time(), action, final=True)
         except RequestRefused:
             if context.clock.now() >= deadline:
                 raise
-        context.wait_for_change(cluster, context.time_left(deadline, _ANSWER_INTERVAL))
+        context.wait_for_change(cluster, context.time_left(deadline, _ANSWER_POLL_INTERVAL))
         cluster = context.read_cluster(cluster.scope)
 
 
 def _check_access(statuses: Mapping[str, PeerStatus]) -> None:
-    """Raises PgctlError if authentication fails in either direction. A request must not bypass that through the store."""
+    """Raises PgctlError if authentication fails in either direction. A request must not bypass that through the DCS."""
     for status in statuses.values():
         if status.refused:
-            problem = "the members do not let this program in, and nothing was ordered"
+            problem = "the members do not let this program in, and nothing was requested"
             hint = "Check ctl.authentication and ctl.certfile in the configuration."
             raise PgctlError(problem, detail=status.problem, hint=hint)
         if "certificate" in status.problem.lower():
@@ -224,7 +227,7 @@ def _send(
         if sent.result is None or sent.result.outcome is not RequestOutcome.UNREACHABLE:
             return sent
     if request.restored_to:
-        raise PgctlError(f"the agent of the leader, {cluster.leader_name}, does not answer", hint="Nothing was ordered.")
+        raise PgctlError(f"the agent of the leader, {cluster.leader_name}, does not answer", hint="Nothing was requested.")
     return _write(context, cluster, request)
 
 
@@ -235,7 +238,7 @@ def _post(context: CommandContext, cluster: Cluster, request: ApiCall, timeout: 
     """
     sent = SentRequest(context.clock.now(), context.client.begin(request, budget=timeout))
     deadline = context.deadline(timeout)
-    while sent.wait_for_result(Seconds(_FIRST_ANSWER)) is None and context.clock.now() < deadline:
+    while sent.wait_for_result(Seconds(_ARRIVAL_POLL_INTERVAL)) is None and context.clock.now() < deadline:
         with suppress(StoreUnreachable):  # the agent's answer will say so
             now = context.read_cluster(cluster.scope)
             if now.revision("failover") != cluster.revision("failover") or now.leader_name != cluster.leader_name:
@@ -244,9 +247,10 @@ def _post(context: CommandContext, cluster: Cluster, request: ApiCall, timeout: 
 
 
 def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> SentRequest:
-    """Writes the request to the store. Raises PgctlError if another request was written meanwhile."""
-    context.print_message("no agent answers: the request is written to the store itself")
+    """Writes the request to the DCS. Raises PgctlError if another request was written meanwhile."""
+    context.print_message("no agent answers: the request is written to the DCS itself")
     started = context.clock.now()
+    # "by the store" is stored in the event history, so it keeps its wording
     signed = request._replace(by=f"{local_user()} (by the store)")
     store = context.store(cluster.scope)
     written = store.write_failover_request(signed, expect=cluster.revision("failover"), budget=context.budget())
@@ -274,10 +278,10 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         request_seen = request_seen or now.failover_request is not None
         if promoted and seconds is None:
             seconds = context.clock.now() - sent.sent_at
-            deadline = context.deadline(_REJOIN)
-        if not missing:
+            deadline = context.deadline(_REJOIN_TIMEOUT)
+        if missing is None:
             return _promoted(request.candidate, now, seconds)
-        # A request in the store may still be carried out after the agent's answer timed out: a checkpoint can be slow.
+        # A request in the DCS may still be carried out after the agent's answer timed out: a checkpoint can be slow.
         closed = now.failover_request is None and (request_seen or sent.refusal is not None)
         if requested and now.leader is not None and closed:
             detail = (answer and answer.text) or "the leader's agent gave it up; `pgctl explain` says why"
@@ -287,9 +291,9 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
                 return _promoted(request.candidate, now, seconds, f"; not yet streaming: {missing}")
             detail = f"waited in vain for {missing}; it may still happen"
             return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
-        if requested and context.clock.now() - sent.sent_at > _SILENCE:
+        if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER:
             _explain_wait(context, now, following)
-        context.wait_for_change(now, context.time_left(deadline, _STORE_INTERVAL if answer else _ANSWER_INTERVAL))
+        context.wait_for_change(now, context.time_left(deadline, _DCS_POLL_INTERVAL if answer else _ANSWER_POLL_INTERVAL))
 
 
 def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonitor) -> None:
@@ -307,4 +311,4 @@ def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark
     if candidate not in (None, leader):
         detail = f"{leader} was promoted instead of {candidate}{remark}"
         return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, leader, seconds)
-    return SwitchoverResult(ExitCode.DONE, "done", f"{leader} leads{remark}", leader, seconds)
+    return SwitchoverResult(ExitCode.DONE, "done", f"{leader} is the leader{remark}", leader, seconds)

@@ -32,7 +32,7 @@ class Wanted(NamedTuple):
     networks: tuple[str, ...]
 
 
-def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, look_only: bool) -> Member:
+def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, read_only: bool) -> Member:
     """Returns the first member. Raises UsageError, ConfigError, StoreUnreachable, and Declined if the user says no."""
     if (why := ca.name_error(wanted.scope)) is not None:
         raise UsageError(why, hint="Name the cluster with --cluster.")
@@ -49,7 +49,7 @@ def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, lo
         parameters = host.parameters_of(server, hosts.LAYOUT.owner)
         member = plan.adopted(member, server, host.text_of(server.hba_file) or "", parameters)
     _check_free(member, here)
-    if store is not None and not look_only:
+    if store is not None and not read_only:
         _check_store(context, store)
     if ask:
         prompt.confirm(_question(member), hint="Use --yes to skip the questions, or --dry-run to see what would be done.")
@@ -80,15 +80,15 @@ def read_member(text: str) -> Member:
 
 
 def _store(url: str, scope: str) -> StoreSection:
-    """Parses --store. Raises ConfigError for a store that hosts cannot share, and UsageError for an unknown option."""
+    """Parses --store. Raises ConfigError for a DCS that hosts cannot share, and UsageError for an unknown option."""
     section = dcs_url.section(url, {"scope": scope})
     if section.kind == "sqlite":
         raise ConfigError(
-            "the embedded store serves members on one host only", hint="Leave out --store: setup then runs etcd."
+            "the embedded DCS serves members on one host only", hint="Leave out --store: setup then runs etcd."
         )
     if section.kind == "kubernetes":
         raise ConfigError(
-            "with Kubernetes as the store each member is a pod, and this is a host",
+            "with Kubernetes as the DCS each member is a pod, and this is a host",
             hint="docs/kubernetes.md has a cluster to start from. On hosts leave out --store: setup then runs etcd.",
         )
     known = [key.place.partition(".")[2] for key in table.TABLE if key.place.startswith(f"{section.kind}.")]
@@ -98,12 +98,12 @@ def _store(url: str, scope: str) -> StoreSection:
 
 
 def _check_store(context: CommandContext, section: StoreSection) -> None:
-    """Raises StoreUnreachable if the store does not answer, and ConfigError if it already has this cluster."""
+    """Raises StoreUnreachable if the DCS does not answer, and ConfigError if it already has this cluster."""
     with closing(ClusterStore(factory.open_store(section, context.clock), section.scope)) as store:
         found = store.read(budget=context.budget(), journal=False).revisions
     if found:
         raise ConfigError(
-            f"the store has a cluster {section.scope} already",
+            f"the DCS has a cluster {section.scope} already",
             hint="To be its next host, run what `pgctl token new` prints on one of its members. Another name: --cluster.",
         )
 
@@ -145,5 +145,5 @@ def _check_free(member: Member, here: Host) -> None:
 def _question(member: Member) -> str:
     return (
         f"This host becomes {member.name}, the first one of the cluster {member.scope}. Others reach it at "
-        f"{member.address}, PostgreSQL listens on port {member.port}, its data go to {member.data_dir}. Go on?"
+        f"{member.address}, PostgreSQL listens on port {member.port}, its data go to {member.data_dir}. Continue?"
     )

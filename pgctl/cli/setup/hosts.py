@@ -19,7 +19,7 @@ from pgctl.setup.steps import Step, show
 
 LAYOUT = Layout()
 _UP_WITHIN = 120.0
-_LOOK_EVERY = Seconds(1.0)
+_POLL_INTERVAL = Seconds(1.0)
 
 name = click.option("--name", metavar="NAME", help="Name of this member.  [default: the host's]")
 address = click.option("--address", metavar="ADDRESS", help="Where the other hosts reach this one.")
@@ -81,21 +81,21 @@ def wait_until_up(context: CommandContext, name: str) -> None:
     deadline, seen = context.clock.now() + _UP_WITHIN, ""
     while context.clock.now() < deadline:
         cluster = None
-        with suppress(StoreUnreachable, NoSuchCluster):  # the store and the agent may still be starting
+        with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
             cluster = context.read_cluster(journal=False)
         member = cluster.member(name) if cluster else None
         if cluster is None or member is None:
-            context.clock.sleep(_LOOK_EVERY)
+            context.clock.sleep(_POLL_INTERVAL)
             continue
         seen = member.state or ""
         context.print_progress("PostgreSQL", seen)
         if seen == State.RUNNING and (cluster.leader_name == name or member.replication_state == "streaming"):
             return
-        context.wait_for_change(cluster, _LOOK_EVERY)
+        context.wait_for_change(cluster, _POLL_INTERVAL)
     raise PgctlError(
         f"PostgreSQL is not up after {_UP_WITHIN:.0f} s",
-        detail=seen or "its agent has not reported to the store",
-        hint="`journalctl -u pgctl-agent` and `pgctl explain` tell why. If there is a firewall, open the server's port "
+        detail=seen or "its agent has not reported to the DCS",
+        hint="`journalctl -u pgctl-agent` and `pgctl explain` say why. If there is a firewall, open the server's port "
         "between the hosts. The agent keeps trying.",
     )
 

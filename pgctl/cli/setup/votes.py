@@ -1,4 +1,4 @@
-"""The votes of etcd on the cluster's own hosts, for `list`, `doctor` and `forget`."""
+"""The members of etcd on the cluster's own hosts, for `list`, `doctor` and `forget`."""
 
 from collections.abc import Mapping
 from contextlib import closing
@@ -15,7 +15,7 @@ _LEAVE_WITHIN = Seconds(20.0)
 
 
 def read(context: CommandContext, options: Mapping[str, object]) -> tuple[Vote, ...]:
-    """Reads the vote of each host. Returns none if etcd does not answer, which the command has already reported."""
+    """Reads the etcd member of each host. Returns none if etcd does not answer, which the command has already reported."""
     try:
         return etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
     except (StoreUnreachable, OutcomeUnknown):
@@ -23,26 +23,26 @@ def read(context: CommandContext, options: Mapping[str, object]) -> tuple[Vote, 
 
 
 def line(context: CommandContext, options: Mapping[str, object]) -> str:
-    """Returns the line below the members that says how many votes may fail."""
+    """Returns the line below the members that says how many etcd members may fail."""
     votes = read(context, options)
     return f"{describe(votes)}\n" if votes else ""
 
 
-def take(context: CommandContext, options: Mapping[str, object], name: str) -> str:
-    """Removes the vote of a host that is gone. Returns the message to print, or "" if the host has no vote.
+def remove(context: CommandContext, options: Mapping[str, object], name: str) -> str | None:
+    """Removes a lost host from etcd. Returns the message to print, or None if the host is not an etcd member.
 
     Raises StoreUnreachable, OutcomeUnknown.
     """
     vote = next((vote for vote in read(context, options) if vote.name == name), None)
     if vote is None:
-        return ""
+        return None
     if not vote.problem:
         return (
-            f"{name} keeps its vote, for etcd runs there. To take it, stop that (systemctl disable --now pgctl-etcd), and "
-            f"repeat: pgctl forget {name}"
+            f"{name} stays an etcd member, for etcd runs there. To remove it, stop that (systemctl disable --now "
+            f"pgctl-etcd), and repeat: pgctl forget {name}"
         )
     with closing(EtcdMembers(options, context.clock)) as members:
         for member in members.list():
             if member.name == name:
                 members.remove(member, _LEAVE_WITHIN)
-        return f"{name} has no vote any more. etcd: {etcd_members.fault_tolerance(members.list())}"
+        return f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(members.list())}"

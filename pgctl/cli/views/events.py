@@ -1,4 +1,4 @@
-"""Formats the events of the cluster's journal. Unknown values are left out."""
+"""Formats the cluster's event history. Unknown values are left out."""
 
 from datetime import UTC, datetime
 
@@ -37,7 +37,7 @@ def render(journal: Journal, since: datetime | None, limit: int | None) -> Comma
     selected = [event for event in sorted(journal.events, key=_time) if since is None or _time(event) >= since]
     selected = selected[-limit:] if limit else selected
     if not journal.known:
-        lines = ["no journal: the leader's agent has not written one yet, or is not pgctl's"]
+        lines = ["no event history: the leader's agent has not written one yet, or is not pgctl's"]
     elif not selected:
         lines = ["no event"]
     else:
@@ -79,11 +79,11 @@ def _who(event: Event) -> str:
 
 
 def _interruption(event: Event) -> str:
-    """The time for which writes were refused, in words."""
+    """The write downtime, in words."""
     if event.refused is None:
         unknown = event.what in _INTERRUPTS_WRITES and not event.failed
-        return "writes refused for an unknown time" if unknown else ""
-    return f"writes refused for {_range(event.refused)}"
+        return "write downtime unknown" if unknown else ""
+    return f"{_range(event.refused)} of write downtime"
 
 
 def _range(refused: Refused) -> str:

@@ -9,18 +9,18 @@ Explanation = Mapping[str, object]
 
 
 def summary(explanations: Sequence[Explanation]) -> tuple[str, ...]:
-    """Returns lines that say if the cluster is paused, has no leader, or cannot read its store."""
+    """Returns lines that say if the cluster is paused, has no leader, or cannot read its DCS."""
     answered = [explanation for explanation in explanations if "rule" in explanation]
     lines = []
     if any(explanation.get("pause") is True for explanation in answered):
-        lines.append("The cluster is paused: servers are started, stopped and promoted only by order.")
+        lines.append("The cluster is paused: servers are started, stopped and promoted only on request.")
     without_store = [explanation for explanation in answered if explanation.get("cut")]
     if without_store and len(without_store) == len(answered):
-        lines.append(f"No member that answers can read the store ({text(without_store[0], 'cut')}).")
-        lines.append("Without it no member can be promoted; a primary goes on while its lease lasts.")
+        lines.append(f"No member that answers can read the DCS ({text(without_store[0], 'cut')}).")
+        lines.append("Without it no member can be promoted; a primary continues while its lease lasts.")
     elif without_store:
         names = ", ".join(str(explanation["name"]) for explanation in without_store)
-        lines.append(f"{names}: the agent cannot read the store ({text(without_store[0], 'cut')}).")
+        lines.append(f"{names}: the agent cannot read the DCS ({text(without_store[0], 'cut')}).")
     elif answered and all("leader" in explanation and explanation["leader"] is None for explanation in answered):
         lines += _without_leader(explanations, answered)
     return tuple(lines)
@@ -31,9 +31,9 @@ def _without_leader(explanations: Sequence[Explanation], answered: Sequence[Expl
     since = f", for {show_seconds(longest)}" if longest else ""
     former = {text(explanation, "former_leader") for explanation in answered}
     silent = sorted(former - {str(explanation["name"]) for explanation in explanations} - {""})
-    gone = "".join(f" {name} led last, and does not report." for name in silent)
+    gone = "".join(f" {name} was the last leader, and does not report." for name in silent)
     return [
-        f"There is no leader{since}.{gone} What holds each member back:",
+        f"There is no leader{since}.{gone} Why each member is not promoted:",
         *(f"  {explanation['name']}: {reason(explanation)}" for explanation in explanations),
     ]
 
@@ -68,9 +68,9 @@ def notes(explanation: Explanation) -> tuple[str, ...]:
     if explanation.get("last_failure"):
         lines.append(f"{name}: last failure: {explanation['last_failure']}")
     if explanation.get("cut"):
-        lines.append(f"{name}: the store cannot be read: {explanation['cut']}")
-    told = (explanation.get("last_failure"), explanation.get("problem"))
-    lines += [f"{name}: {each}" for each in json_values.texts(explanation.get("problems")) if each not in told]
+        lines.append(f"{name}: the DCS cannot be read: {explanation['cut']}")
+    shown = (explanation.get("last_failure"), explanation.get("problem"))
+    lines += [f"{name}: {each}" for each in json_values.texts(explanation.get("problems")) if each not in shown]
     return tuple(lines)
 
 
@@ -91,7 +91,7 @@ def in_full(explanation: Explanation) -> tuple[str, ...]:
         "leader": _leader(explanation),
         "lease": f"{duration(explanation, 'lease_left_s')} left" if explanation.get("lease_left_s") else "",
         "own file": f"overrides the cluster's {listed(explanation, 'overrides')}" if explanation.get("overrides") else "",
-        "next": f"looks again in {waits}, or when something changes" if waits else "",
+        "next": f"polls again in {waits}, or when something changes" if waits else "",
     }
     return (
         f"{name}  {text(explanation, 'role')}, {text(explanation, 'state')}",
@@ -117,7 +117,7 @@ def _earlier_rules(explanation: Explanation) -> list[str]:
 
 def _leader(explanation: Explanation) -> str:
     if explanation.get("cut"):
-        return f"not known: the store cannot be read ({explanation['cut']})"
+        return f"not known: the DCS cannot be read ({explanation['cut']})"
     if "leader" not in explanation:
         return ""
     since = duration(explanation, "leaderless_s")

@@ -10,7 +10,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.primitives.units import show_bytes
 
 _LONGEST_PROBLEM = 48
-"""Characters. This leaves room for the names in a line of 80."""
+"""Characters. This leaves space for the names in a line of 80."""
 
 
 class ClusterRow(NamedTuple):
@@ -32,7 +32,7 @@ class ClusterRow(NamedTuple):
 def row(cluster: Cluster) -> ClusterRow:
     """Summarizes a cluster, with the same problems that `list` finds."""
     troubled = health.problems_by_member(cluster)
-    names = {*troubled, *(member.name for member in cluster.members)} - {""}  # `troubled` includes the silent members
+    names = {*troubled, *(member.name for member in cluster.members)} - {""}  # `troubled` includes the unreachable members
     leader = cluster.leader_member
     return ClusterRow(
         cluster.scope,

@@ -1,7 +1,7 @@
-"""Shows a cluster while the store does not answer, from the local agent's last reading and the members' own answers.
+"""Shows a cluster while the DCS does not answer, from the local agent's last reading and the members' own answers.
 
 The agent's last reading names the members, but may be old. So every member is asked, and its answer takes precedence. The
-command still ends with the exit code for an unreachable store.
+command still exits with the status for an unreachable DCS.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -23,13 +23,13 @@ from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 
 BUDGET = Seconds(2.0)
-"""The time limit for the agent, and again for the members, as the store has used up --timeout by now."""
+"""The time limit for the agent, and again for the members, as the DCS has used up --timeout by now."""
 
 
 def last_reading(context: CommandContext, scope: str, path: str = schema.CLUSTER) -> str | None:
     """Asks this host's agent for its last reading. Returns None without an agent, an answer or a reading.
 
-    An agent that cannot read the store either sends the document with status 503.
+    An agent that cannot read the DCS either sends the document with status 503.
     """
     api_url = context.configuration().api_url
     if not api_url or scope != context.configuration().scope:
@@ -67,8 +67,8 @@ def show(
 
 
 def report_error(context: CommandContext, error: StoreUnreachable, *warnings: str) -> ExitCode:
-    """Says where the answer came from, and that the store does not answer."""
-    source = f"the store does not answer: this is from the agent at {context.configuration().api_url}"
+    """Says where the answer came from, and that the DCS does not answer."""
+    source = f"the DCS does not answer: this is from the agent at {context.configuration().api_url}"
     context.warn(source, *warnings)
     messages.print_error(error.message, detail=error.detail, hint=error.hint)
     return error.exit_code

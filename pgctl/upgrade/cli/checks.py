@@ -39,9 +39,9 @@ class Check(NamedTuple):
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
-    Check("host", _ERROR, Way.BOTH, "A member that cannot be upgraded is left behind.", hosts.silent),
-    Check("programs", _ERROR, Way.BOTH, "A member without them cannot be upgraded.", hosts.programs),
-    Check("pg-upgrade", _ERROR, Way.BOTH, "It would refuse, or fail halfway.", hosts.objections),
+    Check("host", _ERROR, Way.BOTH, "A member that cannot be upgraded is left behind.", hosts.unreachable),
+    Check("programs", _ERROR, Way.BOTH, "A member without them cannot be upgraded.", hosts.binaries),
+    Check("pg-upgrade", _ERROR, Way.BOTH, "It would refuse, or fail halfway.", hosts.pg_upgrade_errors),
     Check("definition", _ERROR, Way.BOTH, "pg_upgrade fails halfway.", hosts.refused),
     Check("pg-upgrade-not-run", _WARNING, Way.BOTH, "Obstacles that only pg_upgrade finds may remain.", hosts.not_tried),
     Check("row-type-mark", _ERROR, Way.IN_PLACE, "pg_upgrade fails halfway.", hosts.marks),
@@ -63,13 +63,13 @@ CHECKS = (
         databases.generated_keys,
     ),
     Check("limit", _ERROR, Way.LIVE, "The new version would not get all changes.", databases.limits),
-    Check("disk", _ERROR, Way.LIVE, "The upgrade fails halfway.", hosts.room_live),
-    Check("disk", _ERROR, Way.IN_PLACE, "pg_upgrade fails halfway.", hosts.room_for_catalogs),
+    Check("disk", _ERROR, Way.LIVE, "The upgrade fails halfway.", hosts.space_live),
+    Check("disk", _ERROR, Way.IN_PLACE, "pg_upgrade fails halfway.", hosts.space_for_catalogs),
     Check("volume", _ERROR, Way.LIVE, "No standby could get the new version.", hosts.fixed_standbys),
-    Check("volume", _ERROR, Way.IN_PLACE, "The new version could not take the place of the old one.", hosts.fixed_leader),
+    Check("volume", _ERROR, Way.IN_PLACE, "The new version could not replace the old one.", hosts.fixed_leader),
     Check(
-        "disk", _WARNING, Way.LIVE, "It copies the new version only once that serves. Until then it could not take over.",
-        hosts.room_for_copies,
+        "disk", _WARNING, Way.LIVE, "It clones the new version only once that serves. Until then it could not take over.",
+        hosts.space_for_copies,
     ),
     Check("parameter", _WARNING, Way.BOTH, "The server starts without it, or with another value.", hosts.parameters),
     Check("extension-version", _WARNING, Way.BOTH, "It works as the old one until it is updated.", hosts.extension_versions),
@@ -97,6 +97,6 @@ def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
     return tuple(sorted(found, key=lambda each: each.severity is not Severity.ERROR))
 
 
-def in_the_way(found: Iterable[Obstacle], way: Way) -> tuple[Obstacle, ...]:
+def blockers(found: Iterable[Obstacle], way: Way) -> tuple[Obstacle, ...]:
     """Returns the errors that prevent this kind of upgrade."""
     return tuple(each for each in found if each.severity is Severity.ERROR and each.way in (way, Way.BOTH))

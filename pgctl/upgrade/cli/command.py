@@ -1,4 +1,4 @@
-"""`pgctl upgrade`: have the servers run the programs that are installed now, or bring them to another major version."""
+"""`pgctl upgrade`: a minor upgrade to the installed binaries, a major upgrade, or the rollback of one."""
 
 from collections.abc import Sequence
 
@@ -19,15 +19,16 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.upgrade import BACK
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+from pgctl.primitives.units import show_count
 from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, read, rollback
 from pgctl.upgrade.cli import hosts as host_checks
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import Way
 
-_OTHER_WAY = " With --in-place nothing is in the way; writes then wait for some seconds."
+_OTHER_WAY = " With --in-place there is no blocker; writes then wait for some seconds."
 
-_BY_HAND = 3
+_FEW_STATEMENTS = 3
 """--check suggests the script of --sql only if it has more lines than this."""
 
 
@@ -41,10 +42,10 @@ _BY_HAND = 3
     default=None,
     help="With --to: whether the former leader keeps the old version, and follows.  [default: with three members or more]",
 )
-@click.option("--back", is_flag=True, help="Return to the former major version, with everything written since.")
-@click.option("--check", is_flag=True, help="Change nothing: say what would be done, and what stands in the way.")
-@click.option("--sql", is_flag=True, help="With --check --to: print a script for psql that mends what it can.")
-@click.option("--finish", is_flag=True, help="End the way back, and remove what is kept of the former major version.")
+@click.option("--back", is_flag=True, help="Roll back to the former major version, with everything written since.")
+@click.option("--check", is_flag=True, help="Change nothing: say what would be done, and what blocks it.")
+@click.option("--sql", is_flag=True, help="With --check --to: print a script for psql that fixes what it can.")
+@click.option("--finish", is_flag=True, help="Give up the rollback, and remove what is kept of the former major version.")
 @options.dry_run
 @options.force
 @click.option("-U", "--username", metavar="NAME", help="With --to: the role that reads the databases.  [default: as psql]")
@@ -66,13 +67,13 @@ def upgrade(
     ask_password: bool,
     as_json: bool,
 ) -> ExitCode:
-    """Have all servers run the minor version that is installed on their hosts.
+    """Upgrade PostgreSQL to the installed minor version, or to a major one.
 
     The standbys restart one by one, each once all others stream. Then a switchover restarts the leader's server as a
     standby. If `pgctl setup` made the cluster, etcd on these hosts restarts in the same way. If a run is interrupted, the
     next one continues it.
 
-    With --to the cluster gets a later major version. --check names what stands in the way, and ends with 1 if anything does.
+    With --to the cluster gets a later major version. --check lists the blockers, and exits with status 1 if there are any.
     """
     if as_json:
         context.output_format = Format.JSON
@@ -85,24 +86,24 @@ def upgrade(
     if in_place and to is None and not (back or finish):
         raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
     privileges.keep_login()
-    found, look_only = context.read_cluster(cluster), check or dry_run
+    found, read_only = context.read_cluster(cluster), check or dry_run
     if back:
-        return _roll_back(context, found, look_only, force)
+        return _roll_back(context, found, read_only, force)
     if to is None and not finish:
-        return _minor(context, found, look_only, force)
+        return _minor(context, found, read_only, force)
     login = Login(username, prompt.ask_password() if ask_password else None)
     if to is None:
-        return _finish(context, found, login, dry_run=look_only, force=force)
+        return _finish(context, found, login, dry_run=read_only, force=force)
     if not check and found.upgrade.open and found.upgrade.to == to:
         return _follow(context, found, login, dry_run)
     if found.upgrade.keeper and found.upgrade.to != to:
         raise RequestRefused(
-            f"{found.upgrade.keeper} keeps PostgreSQL {found.upgrade.former}, for {found.scope} to go back to",
+            f"{found.upgrade.keeper} keeps PostgreSQL {found.upgrade.former}, for a rollback of {found.scope}",
             hint=f"`pgctl upgrade {found.scope} --finish` ends that.",
         )
     reading = read.read(context, found, to, login)
     if sql:
-        script = tuple(databases.mends(reading))
+        script = tuple(databases.fixes(reading))
         return context.print_output(CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script)))
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
@@ -134,16 +135,16 @@ def _major(
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     hint = f"`{reading.command('upgrade', '--check', '--to', str(reading.to))}` says more."
-    hint += _OTHER_WAY if live and not checks.in_the_way(found, Way.IN_PLACE) else ""
+    hint += _OTHER_WAY if live and not checks.blockers(found, Way.IN_PLACE) else ""
     _agree(context, plan, major.title(reading), "nothing was upgraded", hint, force=force)
     parts = major.assign(cluster, reading)
     more = {"first": parts.first, "copies": list(parts.copies), "way_back": kept} if live else {}
-    major_run.order(context, cluster, {"to": reading.to, "way": way, **more})
+    major_run.request(context, cluster, {"to": reading.to, "way": way, **more})
     return major_run.follow(context, context.read_cluster(cluster.scope), login)
 
 
 def _agree(context: CommandContext, plan: Forecast, question: str, refused: str, hint: str, *, force: bool) -> None:
-    """Says what will be done, and asks. Raises RequestRefused if something is in the way."""
+    """Says what will be done, and asks. Raises RequestRefused if there is a blocker."""
     if plan.problems:
         raise RequestRefused(refused, detail="; ".join(plan.problems), hint=hint)
     context.print_message(*plan.steps, f"Writes wait {plan.writes.text}.")
@@ -152,17 +153,17 @@ def _agree(context: CommandContext, plan: Forecast, question: str, refused: str,
 
 
 def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
-    """Returns the cluster to its former major version, or follows a return that is under way."""
+    """Rolls the cluster back to its former major version, or follows a rollback that is under way."""
     if cluster.upgrade.open and cluster.upgrade.returns:
         return _follow(context, cluster, Login(None, None), dry_run)
-    roomy = rollback.roomy(read.read_hosts(context, cluster))
-    plan = rollback.forecast(cluster, roomy)
+    have_space = rollback.with_space(read.read_hosts(context, cluster))
+    plan = rollback.forecast(cluster, have_space)
     plan = plan._replace(problems=plan.problems or major_run.check_rollback(context, cluster))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
-    question, hint = f"Return {cluster.scope} to its former major version?", "`pgctl list` shows the members."
+    question, hint = f"Roll {cluster.scope} back to its former major version?", "`pgctl list` shows the members."
     _agree(context, plan, question, "nothing was changed", hint, force=force)
-    major_run.order(context, cluster, {"way": BACK, **({"copies": list(roomy)} if roomy else {})})
+    major_run.request(context, cluster, {"way": BACK, **({"copies": list(have_space)} if have_space else {})})
     return major_run.follow(context, context.read_cluster(cluster.scope), Login(None, None))
 
 
@@ -182,24 +183,24 @@ def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) 
     hosts = read.read_hosts(context, cluster)
     plan = minor.make_plan(cluster, hosts)
     for fact in host_checks.plugins(cluster.scope, hosts):
-        plan = plan._replace(objections=(*plan.objections, f"{fact.problem}, and {fact.evidence}: `{fact.remedy}`"))
-    stores, done = etcd.read(context, cluster), minor.is_done(hosts)
+        plan = plan._replace(blockers=(*plan.blockers, f"{fact.problem}, and {fact.evidence}: `{fact.remedy}`"))
+    etcd_hosts, done = etcd.read(context, cluster), minor.is_done(hosts)
     plan = minor.Plan((), ()) if done else plan
-    plan = plan._replace(objections=(*plan.objections, *etcd.objections(stores)))
-    context.print_message(*minor.describe(cluster, hosts), *etcd.describe(stores))
-    if done and not etcd.waiting(stores):
+    plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
+    context.print_message(*minor.describe(cluster, hosts), *etcd.describe(etcd_hosts))
+    if done and not etcd.waiting(etcd_hosts):
         context.print_message("Nothing to do: every server runs what is installed.")
         return context.print_output(member_operations.render((), already_printed=True))
-    told = minor.of_plan(cluster, plan)
-    told = told._replace(steps=(*told.steps, *etcd.steps(stores)))
+    expected = minor.of_plan(cluster, plan)
+    expected = expected._replace(steps=(*expected.steps, *etcd.steps(etcd_hosts)))
     if check:
-        return context.print_output(forecast.render(cluster.scope, told))
-    if plan.objections:
+        return context.print_output(forecast.render(cluster.scope, expected))
+    if plan.blockers:
         raise RequestRefused(
-            "nothing was restarted", detail="; ".join(plan.objections), hint="All members must be healthy: `pgctl doctor`."
+            "nothing was restarted", detail="; ".join(plan.blockers), hint="All members must be healthy: `pgctl doctor`."
         )
     if not force:
-        context.print_message(*told.steps)
+        context.print_message(*expected.steps)
         prompt.confirm(f"Upgrade {cluster.scope}?")
     results = minor.run(context, cluster, plan)
     if member_operations.exit_code(results) is ExitCode.DONE:
@@ -210,11 +211,11 @@ def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) 
 def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
     """Returns five lines for each obstacle and the totals, or for programs a list of obstacles."""
     lines = [line for each in found for line in _lines(each)]
-    sums = [f"{way}: {_errors(len(checks.in_the_way(found, way)))}" for way in (Way.LIVE, Way.IN_PLACE)]
+    sums = [f"{way}: {show_count(len(checks.blockers(found, way)), 'blocker')}" for way in (Way.LIVE, Way.IN_PLACE)]
     lines.append(f"{reading.scope} to PostgreSQL {reading.to}, {', '.join(sums)}")
-    if len(tuple(databases.mends(reading))) > _BY_HAND:
+    if len(tuple(databases.fixes(reading))) > _FEW_STATEMENTS:
         command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
-        lines.append(f"A script for psql that mends what it can, to read before you run it: {command}")
+        lines.append(f"A script for psql that fixes what it can, to read before you run it: {command}")
     return CommandOutput(
         tuple(lines),
         Table(Obstacle._fields, tuple(tuple(map(str, each)) for each in found)),
@@ -226,7 +227,3 @@ def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
 def _lines(found: Obstacle) -> tuple[str, ...]:
     first, *rest = doctor.lines_of(Finding(*found[:-1]))
     return (first, f"  way:  {found.way}", *rest)
-
-
-def _errors(number: int) -> str:
-    return f"{number} in the way" if number else "nothing in the way"

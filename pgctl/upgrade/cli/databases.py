@@ -73,7 +73,7 @@ def objects(kind: Kind, reading: Reading) -> Iterator[Fact]:
             yield Fact(f"{database.name} has {kind.what}", evidence, kind.remedy.format(command))
 
 
-def mends(reading: Reading) -> Iterator[str]:
+def fixes(reading: Reading) -> Iterator[str]:
     """Yields a psql script that fixes every obstacle that one statement per object can fix without loss."""
     for database in reading.databases:
         statements = [kind.mend(name) for kind in KINDS if kind.for_each for name, _ in _rows(kind, reading, database)]

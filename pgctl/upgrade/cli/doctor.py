@@ -10,9 +10,9 @@ from pgctl.model.upgrade import Step
 
 
 def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
-    """Reports a way back that was requested with a live upgrade, and does not work."""
+    """Reports a rollback path that was requested with a live upgrade, and does not work."""
     plan = cluster.upgrade
-    if plan.fault and plan.back_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)):
+    if plan.fault and plan.back_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
         yield Fact(problem, "the plan of the upgrade says so", reading.command("upgrade", "--finish"), plan.keeper)
 
 
@@ -20,7 +20,7 @@ CHECKS = (
     Check(
         "way-back",
         Severity.WARNING,
-        "The cluster cannot return to its former major version.",
+        "The cluster cannot roll back to its former major version.",
         stored(no_rollback),
         after="open-api",
     ),

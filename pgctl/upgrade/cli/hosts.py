@@ -10,22 +10,22 @@ from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
 from pgctl.upgrade.objects import listed
 
-IN_PLACE_ROOM = 512 * 1024**2
+IN_PLACE_SPACE = 512 * 1024**2
 """Bytes for the new catalogs. The data itself is not copied."""
 _CATALOGS = "the new version's catalogs take up to"
 
 
-def silent(reading: Reading) -> Iterator[Fact]:
+def unreachable(reading: Reading) -> Iterator[Fact]:
     for name, host in reading.hosts.items():
         if isinstance(host, str):
             yield Fact(f"the host of {name} could not be checked", host, reading.command("explain", name), name)
 
 
-def programs(reading: Reading) -> Iterator[Fact]:
+def binaries(reading: Reading) -> Iterator[Fact]:
     for name, host in reading.hosts.items():
         if not isinstance(host, str) and not host.bin_dir:
             yield Fact(
-                f"{name} has no programs of PostgreSQL {reading.to}",
+                f"{name} has no binaries of PostgreSQL {reading.to}",
                 f"looked in {', '.join(host.looked_in)}",
                 "install them on its host; if they are elsewhere, a link in one of these places will do",
                 name,
@@ -39,7 +39,7 @@ def apart(reading: Reading) -> Iterator[Fact]:
     if len(found) > 1:
         evidence = "; ".join(f"{show_version(number)} on {', '.join(names)}" for number, names in sorted(found.items()))
         yield Fact(
-            f"the programs of PostgreSQL {reading.to} have different versions", evidence, "install the newest everywhere"
+            f"the binaries of PostgreSQL {reading.to} have different versions", evidence, "install the newest everywhere"
         )
 
 
@@ -87,14 +87,14 @@ def parameters(reading: Reading) -> Iterator[Fact]:
             found.setdefault((each.name, each.reason), []).append(name)
     for (parameter, reason), names in found.items():
         yield Fact(
-            f"PostgreSQL {reading.to} cannot take the parameter {parameter}",
+            f"PostgreSQL {reading.to} does not accept the parameter {parameter}",
             f"{reason} (on {', '.join(names)})",
             f"{reading.command('edit-config', '-p', f'{parameter}=null')}; or in the host's own files",
         )
 
 
 def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Fact]:
-    """Reports output plugins of logical slots that the new programs load only if a parameter names them."""
+    """Reports output plugins of logical slots that the new binaries load only if a parameter names them."""
     refused = {
         name: each.reason
         for name, host in hosts.items()
@@ -105,41 +105,43 @@ def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Fact]
     if refused:
         wanted = ",".join(dict.fromkeys([*TRUSTED_PLUGINS, *", ".join(refused.values()).split(", ")]))
         yield Fact(
-            f"the programs that are installed do not load the plugin {', '.join(sorted(set(refused.values())))}",
+            f"the installed binaries do not load the plugin {', '.join(sorted(set(refused.values())))}",
             f"logical slots on {', '.join(refused)} use it, and {PLUGINS} does not name it",
             shlex.join(("pgctl", "edit-config", scope, "-p", f"{PLUGINS}={wanted}")),
         )
 
 
-def room_live(reading: Reading) -> Iterator[Fact]:
-    """Checks free space for a live upgrade. The leader needs room for a copy, while a standby can link its own data."""
-    yield from _room(reading, [reading.leader], reading.size, "a copy of the databases takes")
+def space_live(reading: Reading) -> Iterator[Fact]:
+    """Checks free space for a live upgrade. The leader needs space for a copy, while a standby can link its own data."""
+    yield from _lacks_space(reading, [reading.leader], reading.size, "a copy of the databases takes")
     others = [name for name in reading.hosts if name != reading.leader]
-    yield from _room(reading, others, min(reading.size, IN_PLACE_ROOM), _CATALOGS)
+    yield from _lacks_space(reading, others, min(reading.size, IN_PLACE_SPACE), _CATALOGS)
 
 
-def room_for_copies(reading: Reading) -> Iterator[Fact]:
-    """Reports standbys without room for a copy. One such standby is fine, because it gets the new version first."""
+def space_for_copies(reading: Reading) -> Iterator[Fact]:
+    """Reports standbys without disk space for a copy. One such standby is fine, because it gets the new version first."""
     others = [name for name in reading.hosts if name != reading.leader]
-    found = tuple(_room(reading, others, reading.size, "a copy of the databases takes"))
+    found = tuple(_lacks_space(reading, others, reading.size, "a copy of the databases takes"))
     return iter(found if len(found) > 1 else ())
 
 
-def room_for_catalogs(reading: Reading) -> Iterator[Fact]:
-    return _room(reading, reading.hosts, IN_PLACE_ROOM, _CATALOGS)
+def space_for_catalogs(reading: Reading) -> Iterator[Fact]:
+    return _lacks_space(reading, reading.hosts, IN_PLACE_SPACE, _CATALOGS)
 
 
-def roomy(reading: Reading) -> tuple[str, ...]:
-    """Returns the members that have room for a copy of the databases, and can switch to it."""
+def with_space(reading: Reading) -> tuple[str, ...]:
+    """Returns the members that have disk space for a copy of the databases, and can switch to it."""
     return tuple(name for name, host in reading.equipped.items() if host.can_copy(reading.size))
 
 
-def _room(reading: Reading, names: Iterable[str], needed: int, what: str) -> Iterator[Fact]:
+def _lacks_space(reading: Reading, names: Iterable[str], needed: int, what: str) -> Iterator[Fact]:
     for name in names:
         host = reading.hosts[name]
         if not isinstance(host, str) and host.free < needed:
             problem = f"{name} has {show_bytes(host.free)} left for its data directory"
-            yield Fact(problem, f"{what} {show_bytes(needed)}", "make the file system larger, or free room on it", name)
+            yield Fact(
+                problem, f"{what} {show_bytes(needed)}", "make the file system larger, or free disk space on it", name
+            )
 
 
 def movable(reading: Reading) -> tuple[str, ...]:
@@ -160,11 +162,11 @@ def fixed_standbys(reading: Reading) -> Iterator[Fact]:
 def _fixed(reading: Reading, names: Iterable[str]) -> Iterator[Fact]:
     for name in names:
         if name in reading.equipped and (why := reading.equipped[name].fixed):
-            problem = f"the data of {name} cannot make room for those of PostgreSQL {reading.to}"
+            problem = f"the data directory of {name} cannot be replaced by that of PostgreSQL {reading.to}"
             yield Fact(problem, why, "change that while its server is down; a volume may begin one directory higher", name)
 
 
-def objections(reading: Reading) -> Iterator[Fact]:
+def pg_upgrade_errors(reading: Reading) -> Iterator[Fact]:
     for name, host in reading.equipped.items():
         if host.pg_upgrade:
             what, *rest = host.pg_upgrade.split("\n")
@@ -177,7 +179,7 @@ def refused(reading: Reading) -> Iterator[Fact]:
     for name, host in reading.equipped.items():
         if host.refused:
             yield Fact(
-                f"PostgreSQL {reading.to} does not take {show_count(len(host.refused), 'definition')}",
+                f"PostgreSQL {reading.to} does not accept {show_count(len(host.refused), 'DDL statement')}",
                 "; ".join(host.refused),
                 "change each so that the new version accepts it, or drop it; then check again",
                 name,

@@ -28,10 +28,10 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
     standbys = sorted(member.name for member in cluster.members if member.name != leader)
     took = show_seconds(max(1.0, reading.size / _COPIED_A_SECOND))
     steps = [
-        f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which goes on.",
+        f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which keeps running.",
         f"{leader} is shut down, pg_upgrade links its data to the new version, and it starts again as the leader.",
         *poolers_wait(cluster),
-        "Until it takes writes everything can be undone, and is undone if it fails. After that there is no way back.",
+        "Until it accepts writes everything can be undone, and is undone if it fails. After that there is no rollback.",
     ]
     if standbys:
         copied = f"{show_bytes(reading.size)}, about {took} each at 100 MB/s"
@@ -45,7 +45,7 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
 
 
 def _problems(cluster: Cluster, found: Iterable[Obstacle], way: Way, copies: Collection[str] = ()) -> tuple[str, ...]:
-    errors = (f"{each.problem}: {each.remedy}" for each in checks.in_the_way(found, way))
+    errors = (f"{each.problem}: {each.remedy}" for each in checks.blockers(found, way))
     return tuple(filter(None, (live_upgrade.stops_writes(cluster, copies), *errors)))
 
 
@@ -62,7 +62,7 @@ def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
         f"{plan.leader} prepares data of PostgreSQL {plan.to} beside its server",
         f"{plan.leader} is shut down for pg_upgrade: writes wait",
         f"{plan.leader} starts with PostgreSQL {plan.to}",
-        f"{plan.leader} takes writes with PostgreSQL {plan.to}",
+        f"{plan.leader} accepts writes with PostgreSQL {plan.to}",
     )
     yield lines[reached]
     if plan.step == Step.DONE:
@@ -73,12 +73,12 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     lines = {
         Step.ORDERED: f"{plan.leader} keeps all changes for PostgreSQL {plan.to}",
         Step.PUBLISHED: f"{plan.first} gets PostgreSQL {plan.to}, and {plan.leader} serves",
-        Step.FOLLOWING: f"{plan.first} follows with PostgreSQL {plan.to}: all is compared, then the lead moves",
-        Step.UPGRADED: f"{plan.first} takes the lead with PostgreSQL {plan.to}",
-        Step.DONE: f"{plan.first} takes writes with PostgreSQL {plan.to}",
+        Step.FOLLOWING: f"{plan.first} follows with PostgreSQL {plan.to}: all is compared, then it is promoted",
+        Step.UPGRADED: f"{plan.first} becomes the leader with PostgreSQL {plan.to}",
+        Step.DONE: f"{plan.first} accepts writes with PostgreSQL {plan.to}",
     }
     if plan.fault and plan.open:
-        yield f"it is taken back: {plan.fault}"
+        yield f"it is rolled back: {plan.fault}"
     elif plan.step == Step.FOLLOWING and plan.copying:
         yield f"{plan.first} follows with PostgreSQL {plan.to}, and {', '.join(plan.copying)} copies it"
     else:
@@ -89,12 +89,12 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
 
 
 def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Parts:
-    """Chooses the member that gets the new version first, and the members that copy it before it leads."""
-    return live_upgrade.assign(cluster, reading.leader, hosts.roomy(reading), hosts.movable(reading))
+    """Chooses the member that gets the new version first, and the members that clone it before it is promoted."""
+    return live_upgrade.assign(cluster, reading.leader, hosts.with_space(reading), hosts.movable(reading))
 
 
 def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle], keep: bool = False) -> Forecast:
-    """Returns the forecast of a live upgrade, for --dry-run and the confirmation. `keep` asks for a way back."""
+    """Returns the forecast of a live upgrade, for --dry-run and the confirmation. `keep` allows a rollback."""
     leader, parts = reading.leader, assign(cluster, reading)
     first, took = parts.first or "A standby", show_seconds(max(1.0, reading.size / _COPIED_A_SECOND))
     size = f"{show_bytes(reading.size)}, about {took} each at 100 MB/s"
@@ -102,14 +102,18 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
     late = sorted({*(() if keep else (leader,)), *(member.name for member in others)} - set(parts.copies))
     steps = [
         f"{first} gets PostgreSQL {reading.to} and catches up by logical replication, while {leader} serves.",
-        *(() if _may_lead(others) else (f"Until it leads no member can take over from {leader}: for a minute, or some.",)),
+        *(
+            ()
+            if _any_eligible(others)
+            else (f"Until it is promoted no member can take over from {leader}: for a minute, or some.",)
+        ),
         *((f"Its data are copied to {', '.join(parts.copies)}, beside the old ones: {size}.",) if parts.copies else ()),
-        "Rows and definitions are compared. Changed tables, functions or roles would stop the upgrade.",
-        f"{leader} is shut down, and the new version leads.",
+        "Rows and the schema are compared. Changed tables, functions or roles would stop the upgrade.",
+        f"{leader} is shut down, and the new version becomes the leader.",
         rollback.promise(cluster, reading.running // 10000, keep),
         *poolers_wait(cluster),
     ]
-    if _may_lead(member for member in others if member.name in parts.copies):
+    if _any_eligible(member for member in others if member.name in parts.copies):
         steps.append(
             f"Some seconds later it has a standby, {' and '.join(parts.copies)}. Until then no member can take over."
         )
@@ -125,15 +129,15 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
     return Forecast("upgrade", tuple(steps), WritesWait(wait), loss, problems)
 
 
-def _may_lead(members: Iterable[Member]) -> bool:
+def _any_eligible(members: Iterable[Member]) -> bool:
     return any(is_streaming(member) and not member.tags.nofailover for member in members)
 
 
 def forecast_under_way(cluster: Cluster) -> Forecast:
-    """Returns the forecast of a command that would only follow the upgrade, or the return, that is under way."""
+    """Returns the forecast of a command that would only follow the upgrade, or the rollback, that is under way."""
     plan = cluster.upgrade
     step = (
-        f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command would follow that, and order nothing."
+        f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command would follow that, and request nothing."
     )
     return Forecast(
         "return" if plan.returns else "upgrade", (step,), WritesWait("no longer than without it"), "nothing more"
@@ -144,7 +148,7 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
     """Returns the forecast of --finish: the remains of former versions that it would remove."""
     plan, steps = cluster.upgrade, list[str]()
     if plan.keeper and plan.step == Step.DONE:
-        steps.append(f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no way back then.")
+        steps.append(f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no rollback then.")
     for name, host in reports.items():
         if isinstance(host, str):
             steps.append(f"{name} removes what it keeps, which is not known: {host}")

@@ -1,4 +1,4 @@
-"""Orders a major upgrade or a return from one, and follows it through the store. A later run can resume following it."""
+"""Requests a major upgrade or its rollback, and follows it through the DCS. A later run can resume following it."""
 
 from collections.abc import Iterable, Mapping
 
@@ -15,23 +15,23 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest import schema
 from pgctl.upgrade.cli import major, post_upgrade
 
-_LOOK_AGAIN = 5.0
-_BACK_WITHIN = 15.0
+_POLL_INTERVAL = 5.0
+_STREAMS_WITHIN = 15.0
 """Seconds in which a standby streams again after its primary was restarted."""
 
 
-def order(context: CommandContext, cluster: Cluster, body: Mapping[str, object]) -> None:
-    """Sends the order to the leader's agent. Raises PgctlError if it refuses."""
+def request(context: CommandContext, cluster: Cluster, body: Mapping[str, object]) -> None:
+    """Sends the request to the leader's agent. Raises PgctlError if it refuses."""
     if first := str(body.get("first") or ""):  # if it does not stream in time, the leader's agent refuses
-        deadline = context.deadline(_BACK_WITHIN)
-        context.read_until(cluster.scope, deadline, lambda now: health.is_streaming(now.member(first)), _LOOK_AGAIN)
+        deadline = context.deadline(_STREAMS_WITHIN)
+        context.read_until(cluster.scope, deadline, lambda now: health.is_streaming(now.member(first)), _POLL_INTERVAL)
     result = _ask(context, cluster, "POST", body)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
         raise PgctlError(f"{cluster.leader_name} did not begin the upgrade", detail=result.text)
 
 
 def check_rollback(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
-    """Asks the leader's agent for its objections to a return."""
+    """Asks the leader's agent what blocks a rollback."""
     if cluster.leader_member is None:
         return ("there is no leader",)
     result = _ask(context, cluster, "POST", {"way": BACK, "dry_run": True}, 125.0)
@@ -49,21 +49,21 @@ def _ask(
 
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up."""
-    ordered = cluster.upgrade
-    context.sent_requests.append(f"the upgrade, which goes on; `{_again(cluster.scope, ordered)}` follows it")
-    started, deadline, tended = context.clock.now(), context.deadline(LONGEST), ordered.returns
-    monitor = ClusterMonitor(context, cluster, started, lambda now: _phases(now, ordered))
+    requested = cluster.upgrade
+    context.sent_requests.append(f"the upgrade, which continues; `{_again(cluster.scope, requested)}` follows it")
+    started, deadline, post_upgrade_done = context.clock.now(), context.deadline(LONGEST), requested.returns
+    monitor = ClusterMonitor(context, cluster, started, lambda now: _phases(now, requested))
     while True:
         now = monitor.read()
-        plan = now.upgrade if now.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the store lost the plan")
-        if plan.step == Step.GIVEN_UP or plan.to != ordered.to:
+        plan = now.upgrade if now.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
+        if plan.step == Step.GIVEN_UP or plan.to != requested.to:
             raise PgctlError(
-                f"{cluster.scope} {'did not go back' if ordered.returns else 'was not upgraded'}, and runs as before",
+                f"{cluster.scope} {'was not rolled back' if requested.returns else 'was not upgraded'}, and runs as before",
                 detail=plan.fault,
                 hint="Fix that, and run the same command again.",
             )
-        if plan.step == Step.DONE and not tended:
-            tended = True
+        if plan.step == Step.DONE and not post_upgrade_done:
+            post_upgrade_done = True
             for line in post_upgrade.run(context, now, login, extensions=not plan.keeper):
                 context.print_message(f"{context.clock.now() - started:6.1f}s  {line}")
             continue
@@ -75,16 +75,16 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
         if context.clock.now() >= deadline:
             context.warn(f"stopped waiting for: {', '.join(sorted(missing)) or plan.step}")
             return ExitCode.UNKNOWN
-        context.wait_for_change(now, context.time_left(deadline, _LOOK_AGAIN))
+        context.wait_for_change(now, context.time_left(deadline, _POLL_INTERVAL))
 
 
-def _phases(now: Cluster, ordered: UpgradePlan) -> Iterable[str]:
-    """Returns the phases of the ordered upgrade. Ignores another plan, such as the one that a failed return leaves."""
-    return major.describe(now.upgrade, now) if now.upgrade.to == ordered.to else ()
+def _phases(now: Cluster, requested: UpgradePlan) -> Iterable[str]:
+    """Returns the phases of the requested upgrade. Ignores another plan, such as the one that a failed rollback leaves."""
+    return major.describe(now.upgrade, now) if now.upgrade.to == requested.to else ()
 
 
-def _again(scope: str, ordered: UpgradePlan) -> str:
-    which = "--back" if ordered.returns else f"--to {ordered.to}{' --in-place' if ordered.way == IN_PLACE else ''}"
+def _again(scope: str, requested: UpgradePlan) -> str:
+    which = "--back" if requested.returns else f"--to {requested.to}{' --in-place' if requested.way == IN_PLACE else ''}"
     return f"pgctl upgrade {scope} {which}"
 
 
@@ -96,28 +96,28 @@ def _next(cluster: Cluster, plan: UpgradePlan) -> str:
 
 
 def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[MemberResult]:
-    """Ends the way back, and has every member remove what it keeps of former versions."""
+    """Gives up the rollback, and has every member remove what it keeps of former versions."""
     if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
         cluster = _end_rollback(context, cluster)
     plan = cluster.upgrade
-    if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the way back ended by itself
+    if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the rollback was given up already
         for line in post_upgrade.run(context, cluster, login, statistics=False):
             context.print_message(line)
     return member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
 
 
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
-    """Ends the way back, and waits until its member is a standby of the new version. Raises PgctlError."""
+    """Gives up the rollback, and waits until its member is a standby of the new version. Raises PgctlError."""
     plan, result = cluster.upgrade, _ask(context, cluster, "DELETE")
     if result.outcome not in SUCCESSFUL:
-        raise PgctlError(f"{cluster.leader_name} did not end the way back", detail=result.text)
-    context.sent_requests.append(f"the end of the way back: {plan.keeper} gets PostgreSQL {plan.to} all the same")
-    context.print_message(f"{plan.keeper} copies the data of {cluster.leader_name}, and becomes a standby")
+        raise PgctlError(f"{cluster.leader_name} did not give up the rollback", detail=result.text)
+    context.sent_requests.append(f"giving up the rollback: {plan.keeper} gets PostgreSQL {plan.to} all the same")
+    context.print_message(f"{plan.keeper} is cloned from {cluster.leader_name}, and becomes a standby")
 
     def follows(now: Cluster) -> bool:
         return now.upgrade.to > 0 and now.upgrade.keeper == "" and plan.keeper not in major.missing(now)
 
-    ended = context.read_until(cluster.scope, context.deadline(LONGEST), follows, _LOOK_AGAIN)
+    ended = context.read_until(cluster.scope, context.deadline(LONGEST), follows, _POLL_INTERVAL)
     if not follows(ended):
         raise PgctlError(
             f"{plan.keeper} is not a standby yet", hint="`pgctl list` shows why; then run the same command again."

@@ -24,10 +24,10 @@ Hosts = Mapping[str, HostReport | str]
 
 
 class Plan(NamedTuple):
-    """`members` are in the order of their restarts, the leader last. `objections` prevent the upgrade."""
+    """`members` are in the order of their restarts, the leader last. `blockers` prevent the upgrade."""
 
     members: tuple[Member, ...]
-    objections: tuple[str, ...]
+    blockers: tuple[str, ...]
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -38,10 +38,10 @@ def make_plan(cluster: Cluster, hosts: Hosts) -> Plan:
     changes = {name for name, host in hosts.items() if isinstance(host, HostReport) and host.restart_changes}
     waiting = [member for member in cluster.members if member.name in changes]
     ordered = tuple(sorted(waiting, key=lambda member: (member.name == cluster.leader_name, member.name)))
-    return Plan(ordered, (*_objections(cluster, hosts), *_only_synchronous(cluster, ordered)))
+    return Plan(ordered, (*_blockers(cluster, hosts), *_only_synchronous(cluster, ordered)))
 
 
-def _objections(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
+def _blockers(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
     """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
     found = list(health.problems(cluster))
     if cluster.upgrade.keeper:
@@ -54,16 +54,16 @@ def _objections(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
         found.append("there is no standby that could take over: `pgctl restart` stops the server for some seconds")
     for name, host in hosts.items():
         if isinstance(host, str):
-            found.append(f"{name} does not say which programs it has: {host}")
+            found.append(f"{name} does not say which binaries it has: {host}")
         elif not host.bin_dir:
             found.append(
-                f"{name} has no programs of the version that runs, in {', '.join(host.looked_in) or 'the search path'}"
+                f"{name} has no binaries of the version that runs, in {', '.join(host.looked_in) or 'the search path'}"
             )
     return tuple(found)
 
 
 def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
-    """Objects to a restart of the only possible synchronous standby: with synchronous_mode_strict writes would wait."""
+    """Blocks a restart of the only possible synchronous standby: with synchronous_mode_strict writes would wait."""
     able = [each for each in cluster.members if each.name != cluster.leader_name and not each.tags.nosync]
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     if not strict or len(able) != 1 or able[0] not in waiting:
@@ -93,14 +93,14 @@ def describe(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
 def of_plan(cluster: Cluster, wanted: Plan) -> Forecast:
     """Returns the forecast for --check."""
     found = forecast.of_restart(cluster, wanted.members, {}, moves=True)
-    return found._replace(action="upgrade", problems=wanted.objections)
+    return found._replace(action="upgrade", problems=wanted.blockers)
 
 
 # --- carrying out the plan --------------------------------------------------------------------------------------------
 
 _STREAMS_WITHIN = 120.0
 """Seconds for a standby that has started to stream again, and to catch up."""
-_LOOK_AGAIN = 1.0
+_POLL_INTERVAL = 1.0
 
 
 def run(context: CommandContext, cluster: Cluster, plan: Plan) -> list[MemberResult]:
@@ -111,10 +111,10 @@ def run(context: CommandContext, cluster: Cluster, plan: Plan) -> list[MemberRes
     results: list[MemberResult] = []
     while plan.members:
         member = plan.members[0]
-        if plan.objections:
-            result = MemberResult(member.name, RequestOutcome.SKIPPED, "; ".join(plan.objections))
+        if plan.blockers:
+            result = MemberResult(member.name, RequestOutcome.SKIPPED, "; ".join(plan.blockers))
         elif member.name in {result.member for result in results}:
-            result = MemberResult(member.name, RequestOutcome.FAILED, "it restarted, and runs the former programs still")
+            result = MemberResult(member.name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries")
         else:
             member_operations.announce_restart(context, member.name, plan.names[1:])
             result = _restart(context, cluster, member)
@@ -132,17 +132,17 @@ def _restart(context: CommandContext, cluster: Cluster, member: Member) -> Membe
     if member.name == cluster.leader_name:
         until = Instant(context.clock.now() + longest)
         moved = leader_restart.restart(context, cluster.scope, member, until)
-        return moved or MemberResult(member.name, RequestOutcome.ALREADY, "it does not lead any more")
+        return moved or MemberResult(member.name, RequestOutcome.ALREADY, "it is not the leader any more")
     result = member_operations.call(context, member, "POST", schema.RESTART, {}, longest)
     if result.outcome is not RequestOutcome.DONE:
         return result
-    if missing := _await_all(context, cluster.scope, member):
+    if (missing := _await_all(context, cluster.scope, member)) is not None:
         return MemberResult(member.name, RequestOutcome.FAILED, f"restarted, but {missing}")
     return MemberResult(member.name, RequestOutcome.DONE, "restarted, and streams again")
 
 
-def _await_all(context: CommandContext, scope: str, member: Member) -> str:
-    """Waits until the member's agent reports streaming and the store shows no problem. Returns "", or why it timed out."""
+def _await_all(context: CommandContext, scope: str, member: Member) -> str | None:
+    """Waits until the member's agent reports streaming and the DCS shows no problem. Returns None, or why it timed out."""
     deadline = context.deadline(_STREAMS_WITHIN)
     while True:
         cluster = context.read_cluster(scope)
@@ -150,7 +150,7 @@ def _await_all(context: CommandContext, scope: str, member: Member) -> str:
         streams = member.tags.nostream or status.body.get("replication_state") == "streaming"
         problems = health.problems(cluster)
         if streams and not problems:
-            return ""
+            return None
         if context.clock.now() >= deadline:
             return "; ".join(problems) or f"{member.name} does not stream"
-        context.wait_for_change(cluster, context.time_left(deadline, _LOOK_AGAIN))
+        context.wait_for_change(cluster, context.time_left(deadline, _POLL_INTERVAL))

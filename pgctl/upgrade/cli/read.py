@@ -15,9 +15,9 @@ from pgctl.upgrade.cli import catalogs
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import HostReport, read_host_report
 
-_AGENT = 305.0
+_AGENT_TIMEOUT = 305.0
 """Seconds for an agent's answer. The agent's own limit is 120."""
-_QUERY = 60.0
+_QUERY_TIMEOUT = 60.0
 _FIRST = ("postgres", "template1")
 """The databases to try for the first session. An administrator may have dropped `postgres`."""
 
@@ -27,12 +27,12 @@ def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Re
     connect = on_leader(cluster, login)
     leader = str(cluster.leader_name)
     with _first(connect, leader) as session:
-        running, wal_level, size, names, closed = session.run(catalogs.SERVER, _QUERY).rows[0]
-        rows = session.run(catalogs.LIMITS, _QUERY).rows
+        running, wal_level, size, names, closed = session.run(catalogs.SERVER, _QUERY_TIMEOUT).rows[0]
+        rows = session.run(catalogs.LIMITS, _QUERY_TIMEOUT).rows
     major = int(str(running)) // 10000
     if to <= major:
         raise UsageError(f"{cluster.scope} runs PostgreSQL {major}", hint=f"Give a later version, such as --to {major + 1}.")
-    databases = tuple(_look(connect, name, major) for name in _texts(names))
+    databases = tuple(_read_database(connect, name, major) for name in _texts(names))
     slots = _physical_slots(cluster, databases)
     limits = {str(name): (int(str(value)), int(str(taken))) for name, value, taken in rows}
     return Reading(
@@ -82,14 +82,14 @@ def _first(connect: Callable[[str], Session], leader: str) -> Session:
     raise PgctlError(f"could not look into the databases of {leader}", detail=problem, hint=hint)
 
 
-def _look(connect: Callable[[str], Session], name: str, major: int) -> Database:
+def _read_database(connect: Callable[[str], Session], name: str, major: int) -> Database:
     found: dict[str, tuple[Row, ...]] = {}
     try:
         with connect(name) as session:
-            session.run("SET search_path = pg_catalog", _QUERY)
+            session.run("SET search_path = pg_catalog", _QUERY_TIMEOUT)
             for query, sql in catalogs.QUERIES.items():
                 if major >= catalogs.SINCE.get(query, 0):
-                    rows = session.run(sql, _QUERY).rows
+                    rows = session.run(sql, _QUERY_TIMEOUT).rows
                     found[query] = tuple(Row(str(first), str(second or "")) for first, second in rows)
     except SqlError as error:
         return Database(name, found, error.message)
@@ -100,7 +100,7 @@ def read_hosts(context: CommandContext, cluster: Cluster, to: int | None = None)
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
     members = sorted(health.with_silent(cluster), key=lambda member: member.name)
     body: Mapping[str, object] = {} if to is None else {"to": to}
-    results = member_operations.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT)
+    results = member_operations.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT_TIMEOUT)
     return {result.member: _report(result) for result in results}
 
 

@@ -52,7 +52,7 @@ class Reading:
 
     @property
     def equipped(self) -> Mapping[str, HostReport]:
-        """The members that have the new version's programs."""
+        """The members that have the new version's binaries."""
         return {name: host for name, host in self.hosts.items() if isinstance(host, HostReport) and host.bin_dir}
 
     def command(self, name: str, *words: str) -> str:

@@ -1,4 +1,4 @@
-"""Describes the way back from a live upgrade: whether one is kept, and what a return would do. Pure."""
+"""Describes the rollback of a live upgrade: whether it stays possible, and what it would do. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping
 
@@ -11,47 +11,47 @@ from pgctl.upgrade.rules import parts
 
 
 def wanted(cluster: Cluster, asked: bool | None) -> bool:
-    """Whether to keep a way back. The default is yes if the new leader would still have a standby that may lead."""
+    """Whether to keep a rollback possible. The default is yes if the new leader would still have an eligible standby."""
     able = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
     return len(able) > 1 if asked is None else asked
 
 
 def promise(cluster: Cluster, former: int, keep: bool) -> str:
-    """Returns the sentence about the way back in an upgrade's forecast."""
+    """Returns the sentence about the rollback in an upgrade's forecast."""
     leader, again = cluster.leader_name, f"pgctl upgrade {cluster.scope}"
     if not keep:
-        more = " --way-back would keep one, and no member could take over meanwhile." if len(cluster.members) == 2 else ""
-        return f"After that there is no way back.{more}"
+        more = " --way-back would allow one, and no member could take over meanwhile." if len(cluster.members) == 2 else ""
+        return f"After that there is no rollback.{more}"
     alone = " Until then no member can take over from the new leader." if len(cluster.members) == 2 else ""
     return (
-        f"{leader} goes on with PostgreSQL {former}, closed to clients, and follows: `{again} --back` returns to it with "
+        f"{leader} keeps PostgreSQL {former}, closed to clients, and follows: `{again} --back` rolls back to it with "
         f"everything written since, until `{again} --finish` makes it a standby.{alone}"
     )
 
 
 def phases(plan: UpgradePlan) -> Iterator[str]:
-    """Yields the state of the way back, once the new version serves."""
+    """Yields the state of the rollback, once the new version serves."""
     if plan.keeper and plan.back_step == Step.FOLLOWING:
         yield f"{plan.keeper} follows with PostgreSQL {plan.former}"
     elif plan.keeper and plan.fault:
         yield f"{plan.keeper} does not follow with PostgreSQL {plan.former}: {plan.fault}"
 
 
-def roomy(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
-    """Returns the members that have room for another copy of the databases, and can switch to it."""
+def with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
+    """Returns the members that have disk space for another copy of the databases, and can switch to it."""
     return tuple(name for name, host in reports.items() if isinstance(host, HostReport) and host.can_copy(host.size))
 
 
-def forecast(cluster: Cluster, with_room: Collection[str] = ()) -> Forecast:
-    """Returns the forecast of a return. `with_room` are the members that have room for another copy."""
+def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
+    """Returns the forecast of a rollback. `have_space` are the members that have disk space for another copy."""
     plan, leader = cluster.upgrade, cluster.leader_name or ""
-    copies = parts.able_to_copy(cluster, (leader, plan.keeper), with_room)
+    copies = parts.able_to_copy(cluster, (leader, plan.keeper), have_space)
     others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
     late = f"Its data are copied to {', '.join(others)}"
     steps = (
         *((f"The data of {plan.keeper} are copied to {', '.join(copies)}, beside the present ones.",) if copies else ()),
-        "Rows and definitions are compared. Changed tables, functions or roles, and large objects would stop it.",
-        f"{leader} is shut down, and {plan.keeper} leads with PostgreSQL {plan.former} and everything written since.",
+        "Rows and the schema are compared. Changed tables, functions or roles, and large objects would stop it.",
+        f"{leader} is shut down, and {plan.keeper} is promoted with PostgreSQL {plan.former} and everything written since.",
         *poolers_wait(cluster),
         f"Some seconds later it has a standby, {' and '.join(copies)}. Until then none can take over. {late} afterwards."
         if copies
@@ -59,7 +59,7 @@ def forecast(cluster: Cluster, with_room: Collection[str] = ()) -> Forecast:
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
     loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
-    missing = "" if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
+    missing = None if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
     problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies))))
     return Forecast("return", steps if plan.keeper else (), WritesWait("about as long as in a switchover"), loss, problems)
 

@@ -3,6 +3,6 @@
 COMMANDS = {
     "upgrade": (
         "pgctl.upgrade.cli.command:upgrade",
-        "Have all servers run the minor version that is installed on their hosts.",
+        "Upgrade PostgreSQL to the installed minor version, or to a major one.",
     ),
 }

@@ -194,8 +194,8 @@ def test_diff_is_empty_for_the_same() -> None:
 
 
 def test_only_new_faults_count() -> None:
-    assert edit_config.new_faults({"tll": 1}, {"tll": 1, "ttl": 60}) == ()
-    assert len(edit_config.new_faults({}, {"tll": 1})) == 1
+    assert edit_config.new_errors({"tll": 1}, {"tll": 1, "ttl": 60}) == ()
+    assert len(edit_config.new_errors({}, {"tll": 1})) == 1
 
 
 def test_the_settings_in_force_show_what_members_override(prod: FakeCluster) -> None:

@@ -22,7 +22,7 @@ NOW = datetime(2030, 1, 1, tzinfo=UTC)
 def found(cluster: FakeCluster, *arguments: str) -> dict[str, dict[str, str]]:
     """The findings by check and member."""
     result = cluster.run("doctor", *arguments, "--json")
-    assert "fault of pgctl" not in result.stderr
+    assert "bug in pgctl" not in result.stderr
     rows = json.loads(result.stdout)
     assert result.exit_code in (int(any(row["severity"] == "error" for row in rows)), 4)
     return {f"{row['check']} {row['member']}".strip(): row for row in rows}

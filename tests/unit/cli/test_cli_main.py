@@ -88,7 +88,7 @@ def test_a_fault_of_ours_is_one_line_and_debug_tells_all(prod: FakeCluster, monk
     monkeypatch.setitem(command_table.CORE, "list", ("inspect.list:no_such_command", ""))
     result = prod.run("list")
     assert result.exit_code == 1
-    assert result.stderr.startswith("error: this is a fault of pgctl (AttributeError)") and "--debug" in result.stderr
+    assert result.stderr.startswith("error: this is a bug in pgctl (AttributeError)") and "--debug" in result.stderr
     assert isinstance(prod.run("--debug", "list").exception, AttributeError)
 
 
@@ -133,7 +133,7 @@ def test_no_traceback_and_no_output_for_a_malformed_store(cluster: FakeCluster) 
         cluster.put(key, '{"a": [}')
     for command in ("list", "topology", "history", "dsn", "show-config", "explain", "doctor", "haproxy"):
         result = cluster.run(command)
-        assert result.exit_code in (0, 1) and "fault of pgctl" not in result.stderr
+        assert result.exit_code in (0, 1) and "bug in pgctl" not in result.stderr
 
 
 def test_every_command_is_in_the_reference() -> None:

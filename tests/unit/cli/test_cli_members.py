@@ -273,7 +273,7 @@ def test_reinit_busy(prod: FakeCluster) -> None:
 
 
 def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) -> None:
-    monkeypatch.setattr("pgctl.cli.operations.members._LOOK_EVERY", 0.0)
+    monkeypatch.setattr("pgctl.cli.operations.members._POLL_INTERVAL", 0.0)
     agent = prod.agent("b")
     explains = iter(
         [

@@ -67,7 +67,7 @@ def nasty(prod: FakeCluster) -> FakeCluster:
 def test_escape_sequences_are_shown_and_not_obeyed(nasty: FakeCluster, command: tuple[str, ...]) -> None:
     for output_format in ("pretty", "json", "yaml", "tsv"):
         result = nasty.run(*command, "-f", output_format)
-        assert "fault of pgctl" not in result.stderr
+        assert "bug in pgctl" not in result.stderr
         shown = result.stdout.replace("\t", "") if output_format == "tsv" else result.stdout
         assert is_clean(shown) and is_clean(result.stderr)
         if output_format in ("pretty", "tsv") and command[0] in ("list", "topology", "history", "explain"):

@@ -236,7 +236,7 @@ def test_standings_of_a_switchover() -> None:
 
 def test_a_standby_that_did_not_stream_before_is_not_waited_for() -> None:
     before = cluster("a", primary("a"), standby("b"), standby("c", replication=None))
-    assert switchover.waiting_for(before, cluster("b", primary("b", 4), standby("a", 4))) == ""
+    assert switchover.waiting_for(before, cluster("b", primary("b", 4), standby("a", 4))) is None
 
 
 def test_what_became_of_the_poolers_is_told_once_the_leader_says_it() -> None:

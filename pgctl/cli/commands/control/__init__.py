@@ -1,1 +1,1 @@
-"""Commands that give a cluster orders."""
+"""Commands that change a running cluster."""

@@ -59,7 +59,7 @@ def _accept_missing(result: MemberResult) -> MemberResult:
 
 
 def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResult:
-    """Cancels the switchover through an agent, or in the store itself if no agent answers."""
+    """Cancels the switchover through an agent, or in the DCS itself if no agent answers."""
     request = cluster.failover_request
     if request is None or not (request.scheduled_at or request.schedule_fault):
         return MemberResult(cluster.scope, RequestOutcome.ALREADY, "no switchover is scheduled")
@@ -71,4 +71,4 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
     written = store.write_failover_request(None, expect=cluster.revision("failover"), budget=context.budget())
     if isinstance(written, Rejected):
         return MemberResult(cluster.scope, RequestOutcome.REFUSED, "the switchover changed meanwhile")
-    return MemberResult(cluster.scope, RequestOutcome.DONE, "no agent answered: cancelled in the store itself")
+    return MemberResult(cluster.scope, RequestOutcome.DONE, "no agent answered: cancelled in the DCS itself")

@@ -1,4 +1,4 @@
-"""`pgctl forget`: release everything that the cluster keeps for a member that is gone for good."""
+"""`pgctl forget`: release everything that the cluster keeps for a permanently lost member."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,14 +20,14 @@ from pgctl.rest.client import CallResult
 
 _ASK_WITHIN = 3.0
 _AFTER_LEASE = 10.0
-"""Seconds beyond the `ttl` within which every store deletes a member's key."""
+"""Seconds beyond the `ttl` within which every DCS deletes a member's key."""
 
 
 @options.command("forget")
 @options.cluster_and_members
 @options.force
 def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> ExitCode:
-    """Forget a member that is gone for good, and drop its replication slot.
+    """Forget a permanently lost member, and drop its replication slot.
 
     Otherwise the other servers keep the WAL that the member lacks for another `member_slots_ttl`. Stop its agent and its
     server first: the command refuses a member that still runs.
@@ -36,14 +36,14 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     witnesses = {vote.name for vote in votes.read(context, etcd)} & set(words[-1:]) if etcd else set()
     cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | witnesses)
     if etcd and names and witnesses.issuperset(names) and witnesses.isdisjoint(known_names(cluster, words)):
-        return _forget_vote(context, etcd, names[0], force)
+        return _remove_from_etcd(context, etcd, names[0], force)
     names = tuple(dict.fromkeys(names))
     check_names(cluster, names)
     if reasons := signs_of_life(cluster, names, _ask(context, cluster)):
         raise RequestRefused(
             f"{', '.join(reasons)} cannot be forgotten while it runs",
             detail="; ".join(reasons.values()),
-            hint="Stop pgctl-agent on its host, and its server, if it is to be gone for good.",
+            hint="Stop pgctl-agent on its host, and its server, to remove it permanently.",
         )
     listed = ", ".join(names)
     if not force:
@@ -59,18 +59,18 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
         results.append(explain_result(name, answer))
     code = context.print_output(member_operations.render(results))
     for result in results:
-        if etcd and result.outcome is RequestOutcome.DONE and (told := votes.take(context, etcd, result.member)):
-            context.print_message(told)
+        if etcd and result.outcome is RequestOutcome.DONE and (line := votes.remove(context, etcd, result.member)):
+            context.print_message(line)
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is gone: correct its tag replicatefrom")
     return code
 
 
-def _forget_vote(context: CommandContext, etcd: Mapping[str, object], name: str, force: bool) -> ExitCode:
-    """Removes the vote of a host that has nothing else: a witness, or a member that was forgotten while its etcd ran."""
+def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name: str, force: bool) -> ExitCode:
+    """Removes the etcd member of a host that has nothing else: a witness, or a member that was forgotten while its etcd ran."""
     if not force:
-        prompt.confirm(f"Take the vote of {name} in etcd?")
-    context.print_message(votes.take(context, etcd, name))
+        prompt.confirm(f"Remove {name} from etcd?")
+    context.print_message(votes.remove(context, etcd, name) or "")
     return ExitCode.DONE
 
 
@@ -81,11 +81,11 @@ def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
 
 
 def check_names(cluster: Cluster, names: Sequence[str]) -> None:
-    """Raises PgctlError if no member is named, one is unknown or leads, or no agent could carry out the order."""
+    """Raises PgctlError if no member is named, one is unknown or the leader, or no agent could carry out the request."""
     known = known_names(cluster, names)
     if not names:
         silent = ", ".join(sorted(health.silent(cluster)))
-        raise UsageError("no member is named", hint=f"Silent members of {cluster.scope}: {silent or 'none'}.")
+        raise UsageError("no member is named", hint=f"Unreachable members of {cluster.scope}: {silent or 'none'}.")
     if unknown := [name for name in names if name not in known]:
         hint = did_you_mean(unknown[0], known)
         raise PgctlError(
@@ -138,7 +138,7 @@ def _await_keys(context: CommandContext, cluster: Cluster, names: Sequence[str])
         there = left(context.read_until(cluster.scope, deadline, lambda now: not left(now), 1.0))
     if there:
         raise RequestRefused(
-            f"nothing was forgotten: {there} does not answer, and its key is still in the store",
+            f"nothing was forgotten: {there} does not answer, and its key is still in the DCS",
             hint="It ends with the lease, unless an agent renews it: stop that one, or in Kubernetes delete its pod.",
         )
 

@@ -14,8 +14,8 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 def pause(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
     """Turn automatic failover off (maintenance mode).
 
-    Until `pgctl resume`, servers are started, stopped and promoted only by order. The agents usually follow at once; --wait
-    waits for all of them.
+    Until `pgctl resume`, servers are started, stopped and promoted only on request. The agents usually follow at once;
+    --wait waits for all of them.
     """
     return run(context, cluster, True, wait)
 
@@ -30,7 +30,7 @@ def resume(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode
 
 def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> ExitCode:
     cluster = context.read_cluster(name)
-    lost = cluster.config is None and any(member.pause for member in cluster.members)  # a store that lost the settings
+    lost = cluster.config is None and any(member.pause for member in cluster.members)  # a DCS that lost the settings
     if cluster.settings.pause is paused and not lost:
         detail = "already so"
     else:

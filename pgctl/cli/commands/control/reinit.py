@@ -1,4 +1,4 @@
-"""`pgctl reinit`: delete a member's data and copy it again."""
+"""`pgctl reinit`: delete a member's data and clone it again."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,13 +20,13 @@ from pgctl.rest import schema
 @options.command("reinit")
 @options.cluster_and_members
 @options.force
-@click.option("--from-leader", is_flag=True, help="Copy from the leader, even if another member has the tag clonefrom.")
+@click.option("--from-leader", is_flag=True, help="Clone from the leader, even if another member has the tag clonefrom.")
 @options.wait
 @options.dry_run
 def reinit(
     context: CommandContext, words: tuple[str, ...], force: bool, from_leader: bool, wait: bool, dry_run: bool
 ) -> ExitCode:
-    """Delete a member's data and copy it again.
+    """Delete a member's data and clone it again.
 
     For a standby that cannot follow the leader any more. --force does not ask, and also cancels what the member's agent
     is doing now.
@@ -38,7 +38,7 @@ def reinit(
         unready = forecast.unready(context, members, busy=not force)
         return context.print_output(forecast.render(cluster.scope, of_reinit(cluster, members, unready)))
     if not force:
-        forecast.confirm(context, cluster, f"All data of {listed} will be lost, and copied again. Reinitialize {listed}?")
+        forecast.confirm(context, cluster, f"All data of {listed} will be lost, and cloned again. Reinitialize {listed}?")
     before = {status.name: status for status in member_operations.ask_status(context, members)}
     context.sent_requests.append(f"reinitialization of {listed}")
     body = {"force": force, "from_leader": from_leader}
@@ -47,7 +47,7 @@ def reinit(
         started = [
             member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
         ]
-        final = member_operations.follow(context, started, lambda now, told: compare(before[now.name], now, told))
+        final = member_operations.follow(context, started, lambda now, explained: compare(before[now.name], now, explained))
         return context.print_output(member_operations.render([final.get(result.member, result) for result in results]))
     return context.print_output(member_operations.render(results)._replace(pretty=tuple(map(_describe_request, results))))
 
@@ -73,16 +73,16 @@ def explain_result(result: MemberResult) -> MemberResult:
 
 
 def _describe_request(result: MemberResult) -> str:
-    """Tells people that the clone has only started, as it may still fail. For programs the request is `done`."""
+    """Reports to people that the clone has only started, as it may still fail. For programs the request is `done`."""
     accepted = result.outcome is RequestOutcome.DONE
-    return f"{result.member}: started (--wait tells how it ends)" if accepted else member_operations.describe(result)
+    return f"{result.member}: started (--wait reports how it ends)" if accepted else member_operations.describe(result)
 
 
 def compare(before: PeerStatus, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
     """Returns a member's progress. `before` is its status before the request: while that server runs, nothing has begun."""
     if not now.body:
         return RequestOutcome.UNKNOWN, f"does not answer ({now.problem})" if now.problem else "does not answer"
-    if job := member_operations.job(explanation):
+    if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     failure = str(explanation.get("last_failure") or "")
     if now.state != "running":
@@ -90,7 +90,7 @@ def compare(before: PeerStatus, now: PeerStatus, explanation: Mapping[str, objec
         return (RequestOutcome.FAILED, failure) if failed else (RequestOutcome.STARTED, now.state)
     if now.body.get("postmaster_start_time") != before.body.get("postmaster_start_time"):
         streams = now.body.get("replication_state") == "streaming"
-        return RequestOutcome.DONE, "runs on a new copy and streams" if streams else "runs on a new copy"
+        return RequestOutcome.DONE, "is reinitialized and streams" if streams else "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed
         return RequestOutcome.FAILED, f"{failure}; its data is as it was"
     return RequestOutcome.UNKNOWN, "has not begun yet"

@@ -24,9 +24,9 @@ from pgctl.primitives.units import Instant, Seconds, parse_int, parse_seconds
 from pgctl.rest import schema
 
 _ASK_AGAIN = Seconds(0.3)
-"""Time until a member that has just taken another order reports in the store that it restarts."""
-_LOOK_AGAIN = 5.0
-_ON_THE_WAY = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
+"""Time until a member that has just accepted another request reports in the DCS that it restarts."""
+_POLL_INTERVAL = 5.0
+_IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class RestartOptions:
 @options.scheduled
 @click.option("--pg-version", "version", metavar="X.Y", help="Only servers older than this version of PostgreSQL.")
 @click.option("--pending", is_flag=True, help="Only servers that need a restart for changed settings.")
-@click.option("--switchover", is_flag=True, help="Move the lead first: the leader's server restarts as a standby.")
+@click.option("--switchover", is_flag=True, help="Switch over first: the leader's server restarts as a standby.")
 @click.option("--timeout", metavar="SECONDS", help="How long a server may take to start.")
 @options.dry_run
 @options.force
@@ -145,7 +145,7 @@ def question(members: Sequence[Member], options: RestartOptions, leader: str | N
     names = ", ".join(member.name for member in members)
     order = " in this order" if len(members) > 1 and not options.scheduled_at else ""
     moves = options.switchover and leader in {member.name for member in members}
-    handover = f"; {leader} hands over the lead first" if moves else ""
+    handover = f"; {leader} switches over first" if moves else ""
     return f"Restart {names}{order}{_when(options)}{_conditions(options)}{handover}?"
 
 
@@ -167,8 +167,8 @@ def _forecast(context: CommandContext, cluster: Cluster, members: Sequence[Membe
     found = of_restart(cluster, members, unready, _when(options), _conditions(options), moves=options.switchover)
     if not options.switchover or cluster.leader_member not in members:
         return found
-    why = leader_restart.objection(context, cluster, member_operations.ask_cluster(context, cluster))
-    return found._replace(problems=(*found.problems, why)) if why else found
+    why = leader_restart.blocker(context, cluster, member_operations.ask_cluster(context, cluster))
+    return found._replace(problems=(*found.problems, why)) if why is not None else found
 
 
 def _restart(
@@ -180,16 +180,16 @@ def _restart(
     timeout = member_operations.longest_restart(settings, start_timeout)
     results: list[MemberResult] = []
     others: set[str] = set()
-    down = ""
+    down: str | None = None
     for place, member in enumerate(members):
-        if down:
+        if down is not None:
             result = MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up again")
         else:
             member_operations.announce_restart(context, member.name, [later.name for later in members[place + 1 :]])
             if options.force and options.scheduled_at and member.scheduled_restart:
                 member_operations.call(context, member, "DELETE", schema.RESTART)
             result = _restart_in_turn(context, cluster.scope, member, options, timeout, others)
-            down = member.name if left_down(result) else ""
+            down = member.name if left_down(result) else None
         results.append(result)
         if not (options.force and options.pending and result.outcome not in SUCCESSFUL):
             context.print_message(member_operations.describe(result))
@@ -207,12 +207,12 @@ def _restart_in_turn(
     """Restarts a member once no other server restarts. With `pending` it waits for a member that is already restarting.
 
     Runs that begin at the same time, such as cron jobs on each host, thus go through the members together. Each run asks the
-    same member, which restarts once and tells the other runs that nothing is pending. `others` collects the members that
-    this run saw restart by another order.
+    same member, which restarts once and reports to the other runs that nothing is pending. `others` collects the members that
+    this run saw restart on another request.
     """
     until = context.clock.now() + timeout
     while True:
-        if not options.scheduled_at and (down := _await_others(context, scope, until, others)):
+        if not options.scheduled_at and (down := _await_others(context, scope, until, others)) is not None:
             return MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up again")
         if options.switchover:
             moved = leader_restart.restart(
@@ -228,22 +228,22 @@ def _restart_in_turn(
         context.clock.sleep(_ASK_AGAIN)
 
 
-def _await_others(context: CommandContext, scope: str, until: float, others: set[str]) -> str:
-    """Waits until no server restarts. Returns a member that is not up in time, or "", also if the store does not answer."""
+def _await_others(context: CommandContext, scope: str, until: float, others: set[str]) -> str | None:
+    """Waits until no server restarts. Returns a member that is not up in time, else None, also without the DCS."""
     while True:
         try:
             cluster = context.read_cluster(scope)
         except StoreUnreachable:
-            return ""
+            return None
         others |= {member.name for member in cluster.members if member.state == State.RESTARTING}
-        away = [member for member in cluster.members if member.name in others and member.state != State.RUNNING]
-        on_the_way = [member.name for member in away if member.state in _ON_THE_WAY]
+        not_running = [member for member in cluster.members if member.name in others and member.state != State.RUNNING]
+        in_transition = [member.name for member in not_running if member.state in _IN_TRANSITION]
         left = until - context.clock.now()
-        if left <= 0 or not on_the_way:
-            return away[0].name if away else ""
-        for name in on_the_way:
-            context.print_progress(name, "restarts by another order, and is waited for")
-        context.wait_for_change(cluster, min(left, _LOOK_AGAIN))
+        if left <= 0 or not in_transition:
+            return not_running[0].name if not_running else None
+        for name in in_transition:
+            context.print_progress(name, "restarts on another request, and is waited for")
+        context.wait_for_change(cluster, min(left, _POLL_INTERVAL))
 
 
 def request_body(options: RestartOptions) -> dict[str, object]:

@@ -79,7 +79,7 @@ def run(context: CommandContext, name: str | None, change: RoleChange, force: bo
     remark = settings_operations.change(context, cluster, {"standby_cluster": change.section}, action)
     now, missing = _follow(context, cluster, change)
     seconds = f"{context.clock.now() - started:.1f} s"
-    if missing:
+    if missing is not None:
         detail = f"after {seconds} still missing: {missing}; `pgctl explain` says why, and it may still happen"
         return context.print_output(render(now, change, "unknown", detail, ExitCode.UNKNOWN))
     detail = f"{now.leader_name} is {change.leader_title} after {seconds}"
@@ -125,7 +125,7 @@ def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str]:
+def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str | None]:
     """Follows the change. Returns the last reading, and what has not happened in time."""
     phases, waiting_for = partial(describe_phases, cluster, change), partial(find_missing, cluster, change)
     following = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
@@ -134,7 +134,7 @@ def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tu
     while True:
         now = following.read()
         missing = waiting_for(now)
-        if not missing or context.clock.now() >= deadline:
+        if missing is None or context.clock.now() >= deadline:
             return now, missing
         context.wait_for_change(now, context.time_left(deadline, _INTERVAL))
 
@@ -152,12 +152,12 @@ def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[
     )
 
 
-def find_missing(before: Cluster, change: RoleChange, now: Cluster) -> str:
-    """Returns what has not happened yet, or "" when the change is complete."""
+def find_missing(before: Cluster, change: RoleChange, now: Cluster) -> str | None:
+    """Returns what has not happened yet, or None when the change is complete."""
     leader = now.leader_member
     if leader is None or not change.is_complete(leader):
         return f"a {change.leader_title}"
-    return ", ".join(f"{name} following {leader.name}" for name in monitor.standbys(before, now)[1])
+    return ", ".join(f"{name} following {leader.name}" for name in monitor.standbys(before, now)[1]) or None
 
 
 def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:

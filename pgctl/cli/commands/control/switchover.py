@@ -23,7 +23,7 @@ from pgctl.primitives.errors import ExitCode
     "--primary",
     "leader",
     metavar="NAME",
-    help="Refuse unless this member leads now.",
+    help="Refuse unless this member is the leader now.",
     shell_complete=choices.members,
 )
 @click.option(
@@ -51,7 +51,7 @@ def switchover(
     """
     at = times.parse(scheduled, context.local_time())
     found = context.read_cluster(cluster)
-    return _order(context, found, FailoverRequest(leader or found.leader_name, candidate, at), "switchover", **how)
+    return _request(context, found, FailoverRequest(leader or found.leader_name, candidate, at), "switchover", **how)
 
 
 @options.command("failover")
@@ -66,10 +66,10 @@ def failover(context: CommandContext, cluster: str | None, candidate: str | None
     For a cluster without a leader, or to promote a member that `switchover` refuses. Transactions that the new leader
     has not received are lost. If a leader still runs, its server is stopped first.
     """
-    return _order(context, context.read_cluster(cluster), FailoverRequest(None, candidate), "failover", **how)
+    return _request(context, context.read_cluster(cluster), FailoverRequest(None, candidate), "failover", **how)
 
 
-def _order(
+def _request(
     context: CommandContext,
     cluster: Cluster,
     request: FailoverRequest,
@@ -79,9 +79,9 @@ def _order(
     no_wait: bool,
     force: bool,
 ) -> ExitCode:
-    """Checks, says what will happen, and asks; `orders.switchover` does the rest."""
+    """Checks, says what will happen, and asks; `operations.switchover` does the rest."""
     statuses = member_operations.ask_cluster(context, cluster)
-    switchover_operations.check_objections(cluster, request, statuses, context.local_time(), action)
+    switchover_operations.check_request(cluster, request, statuses, context.local_time(), action)
     context.warn(*cautions(cluster, request))
     if dry_run:
         switchover_operations.rehearse(context, cluster, request, action)

@@ -1,4 +1,4 @@
-"""`pgctl doctor`: find what is wrong or risky, with the evidence and a remedy."""
+"""`pgctl doctor`: find what is wrong or risky, with the evidence and a fix."""
 
 from collections.abc import Sequence
 
@@ -20,8 +20,8 @@ from pgctl.primitives.units import show_count
 def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitCode:
     """Find what is wrong or risky, and say what to do.
 
-    Looks at the cluster in its store, asks every member, and checks the configuration of this host's agent. Changes
-    nothing. Ends with 1 when there is an error, and with 0 when there are warnings alone.
+    Reads the cluster from its DCS, asks every member, and checks the configuration of this host's agent. Changes
+    nothing. Exits with status 1 when there is an error, and with 0 when there are only warnings.
     """
     if as_json:
         context.output_format = Format.JSON
@@ -59,5 +59,5 @@ def _not_read(reading: Reading) -> tuple[str, ...]:
     if reading.host is None:
         missing.append("no agent's configuration was checked: run it on a member's host, or name the file with -c")
     if reading.cluster is None:
-        missing.append("what only the store tells was not checked")
+        missing.append("checks that need the DCS were skipped")
     return tuple(missing)

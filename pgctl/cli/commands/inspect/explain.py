@@ -42,12 +42,12 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
 
 
 def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tuple[str, str]], StoreUnreachable | None]:
-    """Returns (name, API URL) of the members to ask. While the store does not answer, they come from this host's agent."""
+    """Returns (name, API URL) of the members to ask. While the DCS does not answer, they come from this host's agent."""
     try:
         cluster, names = target.read_target(context, words)
         if not cluster.members:
             raise PgctlError(
-                f"no agent of {cluster.scope} reports to the store", hint="Start pgctl-agent on the members' hosts."
+                f"no agent of {cluster.scope} reports to the DCS", hint="Start pgctl-agent on the members' hosts."
             )
         return [(member.name, member.api_url or "") for member in target.select_members(cluster, names)], None
     except StoreUnreachable as error:

@@ -1,4 +1,4 @@
-"""`pgctl history`: past leaders by timeline; with `--events` the journal of what happened."""
+"""`pgctl history`: past leaders by timeline; with `--events` the event history."""
 
 import click
 
@@ -21,14 +21,16 @@ _LOST = "Lost WAL"
 
 @options.command("history")
 @options.cluster
-@click.option("-e", "--events", is_flag=True, help="Show all events: who led, why, who asked for it, how long it took.")
+@click.option(
+    "-e", "--events", is_flag=True, help="Show all events: who became the leader, why, who asked for it, how long it took."
+)
 @click.option("-n", "--limit", type=click.IntRange(min=1), metavar="NUMBER", help="With --events: only the newest.")
 @click.option("--since", metavar="TIME", help="With --events: only since then, such as -2h, 18:00 or 2030-01-31.")
 def history(context: CommandContext, cluster: str | None, events: bool, limit: int | None, since: str | None) -> ExitCode:
     """Show past leaders by timeline.
 
     Each line shows where and why a timeline ended, and which member was promoted. It also shows how much WAL was lost, if
-    the journal of events records that. JSON, YAML and TSV give positions and sizes in bytes. --events shows about the last
+    the event history records that. JSON, YAML and TSV give positions and sizes in bytes. --events shows about the last
     200 events, the newest last.
     """
     if not events and (limit or since):

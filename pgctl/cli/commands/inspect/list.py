@@ -21,11 +21,11 @@ from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
 @options.command("list")
 @options.clusters
 @click.option(
-    "-a", "--all", "everything", is_flag=True, help="Every cluster in the store, a line each, those in trouble first."
+    "-a", "--all", "everything", is_flag=True, help="Every cluster in the DCS, a line each, those in trouble first."
 )
 @options.extended
 @options.timestamp
-@click.option("--check", is_flag=True, help="Report problems, and end with exit code 1 if there are any.")
+@click.option("--check", is_flag=True, help="Report problems, and exit with status 1 if there are any.")
 @options.watch
 def list_(
     context: CommandContext, clusters: tuple[str, ...], everything: bool, interval: float | None, **how: Any
@@ -99,7 +99,7 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster], use
 
 
 def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[ExitCode, None]:
-    """Shows every cluster in the store. A watch reads them once per interval, because some cluster changes all the time."""
+    """Shows every cluster in the DCS. A watch reads them once per interval, because some cluster changes all the time."""
     namespace = load_module("views.namespace")
     rows = namespace.rows(context.read_all_clusters())
     context.print_output(namespace.render(rows, _now(context) if timestamp else ""))

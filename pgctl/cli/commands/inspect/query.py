@@ -16,7 +16,7 @@ from pgctl.cli.session import NEEDS_PASSWORD, Login, QueryResult, Session, SqlEr
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
-_LOOK = 5.0
+_PROBE_TIMEOUT = 5.0
 _STANDBYS = ("replica", "standby", "standby-leader")
 
 
@@ -93,7 +93,7 @@ def _query_first(
             continue
         with session:
             try:
-                if wrong_role := _wrong_role(session, role):
+                if (wrong_role := _wrong_role(session, role)) is not None:
                     problems.append(f"{member}: {wrong_role}")
                     continue
                 return session.run(sql, timeout)
@@ -103,12 +103,12 @@ def _query_first(
     raise PgctlError("no server could be used", detail="; ".join(problems), hint=NEEDS_PASSWORD if no_password else "")
 
 
-def _wrong_role(session: Session, role: str | None) -> str:
+def _wrong_role(session: Session, role: str | None) -> str | None:
     if role not in ("primary", *_STANDBYS):
-        return ""
-    ((standby,),) = session.run("SELECT pg_catalog.pg_is_in_recovery()", _LOOK).rows
+        return None
+    ((standby,),) = session.run("SELECT pg_catalog.pg_is_in_recovery()", _PROBE_TIMEOUT).rows
     if standby is (role in _STANDBYS):
-        return ""
+        return None
     return "is in recovery" if standby else "is not in recovery"
 
 

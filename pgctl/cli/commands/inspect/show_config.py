@@ -1,4 +1,4 @@
-"""`pgctl show-config`: the cluster-wide settings as stored, or as they are in force."""
+"""`pgctl show-config`: the cluster-wide settings as stored, or as they are in effect."""
 
 from collections.abc import Mapping
 
@@ -24,7 +24,7 @@ _LARGEST = 1024**2
 @click.option(
     "--effective",
     is_flag=True,
-    help="The settings in force: with defaults, values in range, and what members' own files override.",
+    help="The settings in effect: with defaults, values in range, and what members' own files override.",
 )
 @click.option(
     "-f",
@@ -62,8 +62,8 @@ def select_settings(cluster: Cluster, effective: bool) -> Mapping[str, object]:
         return found | {"standby_cluster": None if standby_cluster is None else standby_cluster._asdict()}
     if cluster.config is None:
         raise PgctlError(
-            f"{cluster.scope} has no settings in the store",
-            hint="The leader's agent writes them; `--effective` shows the defaults in force.",
+            f"{cluster.scope} has no settings in the DCS",
+            hint="The leader's agent writes them; `--effective` shows the defaults in effect.",
         )
     return cluster.config
 

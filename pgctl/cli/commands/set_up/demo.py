@@ -43,7 +43,7 @@ class Demo:
 @click.option(
     "--dcs",
     type=click.Choice(["sqlite", *KINDS]),
-    help="Store for the cluster's state: a file, or an etcd or Consul server.  [default: sqlite]",
+    help="DCS for the cluster's state: a file, or an etcd or Consul server.  [default: sqlite]",
 )
 @click.option(
     "--dir",
@@ -134,7 +134,7 @@ def _wait_until_up(made: Plan, child: "subprocess.Popen[bytes]") -> None:
     with closing(_context(made)) as context:
         deadline = context.deadline(_UP_TIME)
         while context.clock.now() < deadline and child.poll() is None:
-            with suppress(PgctlError):  # the store need not answer yet, nor hold the cluster
+            with suppress(PgctlError):  # the DCS need not answer yet, nor hold the cluster
                 cluster = context.read_cluster(journal=False)
                 for member in cluster.members:
                     context.print_progress(f"  {member.name}", f"{member.role}, {member.state}")
@@ -144,7 +144,7 @@ def _wait_until_up(made: Plan, child: "subprocess.Popen[bytes]") -> None:
             context.clock.sleep(context.time_left(deadline, 0.1))
     raise ServerError(
         "the cluster did not come up",
-        detail=files.last_error(made),
+        detail=files.last_error(made) or "",
         hint=f"See {made.path('demo.log')} and each member's log, {made.path('*', 'agent.log')}",
     )
 

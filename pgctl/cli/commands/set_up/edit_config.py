@@ -61,10 +61,10 @@ def _put(stored: Mapping[str, object], names: list[str], value: object) -> dict[
     return kept if new is None or (rest and new == {}) else {**stored, first: new}
 
 
-def new_faults(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
-    """Returns the faults that `before` did not have, so that one fault can be fixed while another remains."""
+def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
+    """Returns the errors that `before` did not have, so that one error can be fixed while another remains."""
     old = set(settings.faults(before))
-    return tuple(fault for fault in settings.faults(after) if fault not in old)
+    return tuple(error for error in settings.faults(after) if error not in old)
 
 
 def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
@@ -74,7 +74,7 @@ def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
 
 
 _LONGEST_TEXT = 4 * 1024**2
-"""Bytes. This is four times what any store accepts, which leaves room for comments and blanks."""
+"""Bytes. This is four times what any DCS accepts, which allows for comments and blanks."""
 
 
 def _offer_settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -124,7 +124,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     edits |= {name: _read_document(context, edits[name]) if edits[name] else None for name in ("replace", "apply")}
     found = context.read_cluster(cluster)
     if found.config is None and edits["replace"] is None:
-        raise PgctlError(f"{found.scope} has no settings in the store", hint="Write them all with --replace FILE.")
+        raise PgctlError(f"{found.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
     stored = found.config or {}
     text = _open_editor(stored) if all(edit in (None, ()) for edit in edits.values()) else None
     try:
@@ -183,14 +183,14 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
         return context.print_output(render(cluster, changed, changed=False, line="Not changed"))
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
     rejected = settings_operations.rejected_parameters(context, cluster, stored, changed)
-    faults = (*new_faults(stored, changed), *rejected)
+    errors = (*new_errors(stored, changed), *rejected)
     if not quiet and context.output_format is Format.PRETTY:
         context.print_message(diff(stored, changed).rstrip("\n"))
-    if faults and not force:
+    if errors and not force:
         raise PgctlError(
-            "nothing was stored", detail="; ".join(faults), hint="Correct it, or use --force to store it anyway."
+            "nothing was stored", detail="; ".join(errors), hint="Correct it, or use --force to store it anyway."
         )
-    context.warn(*faults)
+    context.warn(*errors)
     if not force:
         prompt.confirm("Store these settings?")
     store = context.store(cluster.scope)

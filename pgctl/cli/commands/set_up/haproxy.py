@@ -1,6 +1,6 @@
 """`pgctl haproxy`: print a configuration for HAProxy that routes clients to the primary.
 
-HAProxy's names consist of letters, digits and `_.:-`. Text from the store is converted to that form or left out, so that
+HAProxy's names consist of letters, digits and `_.:-`. Text from the DCS is converted to that form or left out, so that
 HAProxy never reads it as syntax.
 """
 
@@ -36,9 +36,9 @@ listen {name}-write
     bind :{write_port}
     option httpchk OPTIONS /primary
     # Clients wait until the new primary is checked, so servers that are down are checked often (downinter). A member knows
-    # whether it leads: one yes is enough (rise). The former primary must be out before it is back as a standby, a moment
-    # later, or writes fail there (inter, fastinter). One check without an answer may be chance, three are not (fall); then
-    # its sessions are closed, and clients connect again.
+    # whether it is the primary, hence `rise 1`. The former primary must be marked down before it is back as a standby, a
+    # moment later, or writes fail there (inter, fastinter). One failed check may be chance, hence `fall 3`; then its
+    # sessions are closed, and clients connect again.
     default-server inter 100ms fastinter 50ms downinter 100ms rise 1 fall 3 on-marked-down shutdown-sessions
     # A host name that is unknown when HAProxy starts keeps its member out, and HAProxy running (init-addr). While a server
     # refuses connections the next attempt goes to another (redispatch). Sessions may be idle for a day; keepalive finds
@@ -91,7 +91,7 @@ _CERTIFICATE = """\
 def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
     """Print a configuration for HAProxy, by which clients follow the primary.
 
-    It is made from the members that the store knows now, with a listener for writing and one for reading.
+    It is made from the members that the DCS knows now, with a listener for writing and one for reading.
     """
     found, section = context.read_cluster(cluster), context.configuration().ctl
     servers = select_servers(found, section)
@@ -136,7 +136,7 @@ def _place(url: str | None) -> tuple[str, int] | None:
 
 
 def _tls(member: Member, section: CtlSection) -> str:
-    """Returns the options of a health check over TLS, with the authority and client certificate that pgctl itself uses."""
+    """Returns the options of a health check over TLS, with the CA and client certificate that pgctl itself uses."""
     if urlsplit(member.api_url or "").scheme != "https":
         return ""
     authority = shlex.quote(section.cacert) if section.cacert else "@system-ca"

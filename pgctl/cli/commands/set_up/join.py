@@ -15,7 +15,7 @@ from pgctl.setup.steps import File
 @options.command("join", formatted=False)
 @click.argument("member", metavar="HOST")
 @click.argument("token", metavar="TOKEN")
-@click.option("--witness", is_flag=True, help="Give this host only a vote in etcd: it gets no server and no data.")
+@click.option("--witness", is_flag=True, help="Make this host only an etcd member: it gets no server and no data.")
 @hosts.name
 @hosts.address
 @hosts.etcd
@@ -54,7 +54,7 @@ def join(
     if text is None:
         if not yes:
             what = "the witness " if witness else ""
-            prompt.confirm(f"This host becomes {what}{chosen}, at {own}. Go on?", hint="Use --yes to skip the question.")
+            prompt.confirm(f"This host becomes {what}{chosen}, at {own}. Continue?", hint="Use --yes to skip the question.")
         next_host.take_files(member, shown, Newcomer(chosen, own, witness), here, layout, context.clock)
         text = host.text_of(layout.configuration) or ""
     scope, chosen = configuration.names(text)
@@ -69,7 +69,7 @@ def join(
     if not configuration.section(text, "postgresql"):
         return
     hosts.use_file_of_agent(context)
-    context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the store
+    context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the DCS
     host.Worker(layout).run([plan.START_AGENT])
     hosts.wait_until_up(context, chosen)
     context.print_message(f"{chosen} streams from the leader. `pgctl list` shows the cluster.")

@@ -1,4 +1,4 @@
-"""`pgctl remove`: delete a cluster's keys from the store."""
+"""`pgctl remove`: delete a cluster's keys from the DCS."""
 
 import click
 
@@ -19,7 +19,7 @@ _HINT = "Answer beforehand with --confirm CLUSTER and, if there is a leader, --c
 @click.option("--confirm", metavar="CLUSTER", help="The cluster's name, instead of being asked for it.")
 @click.option("--confirm-leader", metavar="NAME", help="The leader's name, instead of being asked for it.")
 def remove(context: CommandContext, cluster: str | None, confirm: str | None, confirm_leader: str | None) -> ExitCode:
-    """Delete a cluster's keys from the store.
+    """Delete a cluster's keys from the DCS.
 
     Servers and their data stay as they are. Stop the cluster's agents first: those that run write their keys again.
     """
@@ -37,7 +37,7 @@ def _ask_names(cluster: Cluster) -> tuple[str, str | None]:
     name = prompt.ask("Name of the cluster to remove: ", _HINT)
     if name != cluster.scope:
         return name, None
-    if prompt.ask(f'This deletes all of its keys from the store. Type "{SENTENCE}": ', _HINT) != SENTENCE:
+    if prompt.ask(f'This deletes all of its keys from the DCS. Type "{SENTENCE}": ', _HINT) != SENTENCE:
         raise PgctlError("nothing was removed: that was not the sentence")
     return name, prompt.ask("This cluster has a leader. Its name: ", _HINT) if cluster.leader else None
 

@@ -1,4 +1,4 @@
-"""`pgctl reset-votes`: recover when the hosts with the majority of etcd's votes are lost for good."""
+"""`pgctl reset-votes`: rebuild etcd from this host after a permanent loss of quorum."""
 
 from contextlib import closing, suppress
 
@@ -11,13 +11,13 @@ from pgctl.setup import configuration, host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 
 _GIVES_UP = """\
-The only vote in etcd will be that of {name}. This gives up:
-  - the votes of {lost}
-  - what {name} has not received from them: the last orders and settings and, unless replication is synchronous,
+{name} will be the only etcd member. This gives up:
+  - the etcd members {lost}
+  - what {name} has not received from them: the last requests and settings and, unless replication is synchronous,
     the last rows
-  - the way back: keep those hosts off until this is done. Then switch them on one after the other, and on each run what
-    `pgctl token new` prints here before the next. Several that ran again without a way to {name} could be a second
-    cluster, which takes writes too.
+  - the old etcd cluster: keep those hosts off until this is done. Then switch them on one after the other, and on each run
+    what `pgctl token new` prints here before the next. Several that ran again and could not reach {name} could form a
+    second cluster, which accepts writes too (split brain).
 """
 
 
@@ -25,9 +25,9 @@ The only vote in etcd will be that of {name}. This gives up:
 @hosts.yes
 @hosts.dry_run
 def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
-    """Go on with this host's vote alone, when most are lost for good.
+    """Rebuild etcd from this host after a permanent loss of quorum.
 
-    The store keeps what this host has of it: the cluster's settings, members and history. Choose the host whose server has
+    The DCS keeps what this host has of it: the cluster's settings, members and history. Choose the host whose server has
     the newest data. The other hosts join again.
     """
     hosts.act_as_owner()
@@ -35,7 +35,8 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     text = hosts.own_file("make a new one")
     if text is None or not configuration.has_own_etcd(text, layout) or host.empty(f"{layout.etcd_data}/member"):
         raise ConfigError(
-            "this host has no vote", hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd."
+            "this host is not an etcd member",
+            hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd.",
         )
     name, own = configuration.names(text)[1], configuration.own_store_host(host.text_of(layout.etcd) or "")
     section = configuration.section(text, "etcd3")
@@ -50,27 +51,27 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
         return
     plan.check(hosts.read_host(context))
     if not yes:
-        prompt.confirm(f"Lost for good, and off: {lost}. Go on?", hint="Use --yes to skip the question.")
+        prompt.confirm(f"Permanently lost, and off: {lost}. Continue?", hint="Use --yes to skip the question.")
     host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout))
     context.print_message("etcd: 1 vote, none may fail")
     if configuration.section(text, "postgresql"):
         hosts.use_file_of_agent(context)
         hosts.wait_until_up(context, name)
-        context.print_message(f"{name} leads. `pgctl token new` prints the line by which another host joins.")
+        context.print_message(f"{name} is the leader. `pgctl token new` prints the line by which another host joins.")
 
 
 def _check_lost(context: CommandContext, section: configuration.Section) -> None:
-    """Raises RequestRefused if etcd answers, because it then has a majority of the votes."""
+    """Raises RequestRefused if etcd answers, because it then has a quorum."""
     with closing(EtcdMembers(section, context.clock)) as members, suppress(StoreUnreachable, OutcomeUnknown):
         members.keys()
         raise RequestRefused(
-            "most votes are there: etcd answers",
-            hint="`pgctl forget NAME` takes the vote of a host that is lost, and `pgctl list` shows what else may fail.",
+            "etcd has a quorum: it answers",
+            hint="`pgctl forget NAME` removes a lost host from etcd, and `pgctl list` shows what else may fail.",
         )
 
 
 def _others(context: CommandContext, section: configuration.Section, name: str) -> list[str]:
-    """Returns the other members of this host's etcd. Without a majority etcd lists them only until it is restarted."""
+    """Returns the other members of this host's etcd. Without a quorum etcd lists them only until it is restarted."""
     with closing(EtcdMembers(section, context.clock)) as members, suppress(StoreUnreachable, OutcomeUnknown):
         return sorted(member.name for member in members.list() if member.name != name)
     return []

@@ -1,4 +1,4 @@
-"""`pgctl setup`: create a cluster of one member, and its store, on this host. Other hosts join it later."""
+"""`pgctl setup`: create a cluster of one member, and its DCS, on this host. Other hosts join it later."""
 
 import secrets
 from functools import partial
@@ -31,7 +31,7 @@ _QUIET = "set log_statement = none; set log_min_error_statement = panic; "
 @click.option("--data-dir", default=_DATA, show_default=True, metavar="PATH", help="PostgreSQL's data directory.")
 @click.option("--adopt", is_flag=True, help="Make the existing server on this port, with its databases, the first member.")
 @click.option(
-    "--store", metavar="URL", help="Use an existing store, such as etcd3://etcd1,etcd2.  [default: etcd on the hosts]"
+    "--store", metavar="URL", help="Use an existing DCS, such as etcd3://etcd1,etcd2.  [default: etcd on the hosts]"
 )
 @click.option("--database", metavar="NAME", help="Make a database with a role, and print how an application connects.")
 @click.option(
@@ -72,7 +72,7 @@ def setup(
         member = first_host.read_member(text)
     else:
         ask = not (yes or dry_run)
-        member = first_host.choose(context, here, first_host.Wanted(**wanted), ask=ask, look_only=dry_run)
+        member = first_host.choose(context, here, first_host.Wanted(**wanted), ask=ask, read_only=dry_run)
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
     steps = plan.first_host(member, here, hosts.LAYOUT, text)
@@ -100,17 +100,17 @@ def setup(
         context.print_text(f"    {url(database, password, dsn.render(servers, 'uri', 'read-write').strip())}\n")
     if len(cluster.members) > _MORE_HOSTS:
         return
-    context.print_message("\nThe cluster takes writes. On the next two hosts, a line on each, within an hour:\n")
+    context.print_message("\nThe cluster accepts writes. On the next two hosts, a line on each, within an hour:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")
 
 
-def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str:
-    """Creates the role and its database if they are missing. Returns the new password, or "" if the role existed.
+def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str | None:
+    """Creates the role and its database if they are missing. Returns the new password, or None if the role existed.
 
     `name` has passed `ca.name_error`. Raises SqlError.
     """
-    password = ""
+    password = None
     with session.Session(*leader, session.Login(*context.configuration().superuser, "postgres")) as opened:
         quoted = sql_names.quoted(name)
         if not opened.run(_ROLE.format(name=name)).rows:
@@ -121,10 +121,10 @@ def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) 
     return password
 
 
-def url(name: str, password: str, servers: str) -> str:
+def url(name: str, password: str | None, servers: str) -> str:
     """Returns the URI by which an application reaches the primary. `servers` is the URI that `dsn` prints.
 
-    `password` is empty if the role existed before. The URI has a timeout because a host without power does not refuse a
+    `password` is None if the role existed before. The URI has a timeout because a host without power does not refuse a
     connection: libpq would wait for minutes before it tries the next one.
     """
     who = f"{name}:{password}" if password else name

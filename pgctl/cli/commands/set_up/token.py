@@ -16,7 +16,7 @@ from pgctl.primitives.errors import RequestRefused, UsageError
 @click.argument("what", type=click.Choice(["list", "new", "delete"]), default="list")
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 def token(context: CommandContext, what: str, ids: tuple[str, ...]) -> None:
-    """Make, list and take back the tokens by which hosts join.
+    """Create, list and revoke the tokens by which hosts join.
 
     `new` prints the command to run on another host. A token is valid for one use within an hour; `delete` revokes it.
     """
@@ -35,7 +35,7 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...]) -> None:
     kept = tuple(each for each in tokens if each.id not in ids)
     if not isinstance(store.write_tokens(kept, expect=revision, budget=context.budget()), Applied):
         raise RequestRefused("a token was made or used at this moment", hint="Look at the list, and try again.")
-    context.print_message(f"taken back: {', '.join(ids)}")
+    context.print_message(f"revoked: {', '.join(ids)}")
 
 
 def _render(context: CommandContext, tokens: tuple[JoinToken, ...]) -> CommandOutput:

@@ -81,7 +81,7 @@ def test_a_file_that_cannot_be_written_is_no_error(plan: Plan, tmp_path: Path) -
     (tmp_path / "file").write_text("", encoding="utf-8")
     target = str(tmp_path / "file" / "below" / "pgctl.yaml")
     files.write_user_file(plan, target)
-    assert files.demo_of(target) == ""
+    assert files.demo_of(target) is None
 
 
 def test_a_directory_has_one_supervisor_which_is_known(plan: Plan) -> None:
@@ -98,7 +98,7 @@ def test_a_directory_has_one_supervisor_which_is_known(plan: Plan) -> None:
 
 def test_what_an_agent_says_at_its_end_is_found(plan: Plan) -> None:
     files.write_all(plan)
-    assert files.last_error(plan) == ""
+    assert files.last_error(plan) is None
     Path(plan.path("pg1", "agent.log")).write_text("INFO: starts\npgctl-agent: error: the port is taken\nhint: look\n")
     assert files.last_error(plan) == "pg1: the port is taken"
 

@@ -156,7 +156,7 @@ def test_an_obstacle_has_its_way_and_its_remedy(
     (found,) = checks.obstacles(reading)
     assert (found.check, found.severity, found.way) == (check, severity, way)
     assert words in found.remedy
-    blocked = {each for each in (Way.LIVE, Way.IN_PLACE) if checks.in_the_way((found,), each)}
+    blocked = {each for each in (Way.LIVE, Way.IN_PLACE) if checks.blockers((found,), each)}
     assert blocked == (set() if severity == "warning" else {Way.LIVE, Way.IN_PLACE} if way is Way.BOTH else {way})
     assert f"  way:  {way}" in command.render(reading, (found,)).pretty
 
@@ -197,7 +197,7 @@ def test_one_script_mends_all_that_a_statement_for_each_object_can() -> None:
         "replica-trigger": (Row('t on public."T"'),),
     }
     reading = replace(CLEAR, databases=(Database("shop", tables), Database("clear", {})))
-    assert list(databases.mends(reading)) == [
+    assert list(databases.fixes(reading)) == [
         '\\connect "shop"',
         "ALTER TABLE acl ALTER COLUMN old TYPE text;",
         "ALTER TABLE g ALTER COLUMN f TYPE text;",
@@ -209,7 +209,7 @@ def test_one_script_mends_all_that_a_statement_for_each_object_can() -> None:
     ]
     assert command.render(reading, checks.obstacles(reading)).pretty[-1].endswith("pgctl upgrade prod --check --to 17 --sql")
     later = "ALTER TABLE acl ALTER COLUMN old TYPE text;"
-    assert later not in databases.mends(replace(reading, running=160004)), "16 changed it"
+    assert later not in databases.fixes(replace(reading, running=160004)), "16 changed it"
 
 
 def test_a_full_disk_is_in_both_ways_and_many_names_are_counted() -> None:
@@ -514,7 +514,7 @@ def test_a_standby_whose_primary_was_just_restarted_is_waited_for(
     asked = []
     accepted = members.MemberResult("a", members.RequestOutcome.DONE)
     monkeypatch.setattr(major_run, "_ask", lambda *request: asked.append(context.time) or accepted)
-    major_run.order(context, state(leader, back), {"to": 17, "first": "b"})
+    major_run.request(context, state(leader, back), {"to": 17, "first": "b"})
     assert asked == [waited]
 
 
