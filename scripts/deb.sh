@@ -47,7 +47,7 @@ Architecture: $(dpkg --print-architecture)
 Maintainer: The pgctl authors
 Section: database
 Priority: optional
-Depends: ${python##*/}, postgresql, openssl
+Depends: ${python##*/}, postgresql
 Recommends: etcd-server
 Description: keeps a PostgreSQL cluster available
  A daemon beside each server, pgctl-agent, and a command line, pgctl, by which

@@ -104,7 +104,8 @@ lose_each() {
 renew() {
     say "a certificate that ends tomorrow is renewed, for etcd, the REST API and PostgreSQL"
     on 1 'cd /etc/pgctl
-    openssl x509 -req -in host.csr -CA ca.crt -CAkey ca.key -days 1 -extfile host.ext -out host.crt 2>/dev/null
+    openssl x509 -x509toreq -in host.crt -signkey host.key -copy_extensions copy -out /tmp/short.csr 2>/dev/null
+    openssl x509 -req -in /tmp/short.csr -CA ca.crt -CAkey ca.key -days 1 -copy_extensions copy -out host.crt 2>/dev/null
     lasts() { openssl s_client -connect 10.24.5.1:$* </dev/null 2>/dev/null | openssl x509 -noout -checkend 8640000 >/dev/null 2>&1; }
     for _ in $(seq 60); do lasts 2379 && lasts 8008 && lasts 5432 -starttls postgres && exit; sleep 1; done; exit 1'
     healthy 1

@@ -28,7 +28,7 @@ part_lowest() (
     lowest=$(sed -n -e '/^install_requires =/,/^$/s/>=/==/p' -e '/^all =/,/^dev =/s/>=/==/p' setup.cfg)
     # shellcheck disable=SC2086
     "$PGCTL_VENV/bin/pip" install -q --disable-pip-version-check --target "$place" $lowest || exit
-    PYTHONPATH=$place pytest tests/unit/cli tests/unit/*/cli tests/unit/config tests/unit/dcs tests/unit/rest \
+    PYTHONPATH=$place pytest tests/unit/cli tests/unit/*/cli tests/unit/config tests/unit/dcs tests/unit/rest tests/unit/setup \
         tests/contract/test_contract_store.py tests/e2e/test_e2e_stores.py::test_switchover_under_load
 )
 

@@ -1,5 +1,7 @@
 """Reads the expiry of PEM certificates from their DER. The standard library reports it only for connections.
 
+An idle agent polls the expiry of its certificate, so this does not use `cryptography`, which would stay in its memory.
+
 Layout: RFC 5280, section 4.1. Certificate ::= SEQUENCE { tbsCertificate SEQUENCE { [0] version, serialNumber, signature,
 issuer, validity SEQUENCE { notBefore, notAfter }, ... }, ... }
 """

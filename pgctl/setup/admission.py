@@ -18,7 +18,7 @@ from pgctl.model import join_tokens
 from pgctl.model.join_tokens import JoinToken
 from pgctl.model.values import json_values
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import PgctlError, RequestRefused, explained
+from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall, show_seconds
 from pgctl.setup import ca, configuration, host
 from pgctl.setup.layout import Layout
@@ -93,9 +93,19 @@ class Admission:
             )
         self._use_token(request)
         self._name_in_own_file(own.source, text, request.address, layout)
+        ca_certificate = host.required_text(layout.ca_certificate)
+        certificate = ca.sign(
+            request.certificate,
+            ca_certificate,
+            key,
+            name=request.name,
+            address=request.address,
+            now=self._clock.wall(),
+            witness=request.witness,
+        )
         if request.witness:
             key, text = "", configuration.witness_file(text, request.name)
-        return Answer(self._certificate(request, layout), host.text_of(layout.ca_certificate) or "", key, text)
+        return Answer(certificate, ca_certificate, key, text)
 
     def _use_token(self, request: Request) -> None:
         """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
@@ -119,19 +129,6 @@ class Admission:
         written = self._store.write_tokens(join_tokens.replaced(tokens, used, now), expect=revision, budget=_STORE_WITHIN)
         if not isinstance(written, Applied):
             raise RequestRefused("another host joins at this moment", hint="Try again.")
-
-    def _certificate(self, request: Request, layout: Layout) -> str:
-        """Signs the host's certificate. This member chooses the extensions; those in the request are ignored."""
-        asked, extensions = (Path(layout.directory, f"joining.{kind}") for kind in ("csr", "ext"))
-        try:
-            with explained(f"cannot write into {layout.directory}"):
-                asked.write_text(request.certificate, encoding="utf-8")
-                extensions.write_text(ca.extensions(request.name, request.address), encoding="utf-8")
-            words = ca.sign(layout, str(asked), str(extensions), renewed=not request.witness)
-            return host.run(words, timeout=10.0)
-        finally:
-            for path in (asked, extensions):
-                path.unlink(missing_ok=True)
 
     def _name_in_own_file(self, path: str, text: str, address: str, layout: Layout) -> None:
         """Adds the new host's etcd to this member's file, so that a restarted agent does not depend on the local etcd alone.

@@ -1,19 +1,20 @@
-"""The OpenSSL commands that create the cluster's certificate authority and sign its certificates. Pure.
+"""The cluster's certificate authority (CA), and the certificates that it signs. Reads and writes no file.
 
 One certificate serves a host for etcd, for the REST API and for PostgreSQL, as server and client. Its agent renews it.
+
+`x509` is imported only to create or sign something, so that an idle agent and most commands do without `cryptography`.
 """
 
 import hashlib
-import ipaddress
 import re
-import shlex
 import ssl
 
+from pgctl.primitives.units import Wall
 from pgctl.setup.layout import Layout
-from pgctl.setup.steps import Command, File, Step
+from pgctl.setup.steps import Generate, Step
 
-_FOR_GOOD, _DAYS = 36500, 800
-"""Days of validity. The authority outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
+_CA_DAYS, _HOST_DAYS = 36500, 800
+"""Days of validity. The CA outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
 NOT_YET_VALID = "not yet valid"
 """Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
 BEGIN_AGAIN = (
@@ -21,7 +22,6 @@ BEGIN_AGAIN = (
     "systemctl stop pgctl-agent pgctl-etcd; rm /etc/pgctl/ca.* /etc/pgctl/host.*; pgctl setup"
 )
 """The hint for a cluster of one member. Its server keeps its data."""
-_NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
 
 
 def name_error(name: str) -> str | None:
@@ -31,48 +31,49 @@ def name_error(name: str) -> str | None:
 
 
 def create(layout: Layout) -> Step:
-    """Makes the authority."""
-    names = (layout.ca_key, layout.ca_certificate)
-    about = ("-subj", "/CN=pgctl", "-days", str(_FOR_GOOD), "-addext", "keyUsage=critical,keyCertSign,cRLSign")
-    words = ("openssl", "req", "-x509", *_NEW_KEY, *about, "-keyout", names[0], "-out", names[1])
-    return Command(words, makes=names)
+    """The step that creates the CA."""
+
+    def make(now: Wall) -> tuple[str, str]:
+        from pgctl.setup import x509
+
+        return x509.new_ca(now, _CA_DAYS)
+
+    return Generate((layout.ca_key, layout.ca_certificate), "a new key and certificate for the cluster's CA", make)
 
 
 def request_certificate(layout: Layout, name: str) -> Step:
-    """Makes this host's key, which never leaves it, and its request for a certificate."""
-    names = (layout.key, layout.request)
-    words = ("openssl", "req", "-new", *_NEW_KEY, "-subj", f"/CN={name}", "-keyout", names[0], "-out", names[1])
-    return Command(words, makes=names)
+    """The step that creates this host's key, which never leaves it, and its request for a certificate."""
+
+    def make(_: Wall) -> tuple[str, str]:
+        from pgctl.setup import x509
+
+        return x509.new_request(name)
+
+    return Generate((layout.key, layout.request), f"a new key and a certificate request for {name}", make)
 
 
-def extensions(name: str, address: str) -> str:
-    """The extensions of a host's certificate. They also let local programs connect to `localhost`."""
-    places = (f"DNS:{name}", f"IP:{ipaddress.ip_address(address)}", "DNS:localhost", "IP:127.0.0.1", "IP:::1")
-    return (
-        f"subjectAltName={','.join(places)}\nextendedKeyUsage=serverAuth,clientAuth\n"
-        "basicConstraints=CA:FALSE\nauthorityKeyIdentifier=keyid\n"
-    )
+def sign(
+    request: str, ca_certificate: str, ca_key: str, *, name: str, address: str, now: Wall, witness: bool = False
+) -> str:
+    """The certificate for `request`, followed by the CA's. Raises PgctlError.
 
-
-def sign(layout: Layout, request: str, extensions: str, *, renewed: bool = True) -> tuple[str, ...]:
-    """The command that prints the certificate for the file `request`, followed by the authority's.
-
-    A witness has no agent, so its certificate is not `renewed`, and lasts as long as the authority.
+    A witness has no agent to renew its certificate, so that lasts as long as the CA's.
     """
-    days = str(_DAYS if renewed else _FOR_GOOD)
-    known = ("-CA", layout.ca_certificate, "-CAkey", layout.ca_key, "-days", days, "-extfile", extensions)
-    words = ("openssl", "x509", "-req", "-in", request, *known)
-    return ("sh", "-c", f"{shlex.join(words)} && cat {shlex.quote(layout.ca_certificate)}")
+    from pgctl.setup import x509
+
+    days = _CA_DAYS if witness else _HOST_DAYS
+    return x509.sign(request, ca_certificate, ca_key, name=name, address=address, now=now, days=days) + ca_certificate
 
 
 def certify(layout: Layout, name: str, address: str) -> tuple[Step, ...]:
-    """The steps that create the key and the certificate of the host that has the authority."""
-    words = sign(layout, layout.request, layout.extensions)
-    return (
-        request_certificate(layout, name),
-        File(layout.extensions, extensions(name, address)),
-        Command(words, makes=(layout.certificate,), output=layout.certificate),
-    )
+    """The steps that create the key and the certificate of the host that has the CA."""
+
+    def make(now: Wall, request: str, ca_certificate: str, ca_key: str) -> tuple[str]:
+        return (sign(request, ca_certificate, ca_key, name=name, address=address, now=now),)
+
+    what = f"a certificate for {name}, {address} and localhost, signed by the CA"
+    reads = (layout.request, layout.ca_certificate, layout.ca_key)
+    return request_certificate(layout, name), Generate((layout.certificate,), what, make, reads)
 
 
 def fingerprint(certificate: str) -> str:
@@ -83,9 +84,3 @@ def fingerprint(certificate: str) -> str:
 def digest(text: str) -> str:
     """SHA-256, in hexadecimal digits."""
     return hashlib.sha256(text.encode()).hexdigest()
-
-
-def split(chain: str) -> tuple[str, ...]:
-    """The certificates in a text. Anything between them is ignored."""
-    found = re.findall(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", chain, re.DOTALL)
-    return tuple(f"{each}\n" for each in found)

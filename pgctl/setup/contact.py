@@ -1,6 +1,8 @@
 """The joining host's side: it verifies the member that it asks, presents its token, and receives its files."""
 
 import socket
+import ssl
+import sys
 from contextlib import AbstractContextManager, closing, suppress
 
 from pgctl.model import addresses
@@ -9,7 +11,7 @@ from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, PeerError,
 from pgctl.primitives.net import Http, Tls, json_body
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.setup import admission, ca, host
+from pgctl.setup import admission, ca
 from pgctl.setup.admission import Answer, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 
@@ -62,8 +64,8 @@ def find_ca(member: str, fingerprint: str) -> str:
     Nothing secret is sent before that.
     """
     name, port = place_of(member)
-    words = ("openssl", "s_client", "-connect", addresses.join(name, port), "-showcerts")
-    shown = ca.split(host.run(words, timeout=_CONNECT_WITHIN * 2, check=False))
+    with _way(member, port):
+        shown = _presented_chain(name, port)
     if not shown:
         raise PeerError(
             f"{member} does not speak TLS at port {port}",
@@ -76,6 +78,21 @@ def find_ca(member: str, fingerprint: str) -> str:
         f"{member} does not belong to the cluster that this token is for",
         hint="Copy the whole line that `pgctl setup` or `pgctl token new` printed there.",
     )
+
+
+def _presented_chain(name: str, port: int) -> list[str]:
+    """The certificates that a server presents, unverified, in PEM; none if it does not speak TLS. Raises OSError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the CA is not known yet: the token names it
+    with socket.create_connection((name, port), _CONNECT_WITHIN * 2) as plain:
+        try:
+            with context.wrap_socket(plain, server_hostname=name) as secured:
+                if sys.version_info >= (3, 13):
+                    return [ssl.DER_cert_to_PEM_cert(each) for each in secured.get_unverified_chain()]
+                # Earlier versions have the same method, but only on the private object.
+                return [each.public_bytes() for each in secured._sslobj.get_unverified_chain()]  # type: ignore[attr-defined]
+        except (ssl.SSLError, ConnectionError):
+            return []
 
 
 def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:

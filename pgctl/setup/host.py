@@ -6,17 +6,17 @@ import re
 import shutil
 import socket
 import subprocess
-import tempfile
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from pathlib import Path
 
 from pgctl.config import machine, privileges
 from pgctl.model.values.managed_parameters import COMMAND_LINE
+from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
 from pgctl.setup.facts import DEBIAN, DebianServer, Host
 from pgctl.setup.layout import Layout
-from pgctl.setup.steps import Command, File, Step, psql
+from pgctl.setup.steps import File, Generate, Step, psql
 
 _UNITS = ("/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
 _FIRST_OF_USERS = 16384
@@ -27,7 +27,7 @@ _LONGEST = 120.0
 
 def read(layout: Layout) -> Host:
     """Inspects this host, and changes nothing."""
-    programs = [name for name in ("openssl", "systemctl", "etcd") if shutil.which(name) is None]
+    programs = [name for name in ("systemctl", "etcd") if shutil.which(name) is None]
     units = [
         unit for unit in ("pgctl-agent", "pgctl-etcd") if not any(os.path.exists(f"{d}/{unit}.service") for d in _UNITS)
     ]
@@ -106,6 +106,14 @@ def text_of(path: str) -> str | None:
         raise PgctlError(f"cannot read {path}", detail=str(error)) from error
 
 
+def required_text(path: str) -> str:
+    """A file's text. Raises PgctlError, also if there is no such file."""
+    text = text_of(path)
+    if text is None:
+        raise PgctlError(f"cannot read {path}", detail="there is no such file")
+    return text
+
+
 def empty(directory: str) -> bool:
     """Whether the directory is empty or does not exist."""
     try:
@@ -130,8 +138,11 @@ class Worker:
             for step in steps:
                 if isinstance(step, File):
                     self._write(step)
+                elif isinstance(step, Generate):
+                    self._generate(step)
                 else:
-                    self._execute(step)
+                    with privileges.as_root() if step.root else nullcontext():
+                        run(step.words)
         except OSError as error:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
@@ -152,24 +163,20 @@ class Worker:
             os.fsync(opened.fileno())
         new.replace(file.path)
 
-    def _execute(self, command: Command) -> None:
-        """Runs the command. It writes into a private directory, so an interrupted command leaves nothing and runs again."""
-        if command.makes and all(map(os.path.exists, command.makes)):
+    def _generate(self, step: Generate) -> None:
+        """If an interrupted run left only some of the files, all are replaced: a key and its certificate belong together."""
+        if all(map(os.path.exists, step.paths)):
             return
-        with tempfile.TemporaryDirectory(prefix="pgctl-") as private:
-            new = {name: f"{private}/{os.path.basename(name)}" for name in command.makes}
-            with privileges.as_root() if command.root else nullcontext():
-                printed = run([new.get(word, word) for word in command.words])
-            for name, made in new.items():
-                text = printed if name == command.output else Path(made).read_text(encoding="utf-8")
-                self._write(File(name, text, 0o600 if name.endswith(".key") else 0o644))
+        texts = step.make(SystemClock().wall(), *map(required_text, step.reads))
+        for path, text in zip(step.paths, texts, strict=True):
+            self._write(File(path, text, 0o600 if path.endswith(".key") else 0o644))
 
     def _give(self, file: str | int) -> None:
         if os.geteuid() == 0:
             os.chown(file, *pwd.getpwnam(self._owner)[2:4])
 
 
-def run(words: Sequence[str], *, timeout: float = _LONGEST, check: bool = True) -> str:
+def run(words: Sequence[str], *, timeout: float = _LONGEST) -> str:
     """Runs a program and returns its output. Raises PgctlError if it fails, is missing, or takes too long."""
     try:
         done = subprocess.run(
@@ -185,7 +192,7 @@ def run(words: Sequence[str], *, timeout: float = _LONGEST, check: bool = True) 
         raise PgctlError(f'could not execute "{words[0]}"', detail=error.strerror or str(error)) from error
     except subprocess.TimeoutExpired as error:
         raise PgctlError(f"{' '.join(words[:3])} took more than {timeout:.0f} s") from error
-    if check and done.returncode != 0:
+    if done.returncode != 0:
         said = [line.strip() for line in done.stderr.splitlines() if line.strip()]
         raise PgctlError(f"{' '.join(words[:3])} failed", detail="; ".join(said[-3:]) or f"exit status {done.returncode}")
     return done.stdout

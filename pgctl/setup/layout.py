@@ -41,7 +41,3 @@ class Layout(NamedTuple):
     def request(self) -> str:
         """This host's certificate request."""
         return f"{self.directory}/host.csr"
-
-    @property
-    def extensions(self) -> str:
-        return f"{self.directory}/host.ext"

@@ -13,7 +13,6 @@ from pgctl.setup.steps import Command, File, Step, psql, systemctl
 _PACKAGES = {
     "postgres": "apt install postgresql",
     "etcd": "apt install etcd-server, or name another one with --etcd",
-    "openssl": "apt install openssl",
     "systemctl": "A host without systemd is set up by hand: docs/install.md.",
     "pgctl-agent": "Copy the unit files of pgctl to /usr/local/lib/systemd/system: docs/install.md says how.",
 }

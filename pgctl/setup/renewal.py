@@ -37,7 +37,8 @@ def renew(own: Configuration, now: Wall) -> bool:
     if place is None or (ends and ends[0] - datetime.fromtimestamp(now, UTC) > _BEFORE):
         return False
     name, worker = own.agent.name, host.Worker(layout)
-    worker.run([ca.request_certificate(layout, name), File(layout.extensions, ca.extensions(name, place[0]))])
-    fresh = host.run(ca.sign(layout, layout.request, layout.extensions))
+    worker.run([ca.request_certificate(layout, name)])
+    texts = map(host.required_text, (layout.request, layout.ca_certificate, layout.ca_key))
+    fresh = ca.sign(*texts, name=name, address=place[0], now=now)
     worker.run([File(layout.certificate, fresh, 0o644)])
     return True

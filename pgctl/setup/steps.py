@@ -4,6 +4,7 @@ Each step can be repeated, so an interrupted run continues where it stopped.
 """
 
 import shlex
+from collections.abc import Callable
 from typing import NamedTuple
 
 from pgctl.setup.facts import DebianServer
@@ -18,20 +19,29 @@ class File(NamedTuple):
     keep: bool = False
 
 
-class Command(NamedTuple):
-    """A command to run. `makes` are the files that it writes; if all of them exist, it is skipped.
+class Generate(NamedTuple):
+    """Keys or certificates, whose texts are known only when the step runs. It is skipped if all `paths` exist.
 
-    `words` names those files literally. `output` is the one among them that receives the command's standard output. Only
-    a command with `root` runs as root, and all others as the cluster's owner, who can change the files that they use.
+    `make` gets the time and the texts of the files `reads`, and returns a text for each path. `what` describes them.
+    """
+
+    paths: tuple[str, ...]
+    what: str
+    make: Callable[..., tuple[str, ...]]
+    reads: tuple[str, ...] = ()
+
+
+class Command(NamedTuple):
+    """A command to run.
+
+    Only one with `root` runs as root, and all others as the cluster's owner, who can change the files that they use.
     """
 
     words: tuple[str, ...]
-    makes: tuple[str, ...] = ()
-    output: str = ""
     root: bool = False
 
 
-Step = File | Command
+Step = File | Generate | Command
 
 
 def systemctl(*words: str) -> Command:
@@ -46,5 +56,7 @@ def psql(server: DebianServer, owner: str, *words: str) -> tuple[str, ...]:
 def show(step: Step) -> str:
     """As `--dry-run` prints it."""
     if isinstance(step, Command):
-        return shlex.join(step.words) + (f" >{step.output}" if step.output else "") + "\n"
+        return shlex.join(step.words) + "\n"
+    if isinstance(step, Generate):
+        return f"{', '.join(step.paths)}:\n    ({step.what})\n"
     return f"{step.path}:\n" + "".join(f"    {line}\n" if line else "\n" for line in step.text.splitlines())

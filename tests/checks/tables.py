@@ -138,6 +138,7 @@ RESTRICTED = (
     Restricted(("consul",), ("dcs/consul/client.py",), "a store's client library is used by its backend alone"),
     Restricted(("kazoo",), ("dcs/zookeeper/*",), "a store's client library is used by its backend alone"),
     Restricted(("sqlite3",), ("dcs/sqlite/*",), "a store's client library is used by its backend alone"),
+    Restricted(("cryptography",), ("setup/x509.py",), "it is large, and is loaded only to create or sign a certificate"),
     Restricted(("click",), ("cli/*", "*/cli/*"), "the agent does not need what the command line needs"),
     Restricted(("prettytable",), ("cli/output/formats.py",), "a formatter is imported when its format is asked for"),
 )
@@ -204,6 +205,7 @@ PURE = (
 )
 
 HIDDEN_IMPORTS = {
+    "setup/ca.py": "an idle agent would keep `cryptography` in memory, which only admits a host or renews a certificate",
     "agent/main.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "postgresql/server/jobs.py": "most agents never upgrade, and would keep what a live upgrade needs in memory",
     "postgresql/server/running.py": "the same",

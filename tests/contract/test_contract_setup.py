@@ -10,7 +10,7 @@ import pytest
 
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.setup import configuration, etcd_members, host, next_host, plan
+from pgctl.setup import ca, configuration, etcd_members, host, next_host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File

@@ -57,7 +57,7 @@ def test_wrong_words_end_with_2() -> None:
 
 
 def test_an_agent_loads_nothing_large_that_it_has_no_use_for() -> None:
-    large = {"argparse", "asyncio", "click", "concurrent", "unicodedata"}
+    large = {"argparse", "asyncio", "click", "concurrent", "cryptography", "unicodedata"}
     code = f"import sys, pgctl.agent.main, pgctl.dcs.etcd3.store; print([name for name in {large} if name in sys.modules])"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "[]\n"
 

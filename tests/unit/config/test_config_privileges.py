@@ -167,8 +167,9 @@ from pgctl.setup import host, layout, steps
 privileges.guard()
 privileges.act_as("nobody", "{place}/etc", keep_root=True)
 def uid(name, root):
-    return steps.Command(("id", "-u"), (f"{place}/etc/{{name}}",), f"{place}/etc/{{name}}", root)
+    return steps.Command(("sh", "-c", f"id -u >>{place}/etc/{{name}}"), root)
 worker = host.Worker(layout.Layout("{place}/etc", owner="nobody"))
+worker.run([steps.File(f"{place}/etc/{{name}}", "") for name in ("before", "root", "after")])
 worker.run([uid("before", False), uid("root", True), uid("after", False)])
 worker.run([steps.File("{place}/theirs/way/start.conf", "")])
 """

@@ -1,4 +1,4 @@
-"""Who is let in by a token, and what it gets: with OpenSSL's own certificates, and the store of the tests."""
+"""Who is let in by a token, and what it gets: with real certificates, which OpenSSL verifies, and the store of the tests."""
 
 import subprocess
 import time
@@ -11,7 +11,7 @@ from pgctl.config.reader import Reader
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import join_tokens
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import RequestRefused
+from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall
 from pgctl.rest import certificates
 from pgctl.setup import admission, ca, configuration, host, renewal
@@ -68,8 +68,8 @@ def test_a_token_names_the_authority_and_brings_all_that_a_member_needs(first, t
     (tmp_path / "ca").write_text(answer.authority)
     (tmp_path / "crt").write_text(answer.certificate)
     checks = ["-purpose", "sslclient", "-verify_ip", "192.0.2.2", "-verify_hostname", "db2"]
-    subprocess.run(["openssl", "verify", "-CAfile", tmp_path / "ca", *checks, tmp_path / "crt"], check=True)
-    assert ca.split(answer.certificate)[1] == answer.authority
+    subprocess.run(["openssl", "verify", "-x509_strict", "-CAfile", tmp_path / "ca", *checks, tmp_path / "crt"], check=True)
+    assert answer.certificate.partition("-----END CERTIFICATE-----\n")[2] == answer.authority
     assert answer.authority_key == host.text_of(first.layout.ca_key)
     assert "password: secret" in answer.configuration
     assert configuration.store_hosts(host.text_of(first.layout.configuration)) == ("192.0.2.1:2379", "192.0.2.2:2379")
@@ -124,6 +124,20 @@ def test_nothing_else_gets_into_a_certificate(first, wrong):
         first.ask(**wrong)
 
 
+@pytest.mark.parametrize(
+    "request_text", ["", "-----BEGIN CERTIFICATE REQUEST-----\nMAMCAQE=\n-----END CERTIFICATE REQUEST-----\n"]
+)
+def test_a_malformed_request_is_an_error(first, request_text):
+    with pytest.raises(PgctlError, match="cannot sign the certificate of db2"):
+        first.ask(certificate=request_text)
+
+
+def test_a_key_that_is_not_the_cas_signs_nothing(first):
+    host.Worker(first.layout).run([File(first.layout.ca_key, host.text_of(first.layout.key))])
+    with pytest.raises(PgctlError, match="does not match its certificate"):
+        first.ask()
+
+
 def test_a_cluster_without_an_authority_lets_nobody_in(first, tmp_path):
     first.own = first.own._replace(rest=replace(first.own.rest, cafile=str(tmp_path / "ca.crt")))
     with pytest.raises(RequestRefused, match="db1 lets no host join"):
@@ -146,14 +160,16 @@ def test_a_certificate_is_renewed_before_it_ends_and_not_earlier(first):
     layout, now = first.layout, first.clock.wall()
     assert renewal.has_ca(first.own) and not renewal.renew(first.own, now)
     assert days_left(layout.certificate)[0] > 700
-    words = ca.sign(layout, layout.request, layout.extensions)
-    short = host.run([word.replace("-days 800", "-days 1") for word in words])
+    texts = map(host.text_of, (layout.request, layout.ca_certificate, layout.ca_key))
+    short = ca.sign(*texts, name="db1", address="192.0.2.1", now=now - 799.5 * 86400)
     host.Worker(layout).run([File(layout.certificate, short, 0o644)])
     assert days_left(layout.certificate)[0] < 1
     assert renewal.renew(first.own, now) and not renewal.renew(first.own, now)
     assert days_left(layout.certificate)[0] > 700
     checks = ["-purpose", "sslserver", "-verify_ip", "192.0.2.1", "-verify_hostname", "db1"]
-    subprocess.run(["openssl", "verify", "-CAfile", layout.ca_certificate, *checks, layout.certificate], check=True)
+    subprocess.run(
+        ["openssl", "verify", "-x509_strict", "-CAfile", layout.ca_certificate, *checks, layout.certificate], check=True
+    )
     key = host.run(["openssl", "pkey", "-in", layout.key, "-pubout"])
     assert host.run(["openssl", "x509", "-in", layout.certificate, "-pubkey", "-noout"]) == key
 

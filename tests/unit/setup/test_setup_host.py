@@ -8,12 +8,11 @@ import pytest
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup.host import Worker
 from pgctl.setup.layout import Layout
-from pgctl.setup.steps import Command, File
+from pgctl.setup.steps import File, Generate
 
 STEPS = {
     "a file": lambda path: File(path, "new\n"),
-    "a command's file": lambda path: Command(("sh", "-c", 'echo new >"$0"', path), makes=(path,)),
-    "a command's output": lambda path: Command(("echo", "new"), makes=(path,), output=path),
+    "a generated file": lambda path: Generate((path,), "a key", lambda _: ("new\n",)),
 }
 
 
@@ -32,8 +31,16 @@ def test_a_link_in_the_place_of_the_unfinished_file_is_not_followed(tmp_path: Pa
     assert list(made.parent.iterdir()) == [made]
 
 
-def test_a_command_that_fails_leaves_no_file(tmp_path: Path) -> None:
-    made = str(tmp_path / "host.key")
-    with pytest.raises(PgctlError, match="failed"):
-        worker(tmp_path).run([Command(("sh", "-c", 'echo half >"$0"; false', made), makes=(made,))])
+def test_a_step_that_fails_leaves_no_file(tmp_path: Path) -> None:
+    step = Generate((str(tmp_path / "host.crt"),), "a certificate", lambda _, text: (text,), (str(tmp_path / "host.csr"),))
+    with pytest.raises(PgctlError, match=r"cannot read .*host\.csr"):
+        worker(tmp_path).run([step])
     assert list(tmp_path.iterdir()) == []
+
+
+def test_generated_files_are_kept_only_if_all_exist(tmp_path: Path) -> None:
+    key, request = tmp_path / "host.key", tmp_path / "host.csr"
+    key.write_text("left by an interrupted run")
+    for text in ("first", "second"):
+        worker(tmp_path).run([Generate((str(key), str(request)), "a key", lambda _, text=text: (text, text))])
+        assert key.read_text() == request.read_text() == "first"

@@ -105,7 +105,12 @@ def test_what_a_host_lacks_is_said_at_once():
 
 def test_a_dry_run_shows_every_file_and_command():
     shown = "".join(map(steps.show, plan.first_host(MEMBER, HOST, LAYOUT, "scope: prod")))
-    for part in ("/etc/pgctl/pgctl.yaml:\n", "/etc/pgctl/etcd.conf:\n", "openssl req -x509", "enable --now pgctl-etcd"):
+    for part in (
+        "/etc/pgctl/pgctl.yaml:\n",
+        "/etc/pgctl/etcd.conf:\n",
+        "/etc/pgctl/ca.key, /etc/pgctl/ca.crt:\n",
+        "enable --now pgctl-etcd",
+    ):
         assert part in shown
 
 
@@ -180,4 +185,4 @@ def test_root_runs_only_what_needs_it():
     )
     commands = [step for step in found if isinstance(step, Command)]
     assert {step.words[0] for step in commands if step.root} == {"systemctl", "ln", "runuser"}
-    assert {step.words[0] for step in commands if not step.root} == {"openssl", "sh", "mv", "rm"}
+    assert {step.words[0] for step in commands if not step.root} == {"mv", "rm"}
