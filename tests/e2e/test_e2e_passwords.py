@@ -56,7 +56,7 @@ def break_sessions(cluster: Cluster) -> None:
 def logins(cluster: Cluster, name: str) -> list[str]:
     """What the doctor on a member's host finds about them."""
     found = json.loads(cluster.pgctl("doctor", "--json", on=name).stdout)
-    return [re.sub(".*(?=takes|does not)", "", row["problem"]) for row in found if row["check"] == "login"]
+    return [re.sub(".*(?=accepts|does not)", "", row["problem"]) for row in found if row["check"] == "login"]
 
 
 def test_nobody_is_shut_out_while_passwords_are_changed(build: Callable[..., Cluster]) -> None:
@@ -73,7 +73,7 @@ def test_nobody_is_shut_out_while_passwords_are_changed(build: Callable[..., Clu
         break_sessions(pair)
         leader = pair.wait_leader()
         for name in pair.names:
-            assert logins(pair, name) == [f"takes only the previous password of {role}" for role in ROLES.values()]
+            assert logins(pair, name) == [f"accepts only the previous password of {role}" for role in ROLES.values()]
 
         for name, role in ROLES.items():
             pair.query(leader, f"ALTER ROLE {role} PASSWORD $${NEW[name]}$$")

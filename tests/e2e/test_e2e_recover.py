@@ -51,7 +51,7 @@ def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
     cluster, moment = archived
     leader, (name,) = cluster.leader(), cluster.replicas()
     too_late = cluster.pgctl("recover", "--to", "2020-01-31", "--member", name, "--only", "--force")
-    assert too_late.returncode == 1 and "oldest moment to be had" in too_late.stderr
+    assert too_late.returncode == 1 and "earliest possible recovery target" in too_late.stderr
     to_come = cluster.pgctl("recover", "--to", "+1h", "--force")
     assert to_come.returncode == 2 and "not in the past" in to_come.stderr
 
@@ -71,7 +71,7 @@ def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
     begun = cluster.begin("recover", "--to", moment, "--member", name, "--only", "--force")
     assert any(line.startswith(f"{name}: ") for line in begun.stdout)  # it has begun
     begun.send_signal(signal.SIGINT)
-    assert "--only` goes on from there" in begun.communicate(timeout=60)[1] and begun.returncode == 1
+    assert "--only` continues it" in begun.communicate(timeout=60)[1] and begun.returncode == 1
 
     assert restored().returncode == 0
     assert rows(cluster, name) == 100

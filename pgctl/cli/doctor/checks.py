@@ -82,8 +82,8 @@ def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
 
 
 _START_ETCD = (
-    "on the hosts: systemctl restart pgctl-etcd. More than half of them have to run; if the quorum is permanently lost, on one "
-    "that is left: pgctl reset-votes --dry-run"
+    "on the hosts: systemctl restart pgctl-etcd. More than half of them have to run; if the quorum is permanently lost, "
+    "on one that is left: pgctl reset-votes --dry-run"
 )
 _MOST_ETCD = 2 * 1024**3
 """Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
@@ -91,7 +91,7 @@ _MUCH_ETCD = _MOST_ETCD * 3 // 4
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
-    Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary stops accepting writes.", _store),
+    Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.", _store),
     Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader)),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", stored(cluster.candidate)),
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys)),

@@ -26,7 +26,7 @@ _JOURNAL_WITHIN = 5.0
 def restart(
     context: CommandContext, scope: str, member: Member, until: Instant, *, pending: bool = False, version: str | None = None
 ) -> MemberResult | None:
-    """Restarts the leader by a switchover. Returns None if the member is not the leader any more, and needs an ordinary restart.
+    """Restarts the leader by a switchover. Returns None if the member is now a standby: it needs an ordinary restart.
 
     With `pending` the server restarts only if it needs to, and with `version` only if it is older than that.
     """

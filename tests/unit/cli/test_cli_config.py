@@ -25,7 +25,7 @@ def test_nothing_there_says_so(cluster: FakeCluster) -> None:
     cluster.put("leader", "a")
     result = cluster.run("show-config")
     assert result.exit_code == 1 and result.stdout == ""
-    assert "has no settings in the store" in result.stderr
+    assert "has no settings in the DCS" in result.stderr
 
 
 @pytest.mark.parametrize(

@@ -251,7 +251,7 @@ def test_without_the_store_the_members_are_asked(prod: FakeCluster) -> None:
     prod.agent("c").answers["GET", "/patroni"] = lambda _: time.sleep(0.3) or late  # --timeout has run out by then
     prod.use_agent_configuration("a")
     result = prod.run("--timeout", "0.1", "doctor", "-f", "json")
-    assert result.exit_code == 4 and "what only the store tells was not checked" in result.stderr
+    assert result.exit_code == 4 and "checks that need the DCS were skipped" in result.stderr
     assert [row["check"] for row in json.loads(result.stdout)] == ["store", "server-version"]
 
 

@@ -61,7 +61,7 @@ def test_no_cluster_and_no_store(cluster: FakeCluster) -> None:
     unnamed = cluster.run("list")
     assert unnamed.exit_code == 1 and "no cluster is named" in unnamed.stderr
     unstored = cluster.run("list", "prod")
-    assert unstored.exit_code == 1 and "no store is configured" in unstored.stderr
+    assert unstored.exit_code == 1 and "no DCS is configured" in unstored.stderr
 
 
 def test_a_configuration_that_may_not_be_read_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -127,7 +127,7 @@ def test_restart_says_whom_it_waits_for(prod: FakeCluster, while_waiting) -> Non
     prod.member("c", state="restarting")
     while_waiting(lambda: prod.member("c"))
     lines = prod.run("restart", "b", "--force").stdout.splitlines()
-    assert lines == ["c: restarts by another order, and is waited for", "b: done (restarted successfully)"]
+    assert lines == ["c: restarts on another request, and is waited for", "b: done (restarted successfully)"]
 
 
 def test_a_server_that_another_run_brought_down_is_not_joined_by_a_second(prod: FakeCluster, while_waiting) -> None:
@@ -298,7 +298,7 @@ def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) 
     result = prod.run("reinit", "b", "--force", "--wait")
     assert result.exit_code == 0, result.stderr
     assert "12 MB of 24 MB" in result.stdout
-    assert result.stdout.endswith("b: done (runs on a new copy and streams)\n")
+    assert result.stdout.endswith("b: done (is reinitialized and streams)\n")
     assert agent.changes() == [("POST", "/reinitialize", {"force": True, "from_leader": False})]
 
 
@@ -322,7 +322,7 @@ def test_the_lead_moves_before_the_leader_s_server_restarts(prod: FakeCluster) -
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
     result = prod.run("restart", "--switchover", "--force")
     assert result.exit_code == 0, result.stderr
-    assert result.stdout.endswith("a: done (restarted as a standby: b leads; writes waited 0.40s)\n"), result.stdout
+    assert result.stdout.endswith("a: done (restarted as a standby: b is the leader; writes waited 0.40s)\n"), result.stdout
     assert prod.agent("a").changes() == [("POST", "/switchover", {"leader": "a"})]
     assert [len(prod.agent(name).changes()) for name in ("b", "c")] == [1, 1]
 
@@ -482,7 +482,7 @@ def test_resume_in_the_store_where_no_agent_answers(cluster: FakeCluster) -> Non
     cluster.member("a", "primary", reachable=False)
     result = cluster.run("resume")
     assert result.exit_code == 0
-    assert "written to the store itself" in result.stdout
+    assert "written to the DCS itself" in result.stdout
     assert cluster.get("config") == {"ttl": 30}
 
 
@@ -565,8 +565,8 @@ def test_remove_without_anybody_to_ask(prod: FakeCluster) -> None:
     [
         (("reinit", "d", "--force"), 1, "d"),
         (("explain", "d"), 1, "d: the address of its API is not known: look at pgctl-agent on its host"),
-        (("dsn", "-m", "d"), 1, "the address of d is not known, as it is silent"),
-        (("switchover", "--candidate", "d", "--force"), 1, "d is silent: look at pgctl-agent on its host"),
+        (("dsn", "-m", "d"), 1, "the address of d is not known, as it is unreachable"),
+        (("switchover", "--candidate", "d", "--force"), 1, "d is unreachable: look at pgctl-agent on its host"),
         (("reload", "--force"), 1, "d"),
     ],
     ids=lambda value: value[0] if isinstance(value, tuple) else "",

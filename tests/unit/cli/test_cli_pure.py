@@ -227,7 +227,7 @@ def test_standings_of_a_switchover() -> None:
         (cluster("b", standby("b"), standby("c")), "the promotion of b"),
         (cluster("b", primary("b", 4), standby("c")), "a, c"),
         (cluster("b", primary("b", 4), standby("a"), standby("c", 4)), "a"),
-        (cluster("b", primary("b", 4), standby("a", 4), standby("c", 4)), ""),
+        (cluster("b", primary("b", 4), standby("a", 4), standby("c", 4)), None),
     ]
     assert [switchover.waiting_for(before, step) for step, _ in steps] == [wanted for _, wanted in steps]
     assert [switchover.is_promoted(before, step) for step, _ in steps] == [False, False, False, True, True, True]

@@ -66,7 +66,7 @@ def test_events_for_people_newest_last_and_by_time(prod: FakeCluster) -> None:
     assert prod.run("history", "--events").stdout.splitlines()[1:] == [
         "2030-01-01 00:00:00  bootstrap    a; timeline 1; empty.30",
         "2030-01-02 00:00:01  pause        by alice@db1 (from 10.0.0.1)",
-        "2030-01-02 00:00:07  failover     a -> b; timeline 2; writes refused for 6.5s to 14s; race.85",
+        "2030-01-02 00:00:07  failover     a -> b; timeline 2; 6.5s to 14s of write downtime; race.85",
     ]
     assert [line[21:29] for line in prod.run("history", "--events", "-n", "1").stdout.splitlines()[1:]] == ["failover"]
 
@@ -93,7 +93,7 @@ def test_what_a_failover_lost(prod):
 
 def test_a_cluster_without_a_journal_says_so(prod: FakeCluster) -> None:
     result = prod.run("history", "--events")
-    assert (result.exit_code, result.stdout.split(":")[0]) == (0, "no journal")
+    assert (result.exit_code, result.stdout.split(":")[0]) == (0, "no event history")
     assert prod.run("history", "--limit", "3").exit_code == 2
     assert prod.run("history", "--events", "--since", "soon").exit_code == 2
 
@@ -167,7 +167,10 @@ def test_explain_says_first_why_nobody_is_promoted(prod: FakeCluster) -> None:
     for name in ("a", "c"):
         prod.member(name, reachable=False)
     lines = prod.run("explain").stdout.splitlines()
-    assert lines[0] == "There is no leader, for 12s. z led last, and does not report. What holds each member back:"
+    assert (
+        lines[0]
+        == "There is no leader, for 12s. z was the last leader, and does not report. Why each member is not promoted:"
+    )
     assert lines[1].startswith("  a: ") and lines[1] != "  a: "
     assert lines[2] == "  b: this member may not take the lead (tagged nofailover)"
 
@@ -185,7 +188,7 @@ def test_explain_says_that_pause_and_the_store_keep_everybody(prod: FakeCluster)
         prod.agent(name).answers["GET", "/explain"] = (200, {**away, "name": name})
     lines = prod.run("explain").stdout.splitlines()
     assert lines[0].startswith("The cluster is paused")
-    assert lines[1] == "No member that answers can read the store (no answer)."
+    assert lines[1] == "No member that answers can read the DCS (no answer)."
     assert lines[2].startswith("Without it no member can be promoted")
 
 

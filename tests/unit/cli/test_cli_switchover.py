@@ -49,7 +49,7 @@ def test_switchover_goes_to_the_leader_and_is_followed_to_the_end(prod: FakeClus
     followed = ["a follows b", "c follows b"]  # each when it does; neither waits for the other
     seen = [line for line in told if line in expected + followed]
     assert (seen[:4], sorted(seen[4:])) == (expected, followed)
-    assert result.stdout.endswith("switchover of prod: done, b leads\n")
+    assert result.stdout.endswith("switchover of prod: done, b is the leader\n")
 
 
 def test_switchover_for_programs_is_one_object(prod: FakeCluster) -> None:
@@ -191,7 +191,7 @@ def test_where_no_agent_answers_the_intent_is_written(prod: FakeCluster) -> None
         prod.member(name, role, reachable=False)
     result = prod.run("switchover", "--candidate", "b", "--force", "--no-wait")
     assert result.exit_code == 0
-    assert "to the store itself" in result.stdout
+    assert "to the DCS itself" in result.stdout
     written = prod.get("failover")
     assert isinstance(written, dict) and str(written.pop("by")).endswith("(by the store)")
     assert written == {"leader": "a", "member": "b"}
@@ -203,7 +203,7 @@ def test_nothing_is_written_past_agents_that_refuse_us(prod: FakeCluster, answer
         prod.agent(name).answers["GET", "/patroni"] = answer
     result = prod.run("switchover", "--candidate", "b", "--force", "--no-wait")
     assert result.exit_code == 1
-    assert "nothing was ordered" in result.stderr and str(answer[1]) in result.stderr
+    assert "nothing was requested" in result.stderr and str(answer[1]) in result.stderr
     assert not prod.get("failover")
 
 
@@ -213,7 +213,7 @@ def test_a_written_intent_is_followed_too(prod: FakeCluster, while_waiting) -> N
     while_waiting(lambda: promote(prod, "b"))
     result = prod.run("switchover", "--candidate", "b", "--force")
     assert result.exit_code == 0, result.stderr
-    assert result.stdout.endswith("done, b leads\n")
+    assert result.stdout.endswith("done, b is the leader\n")
 
 
 def test_scheduled_is_echoed_with_its_zone(prod: FakeCluster) -> None:

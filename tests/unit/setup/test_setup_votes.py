@@ -59,7 +59,7 @@ def test_doctor_knows_the_way_on_when_most_votes_are_lost():
     ("found", "problems"),
     [
         (votes(1), []),
-        (votes(2), ["the store has two votes, which is as fragile as one"]),
+        (votes(2), ["etcd has two members, which is as fragile as one"]),
         (votes(3), []),
         (votes(3, 1), ["etcd on db1 does not answer"]),
         ((votes(1)[0]._replace(size=3 * 1024**3 // 2 + 1),), ["etcd is nearly full"]),

@@ -67,7 +67,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
 
 
 def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name: str, force: bool) -> ExitCode:
-    """Removes the etcd member of a host that has nothing else: a witness, or a member that was forgotten while its etcd ran."""
+    """Removes a host that is only an etcd member: a witness, or a member that was forgotten while its etcd ran."""
     if not force:
         prompt.confirm(f"Remove {name} from etcd?")
     context.print_message(votes.remove(context, etcd, name) or "")

@@ -207,7 +207,7 @@ def _restart_in_turn(
     """Restarts a member once no other server restarts. With `pending` it waits for a member that is already restarting.
 
     Runs that begin at the same time, such as cron jobs on each host, thus go through the members together. Each run asks the
-    same member, which restarts once and reports to the other runs that nothing is pending. `others` collects the members that
+    same member, which restarts once and answers the other runs that nothing is pending. `others` collects the members that
     this run saw restart on another request.
     """
     until = context.clock.now() + timeout

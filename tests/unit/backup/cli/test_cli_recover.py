@@ -79,7 +79,7 @@ def test_what_is_said_before_anybody_is_asked():
     found = RecoveryPlan("pgBackRest", backup, 3 * 1024**2, 2 * 1024**2, 600.0)
     told = plan.forecast(THREE, THREE.members[2], TO, found, only=False)
     steps = " ".join(told.steps)
-    assert "monday" in steps and "5 MB, in pgBackRest" in steps and "Only then a stops, and c takes the lead" in steps
+    assert "monday" in steps and "5 MB, in pgBackRest" in steps and "Only then a stops, and c is promoted" in steps
     assert "about 2 MB of WAL" in told.loss
     beside = plan.forecast(THREE, THREE.members[2], TO, found, only=True)
     assert (beside.loss, beside.writes.text) == ("nothing", "not at all")
@@ -125,7 +125,7 @@ def test_the_waits_of_a_recovery_keep_to_the_timeout():
 def test_the_wait_for_an_only_member_has_an_end():
     done, failed = ({"what": "recover", "at": "2", "failed": why} for why in ("", "no WAL"))
     follow.wait_alone(told(deeds=[done]), member("a"), "1", "`pgctl recover`")
-    with pytest.raises(PgctlError, match="goes on with today's data: no WAL"):
+    with pytest.raises(PgctlError, match="continues with today's data: no WAL"):
         follow.wait_alone(told(deeds=[failed]), member("a"), "1", "`pgctl recover`")
     with pytest.raises(PgctlError, match="cut short"):
         follow.wait_alone(told(deeds=[done]), member("a"), "2", "`pgctl recover`")

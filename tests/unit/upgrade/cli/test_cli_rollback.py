@@ -30,18 +30,18 @@ def led_by(leader: str, plan: UpgradePlan = KEPT, *names: str) -> Cluster:
     return Cluster("prod", leader=Leader(MemberName(leader), Revision(1)), members=found, upgrade=plan, status=status)
 
 
-def test_a_standby_for_the_new_version_comes_before_a_way_back() -> None:
+def test_a_standby_for_the_new_version_comes_before_a_rollback() -> None:
     three, two = led_by("a", UpgradePlan()), led_by("a", UpgradePlan(), "a", "b")
     assert rollback.wanted(three, None) and not rollback.wanted(three, False)
     assert not rollback.wanted(two, None) and rollback.wanted(two, True)
     tied = three._replace(members=(*three.members[:2], three.members[2]._replace(tags=Tags(nofailover=True))))
     assert not rollback.wanted(tied, None)
-    assert "--way-back would keep one" in rollback.promise(two, 15, False)
+    assert "--way-back would allow one" in rollback.promise(two, 15, False)
     assert "no member can take over" in rollback.promise(two, 15, True)
     assert "no member" not in rollback.promise(three, 15, True)
 
 
-def test_the_way_back_says_who_has_a_standby_and_for_how_long_nobody_has() -> None:
+def test_the_rollback_says_who_has_a_standby_and_for_how_long_nobody_has() -> None:
     host = HostReport(fixed="", free=9 * MB, size=5 * MB)
     room = rollback.with_space(
         {"a": host, "b": host, "c": host, "d": replace(host, size=10 * MB), "e": "silent", "f": HostReport(free=9)}
@@ -65,17 +65,17 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
     assert members.role(cluster, "a") == "Subscriber" and members.role(cluster, "c") == "Replica"
     assert [member.name for member in target.select_members(cluster, role="replica")] == ["c"]
     (line,) = views.footer(cluster)
-    assert "a keeps PostgreSQL 15, and is 2 MB behind: `pgctl upgrade --back` returns to it" in line
+    assert "a keeps PostgreSQL 15, and is 2 MB behind: `pgctl upgrade --back` rolls back to it" in line
 
 
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
         ({"back_step": "", "fault": "a: it broke"}, "does not follow: a: it broke"),
-        ({"back_step": Step.GIVEN_UP, "back": "", "fault": "c leads now"}, "no way back to PostgreSQL 15 any more: c leads"),
+        ({"back_step": Step.GIVEN_UP, "back": "", "fault": "c leads now"}, "no rollback to PostgreSQL 15 any more: c leads"),
     ],
 )
-def test_why_there_is_no_way_back_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
+def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
     cluster = led_by("b", KEPT._replace(**changes))  # type: ignore[arg-type]
     assert words in views.footer(cluster)[0]
     (found,) = doctor.no_rollback(cluster, Reading("prod", AT))
@@ -109,7 +109,9 @@ def test_to_go_back_takes_a_former_version_that_follows(prod: FakeCluster) -> No
         assert tried.exit_code == 1 and "definitions have changed: table t" in tried.stderr, tried.output
     prod.agent("a").answers["POST", "/upgrade"] = (200, "the cluster could go back")
     tried = prod.run("upgrade", "--back", "--dry-run")
-    assert tried.exit_code == 0 and "b leads with PostgreSQL 15 and everything written since" in tried.stdout, tried.output
+    assert tried.exit_code == 0 and "b is promoted with PostgreSQL 15 and everything written since" in tried.stdout, (
+        tried.output
+    )
     assert {body["dry_run"] for _, path, body in prod.agent("a").asked if path == "/upgrade"} == {True}
     moved = prod.run("switchover", "--dry-run")
     assert "After that the cluster cannot go back to PostgreSQL 15." in moved.stdout, moved.output

@@ -36,9 +36,7 @@ def b(**changes: Any) -> dict[str, object]:
 
 def test_nothing_is_in_the_way() -> None:
     assert checks.obstacles(CLEAR) == ()
-    assert command.render(CLEAR, ()).pretty == (
-        "prod to PostgreSQL 17, live: nothing in the way, in place: nothing in the way",
-    )
+    assert command.render(CLEAR, ()).pretty == ("prod to PostgreSQL 17, live: no blockers, in place: no blockers",)
 
 
 @pytest.mark.parametrize(
@@ -409,7 +407,7 @@ def test_what_is_kept_of_a_former_version_is_named_before_it_is_removed(
     assert done.exit_code == 0 and finished(prod), done.output
 
 
-def test_extensions_get_their_new_version_also_where_a_failover_ended_the_way_back(prod: FakeCluster) -> None:
+def test_extensions_get_their_new_version_also_where_a_failover_ended_the_rollback(prod: FakeCluster) -> None:
     keeping(prod)
     plan = {"to": 17, "way": "live", "step": "done", "leader": "b", "first": "c", "former": 15, "back_step": "given up"}
     prod.put("upgrade", plan)
@@ -443,7 +441,7 @@ def test_what_stands_in_the_way_of_a_live_upgrade_is_named_and_its_steps_are_tol
     plan = UpgradePlan(17, LIVE, Step.PUBLISHED, "a", first="b")
     found = state(member("a", "primary", 1), member("b", "replica", 1))._replace(upgrade=plan)
     assert list(major.describe(plan, found)) == ["b gets PostgreSQL 17, and a serves"]
-    assert list(major.describe(plan._replace(fault="it broke"), found)) == ["it is taken back: it broke"]
+    assert list(major.describe(plan._replace(fault="it broke"), found)) == ["it is rolled back: it broke"]
     copied = plan._replace(step=Step.FOLLOWING, copies=("c", "d"), copied=("c",))
     assert list(major.describe(copied, found)) == ["b follows with PostgreSQL 17, and d copies it"]
 
@@ -470,7 +468,10 @@ def test_a_live_upgrade_says_for_how_long_nobody_could_take_over() -> None:
         ("disk", "warning", "b"), ("disk", "warning", "c"),
     ]  # fmt: skip
     steps = major.forecast_live(state(leader, b_), CLEAR, ()).steps
-    assert "Until it leads no member can take over from a: for a minute, or some." in steps and "copied to a:" in steps[-1]
+    assert (
+        "Until it is promoted no member can take over from a: for a minute, or some." in steps
+        and "copied to a:" in steps[-1]
+    )
 
 
 def test_who_can_make_room_for_the_new_version_gets_it() -> None:
@@ -523,6 +524,6 @@ def test_only_a_standby_on_the_new_timeline_counts_as_back() -> None:
     leader = member("a", "primary", 3)
     stale, back = member("b", "replica", 2, "streaming"), member("c", "replica", 3, "streaming")
     found = state(leader, stale, back)
-    assert list(major.describe(found.upgrade, found)) == ["a takes writes with PostgreSQL 17", "c streams from it"]
+    assert list(major.describe(found.upgrade, found)) == ["a accepts writes with PostgreSQL 17", "c streams from it"]
     under_way = state(leader, stale, step=Step.UPGRADING)
     assert "writes wait" in next(major.describe(under_way.upgrade, under_way))
