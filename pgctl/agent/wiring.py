@@ -13,8 +13,10 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
-from pgctl.agent import reload, shutdown
+from pgctl import features
+from pgctl.agent import extension, reload, shutdown
 from pgctl.agent.api.server import RestServer
+from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
 from pgctl.agent.fencing import other_fences
@@ -29,6 +31,7 @@ from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
 from pgctl.agent.workers.job_kinds.steps import Steps
+from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
@@ -65,6 +68,8 @@ from pgctl.setup.admission import Admission
 
 log = logging.getLogger(__name__)
 
+FEATURES = extension.combined(features.load("agent.extension", "EXTENSION"))
+
 _NAME_CHECK = Seconds(3.0)
 _HOST_EVERY = 30.0
 """Seconds between two checks of this host's certificate and etcd."""
@@ -93,7 +98,8 @@ class Agent:
         server, store, clock = services.server, services.store, services.clock
         self._driver = Driver(services, settings)
         self._admission = Admission(store, clock)
-        self._long_commands = LongCommands(server, self._set_up, clock)
+        set_up = dict.fromkeys((schema.JOIN, schema.RESTART_ETCD), self._set_up)
+        self._long_commands = LongCommands(server, {**set_up, **FEATURES.long_commands}, clock)
         self._host_fault = ""
         self._executor = CommandExecutor(
             services,
@@ -101,10 +107,11 @@ class Agent:
             lambda section: self._driver.wait_for(CONFIGURATION, partial(server.rejected_parameters, section), section),
             self._long_commands.begin,
             lambda: self._driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
+            FEATURES.commands,
         )
         self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
         self._watcher = StoreWatcher(store, services.wakeup)
-        self._rest = RestServer(configuration.rest, services)
+        self._rest = RestServer(configuration.rest, services, routes={**ROUTES, **FEATURES.routes})
         self.loop = Loop(services, self._driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
 
     def _make_services(self, settings: Settings, host: Host) -> Services:
@@ -112,7 +119,14 @@ class Agent:
         configuration, clock = self._configuration, SystemClock()
         section, data_dir = configuration.agent, configuration.postgres.data_dir
         store = ClusterStore(factory.open_store(store_section(configuration), clock), section.scope, settings)
-        server = Server(configuration.postgres, section.scope, clock, name=section.name, environment=self._environment)
+        server = Server(
+            configuration.postgres,
+            section.scope,
+            clock,
+            name=section.name,
+            environment=self._environment,
+            probes=FEATURES.probes,
+        )
         poolers = PoolerWorker(server, lambda leads: self._rest.handler.balancers.wait(BALANCERS_WITHIN, leads=leads))
         serves = postmasters.ServesLately(Path(data_dir) / "postmaster.pid", clock)
         wakeup, lease, fence = Wakeup(), SharedLease(), Fence(section.run_dir, data_dir)
@@ -130,7 +144,10 @@ class Agent:
             PublishedState(section.scope, host, clock.now(), clock.wall(), lease, promise, serves),
             fence,
             Watchdog(configuration.watchdog, section.run_dir, clock),
-            Jobs(Steps(server, poolers, configuration.bootstrap, clock, lambda: self._driver.may_write(), wakeup.set)),
+            Jobs(
+                Steps(server, poolers, configuration.bootstrap, clock, lambda: self._driver.may_write(), wakeup.set),
+                {**TABLE, **FEATURES.jobs},
+            ),
             LogicalSlotWorker(server.maintain_logical_slots),
             poolers,
         )
@@ -152,12 +169,14 @@ class Agent:
             left = self.services.fence.deadline - self.services.clock.now()
             log.info("took over the fence process of the previous agent  armed=yes left=%.1fs", left)
         self.services.promise.load(self.services.clock.now())
-        self.services.server.settle()
+        for clean_up in FEATURES.cleanups:
+            clean_up(self.services.server.instance)
         self._lease_renewer.start()
         self._refuse_duplicate_name()
         self._rest.start()
         self._watcher.start()
-        self._long_commands.watch_backups(lambda: self.services.lease.read().held)
+        for start in FEATURES.periodic:
+            start(self._long_commands, lambda: self.services.lease.read().held)
         if renewal.has_ca(self._configuration):
             self._long_commands.repeat(_HOST_EVERY, self._look_after_host)
         systemd.notify(self._environment, systemd.READY)
@@ -221,7 +240,7 @@ class Agent:
             server.reload()
         return ()
 
-    def _set_up(self, command: Command) -> Mapping[str, object]:
+    def _set_up(self, _runner: LongCommands, command: Command) -> Mapping[str, object]:
         """Admits a host, or restarts the local etcd. Runs in its own thread. Raises PgctlError."""
         own, body = self._configuration, command.body
         if command.path == schema.JOIN:

@@ -11,6 +11,8 @@ from pathlib import Path
 import psycopg2
 
 from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.agent.wiring import FEATURES
+from pgctl.agent.workers.job_kinds import table as job_table
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
@@ -75,7 +77,10 @@ class RealLab:
             bell = Wakeup()
             self._stack.callback(bell.close)
             poolers, may_write = PoolerWorker(found.server), partial(self._allowed.__getitem__, name)
-            self._jobs[name] = Jobs(Steps(found.server, poolers, SMALL_SEGMENTS, CLOCK, may_write, bell.set))
+            self._jobs[name] = Jobs(
+                Steps(found.server, poolers, SMALL_SEGMENTS, CLOCK, may_write, bell.set),
+                {**job_table.TABLE, **FEATURES.jobs},
+            )
 
     def conf(self, member: str, *, follows: str = "", names: str | None = None) -> ServerConfig:
         upstream = self._members[follows].upstream(self._members[member]) if follows else None

@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from pgctl.agent.wiring import FEATURES
 from pgctl.config.sections import BootstrapSection, Credentials, PostgresSection
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, ServerState
@@ -170,7 +171,9 @@ def member(tmp: Path, name: str, bin_dir: Path, **section: object) -> Iterator[M
     written = replace(written, **section)
     environment = {"PATH": os.environ.get("PATH", "/usr/bin:/bin"), "PATRONI_SECRET": "x"}
     progress: list[str] = []
-    server = TriedServer(written, "test", CLOCK, name=name, environment=environment).for_job(progress.append, bool)
+    server = TriedServer(written, "test", CLOCK, name=name, environment=environment, probes=FEATURES.probes).for_job(
+        progress.append, bool
+    )
     try:
         yield Member(name, written, server, progress)
     finally:

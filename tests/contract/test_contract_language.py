@@ -49,7 +49,7 @@ def restarted(one, conf):
 
 
 def log_of(one):
-    return one.server._instance.start_log.read_text("utf-8")
+    return one.server.instance.start_log.read_text("utf-8")
 
 
 def test_a_failed_start_is_explained(alpha):

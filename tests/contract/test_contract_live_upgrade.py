@@ -17,11 +17,11 @@ from pgctl.postgresql import conninfo
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.upgrade import build, carried, definitions, publisher, rows, sessions, subscriber
-from pgctl.postgresql.upgrade.handover import Handover
-from pgctl.postgresql.upgrade.sessions import Open
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
+from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber
+from pgctl.upgrade.postgresql.handover import Handover
+from pgctl.upgrade.postgresql.sessions import Open
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon
 from tests.contract.services import wait_for
 

@@ -70,7 +70,7 @@ def test_a_fault_that_comes_while_the_server_runs_keeps_no_reload_from_it(alpha)
     base.write_text("work_men = 8MB\nwork_mem = 9MB\n")
     alpha.server.write_conf(alpha.primary_conf(), reload=True)
     until = soon()
-    while alpha.sql("SHOW work_mem") != [("9MB",)] and alpha.server._instance.clock.now() < until:
+    while alpha.sql("SHOW work_mem") != [("9MB",)] and alpha.server.instance.clock.now() < until:
         pass
     assert alpha.sql("SHOW work_mem") == [("9MB",)]
     assert told(alpha, f'in "{base}" line 1')

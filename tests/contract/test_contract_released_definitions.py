@@ -8,8 +8,8 @@ import pytest
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.upgrade import definitions
 from pgctl.primitives.errors import ServerError
+from pgctl.upgrade.postgresql import definitions
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]

@@ -13,9 +13,10 @@ import pytest
 
 from pgctl.model.server import Phase
 from pgctl.postgresql import programs
-from pgctl.postgresql.upgrade import column_marks, place
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
+from pgctl.upgrade.agent import on_server
+from pgctl.upgrade.postgresql import column_marks, place
 from tests.contract.full_disk import fill
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, Member, member, soon, stop_fast
 from tests.contract.test_contract_live_upgrade import LOGICAL, dsn, open_on
@@ -52,10 +53,10 @@ def test_the_data_become_those_of_a_later_version_and_a_standby_is_cloned_from_t
     data = Path(old.section.data_dir)
     (data / "server.key").write_text("mine", encoding="utf-8")
     before = old.look()
-    identifier = old.server.data_upgrade.prepare(to, soon(120))
+    identifier = on_server.data_upgrade(old.server).prepare(to, soon(120))
     assert old.look().prepared_upgrade == identifier and old.look().phase is Phase.PRIMARY
     stop_fast(old)
-    kept = old.server.data_upgrade.upgrade(0, soon(240))
+    kept = on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert old.look().system_identifier == identifier != before.system_identifier
     assert serves(old) == to
     now = old.look()
@@ -68,22 +69,22 @@ def test_the_data_become_those_of_a_later_version_and_a_standby_is_cloned_from_t
         assert standby.caught_up(old)
         assert standby.sql("SELECT count(*) FROM public.kept") == [(1001,)]
     assert beside(old) == [kept.name]
-    assert old.server.data_upgrade.remove_former() == [kept] and beside(old) == []
+    assert on_server.data_upgrade(old.server).remove_former() == [kept] and beside(old) == []
 
 
 def test_a_failing_pg_upgrade_leaves_the_old_version_whole(old: Member, to: int) -> None:
-    old.server.data_upgrade.prepare(to, soon(120))
+    on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
     shutil.rmtree(place.new_data(Path(old.section.data_dir)) / "pg_xact")
     with pytest.raises(ServerError, match="pg_upgrade failed"):
-        old.server.data_upgrade.upgrade(0, soon(240))
+        on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert beside(old) == [] and serves(old) != to
 
 
 def test_what_pg_upgrade_objects_to_is_told_while_the_server_serves(old: Member, to: int) -> None:
     old.sql("CREATE TABLE public.names_a_function (called regproc)")
     with pytest.raises(NotBegun, match="names_a_function"):
-        old.server.data_upgrade.prepare(to, soon(120))
+        on_server.data_upgrade(old.server).prepare(to, soon(120))
     assert beside(old) == [] and old.look().phase is Phase.PRIMARY
 
 
@@ -91,14 +92,14 @@ def test_definitions_that_the_new_version_does_not_take_are_named_while_the_serv
     """pg_upgrade would fail at them halfway. Here an index whose function finds another one by the search_path."""
     old.sql("CREATE ROLE somebody IN ROLE pg_monitor PASSWORD 'hidden'")
     old.sql('CREATE DATABASE "it\'s another"')
-    assert old.server.upgrade_report(to, Seconds(120), bool).refused == ()
+    assert on_server.report(old.server, to, Seconds(120), bool).refused == ()
     old.sql(
         "SET search_path = public;"
         "CREATE FUNCTION half(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT $1 / 2';"
         "CREATE FUNCTION quarter(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT half($1) / 2';"
         "CREATE INDEX quarters ON kept (quarter(id)); COMMENT ON INDEX quarters IS 'q'"
     )
-    found = old.server.upgrade_report(to, Seconds(120), bool)
+    found = on_server.report(old.server, to, Seconds(120), bool)
     assert found.refused == ("INDEX quarters in postgres: function half(integer) does not exist",)
     assert (found.pg_upgrade, found.not_run) == ("", "") and old.look().phase is Phase.PRIMARY
 
@@ -119,7 +120,7 @@ def test_no_mark_is_taken_from_a_server_that_serves(old: Member, to: int) -> Non
     """PostgreSQL reads composite values by it. A new version that does not know it is refused."""
     old.sql("CREATE TYPE public.pair AS (a int, b int)")
     old.sql("UPDATE pg_attribute SET attoptions = '{pg_attver=1}' WHERE attrelid = 'public.pair'::regclass")
-    upgrade = old.server.data_upgrade
+    upgrade = on_server.data_upgrade(old.server)
     known = column_marks.known_to(programs.with_major(upgrade.instance, to))
     with nullcontext() if known else pytest.raises(NotBegun, match="does not know the mark of row types: in postgres"):
         upgrade.prepare(to, soon(120))
@@ -146,7 +147,7 @@ def test_consumers_of_logical_slots_get_every_change_once(old: Member, to: int, 
     def write(first: int) -> None:
         old.sql(f"INSERT INTO public.kept SELECT generate_series({first}, {first + 9})")
 
-    upgrade = old.server.data_upgrade
+    upgrade = on_server.data_upgrade(old.server)
     column_marks.remove(open_on(old), soon(30))  # as of minor versions that make none
     write(1001)
     upgrade.prepare(to, soon(120))
@@ -195,21 +196,21 @@ def test_after_a_crash_at_any_rename_the_data_are_all_of_one_version(
 
     versions = []
     for number in range(20):
-        old.server.data_upgrade.prepare(to, soon(120))
+        on_server.data_upgrade(old.server).prepare(to, soon(120))
         stop_fast(old)
         with monkeypatch.context() as patched:
             steps = number
             patched.setattr(Path, "rename", limited(Path.rename))
             patched.setattr(place.files, "write", limited(place.files.write))
             try:
-                old.server.data_upgrade.upgrade(0, soon(240))
+                on_server.data_upgrade(old.server).upgrade(0, soon(240))
             except PowerFails:
                 pass
             else:
                 break
-        said = place.settle(old.server.data_upgrade.instance)
+        said = place.settle(on_server.data_upgrade(old.server).instance)
         versions.append(serves(old))
-        assert said in ("", str(versions[-1])) and place.settle(old.server.data_upgrade.instance) == ""
+        assert said in ("", str(versions[-1])) and place.settle(on_server.data_upgrade(old.server).instance) == ""
         if versions[-1] == to:
             break
     assert len(set(versions)) == 2, versions
@@ -218,14 +219,14 @@ def test_after_a_crash_at_any_rename_the_data_are_all_of_one_version(
 @pytest.mark.slow
 def test_a_pg_upgrade_whose_agent_was_killed_is_ended_and_undone(old: Member, to: int) -> None:
     """It would go on by itself, and link files of a server that runs again."""
-    old.server.data_upgrade.prepare(to, soon(120))
+    on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
     work = place.work_of(Path(old.section.data_dir))
     child = os.fork()
     if child == 0:
         os.setsid()
         try:
-            old.server.data_upgrade.upgrade(0, soon(240))
+            on_server.data_upgrade(old.server).upgrade(0, soon(240))
         finally:
             os._exit(0)
     until = soon(60)
@@ -234,7 +235,7 @@ def test_a_pg_upgrade_whose_agent_was_killed_is_ended_and_undone(old: Member, to
     os.kill(child, signal.SIGKILL)
     os.waitpid(child, 0)
     assert work.exists()
-    assert place.settle(old.server.data_upgrade.instance) != str(to)
+    assert place.settle(on_server.data_upgrade(old.server).instance) != str(to)
     assert beside(old) == [] and serves(old) != to
 
 
@@ -247,7 +248,7 @@ def test_a_full_disk_leaves_the_old_version_whole(bin_dir: Path, to: int, monkey
             small = BOOTSTRAP._replace(initdb=(*BOOTSTRAP.initdb, {"wal-segsize": "1"}))
             one.bootstrap(small)
             one.sql("CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
-            one.server.data_upgrade.prepare(to, soon(120))
+            on_server.data_upgrade(one.server).prepare(to, soon(120))
             stop_fast(one)
             filler, mark = disk / "filler", place.mark
 
@@ -258,7 +259,7 @@ def test_a_full_disk_leaves_the_old_version_whole(bin_dir: Path, to: int, monkey
 
             monkeypatch.setattr(place, "mark", fill_once_begun)
             with pytest.raises(ServerError, match="No space left"):
-                one.server.data_upgrade.upgrade(0, soon(240))
+                on_server.data_upgrade(one.server).upgrade(0, soon(240))
             filler.unlink()
             assert beside(one) == [] and serves(one) != to
     finally:
@@ -278,18 +279,18 @@ def test_a_tablespace_and_a_log_that_lie_elsewhere_are_upgraded_in_their_places(
     (data / "pg_wal").rename(wal)
     (data / "pg_wal").symlink_to(wal)
     before = serves(old)
-    old.server.data_upgrade.prepare(to, soon(120))
+    on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
     shutil.rmtree(place.new_data(data) / "pg_xact")
     with pytest.raises(ServerError):
-        old.server.data_upgrade.upgrade(0, soon(240))
+        on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert serves(old) == before and [path.name[:6] for path in space.iterdir()] == [f"PG_{before}_"]
 
-    old.server.data_upgrade.prepare(to, soon(120))
+    on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
-    old.server.data_upgrade.upgrade(0, soon(240))
+    on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert serves(old) == to and (data / "pg_wal").resolve() == wal.with_name(f"prod.pg{to}")
-    assert len(old.server.data_upgrade.remove_former()) == 1
+    assert len(on_server.data_upgrade(old.server).remove_former()) == 1
     assert [path.name[:6] for path in space.iterdir()] == [f"PG_{to}_"]
     stop_fast(old)
     assert serves(old) == to

@@ -6,10 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.agent.wiring import FEATURES
 from pgctl.model.server import DiskRoom, Phase
 from pgctl.postgresql import files
-from pgctl.postgresql.upgrade import place
 from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.upgrade.agent import on_server
+from pgctl.upgrade.postgresql import place
 from tests.contract.pg_fixtures import Member, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
@@ -33,7 +35,7 @@ def new(tmp_path: Path, pg_bindir: Path) -> Iterator[Member]:
 def copy(one: Member, source: Member, cancelled: object = bool) -> str:
     major = files.known_major(Path(source.section.data_dir))
     server = one.server.for_job(one.progress.append, cancelled)
-    return server.live_upgrade.copy(source.upstream(one), major, soon(60))
+    return on_server.live_upgrade(server).copy(source.upstream(one), major, soon(60))
 
 
 def test_a_server_changes_over_to_a_copy_and_gets_what_was_written_since(
@@ -49,25 +51,26 @@ def test_a_server_changes_over_to_a_copy_and_gets_what_was_written_since(
     with pytest.raises(ServerError):
         copy(old, new, lambda: True)
     assert old.look().upgraded_copy == "unfinished"  # it has no time to remove it
-    old.server.live_upgrade.drop_copy()
+    on_server.live_upgrade(old.server).drop_copy()
     assert not work.exists()
     with monkeypatch.context() as patched, pytest.raises(NotBegun, match="no room for a copy.*1 kB are left"):
         patched.setattr(files, "disk_room", lambda _: DiskRoom(1024, 10**9, 1024, 10**9))
         copy(old, new)
     assert not work.exists()
     copy(old, new)
-    old.server.live_upgrade.drop_copy()
+    on_server.live_upgrade(old.server).drop_copy()
     assert not work.exists()
 
     copied = copy(old, new)
-    old.server.settle()  # as an agent does that starts
+    for clean_up in FEATURES.cleanups:  # as an agent does that starts
+        clean_up(old.server.instance)
     assert (old.look().phase, old.look().upgraded_copy) == (Phase.PRIMARY, copied) and copied == new.look().system_identifier
     new.sql("INSERT INTO public.kept SELECT generate_series(1001, 3000)")
     new.sql("SELECT pg_switch_wal()")
     new.sql("CHECKPOINT")
     stop_fast(old)
-    kept = Path(old.server.live_upgrade.change_over())
+    kept = Path(on_server.live_upgrade(old.server).change_over())
     old.server.start(old.standby_conf(new), deadline=soon())
     assert old.caught_up(new) and old.sql("SELECT count(*) FROM public.kept") == [(3000,)]
     assert (data / "pg_wal").resolve() == data.parent / "wal.upgrade" and old.look().upgraded_copy == ""
-    assert old.server.data_upgrade.remove_former() == [kept] and os.listdir(data.parent / "wal") == []
+    assert on_server.data_upgrade(old.server).remove_former() == [kept] and os.listdir(data.parent / "wal") == []

@@ -12,12 +12,12 @@ from psycopg2.extensions import make_dsn
 
 from pgctl.model.lsn import Lsn
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.upgrade import build, definitions, publisher, sessions, subscriber
-from pgctl.postgresql.upgrade.handover import Handover
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.cli import catalogs, databases
 from pgctl.upgrade.cli.reading import Database, Reading, Row
+from pgctl.upgrade.postgresql import build, definitions, publisher, sessions, subscriber
+from pgctl.upgrade.postgresql.handover import Handover
 from tests.contract.pg_fixtures import CLOCK, Member, member, soon, stop_fast
 from tests.contract.services import PATIENCE, wait_for
 from tests.contract.test_contract_live_upgrade import LOGICAL, dsn, instance_of, open_on

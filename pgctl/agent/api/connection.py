@@ -15,7 +15,7 @@ from functools import lru_cache
 from http.server import BaseHTTPRequestHandler
 from typing import NoReturn
 
-from pgctl.agent.api import access, routes
+from pgctl.agent.api import access
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import RequestHandler
 from pgctl.agent.api.routes import HttpRequest
@@ -97,7 +97,7 @@ class Connection(BaseHTTPRequestHandler):
                 raise Refused(*_MALFORMED)
             self._parse((yield from self._head()))
             with ExitStack() as self._until_answered:
-                return (yield from self._answer(routes.parse_request(self.command, self.path), self._requester()))
+                return (yield from self._answer(self._handler.parse(self.command, self.path), self._requester()))
         except Refused as refused:
             reply = refused.reply
         except TimeoutError:

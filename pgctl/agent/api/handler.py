@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import TypeVar
 
 import pgctl
@@ -21,7 +21,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Access, Level, Requester, member_addresses
 from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.api.routes import HttpRequest
-from pgctl.agent.api.validation.request import AcceptedCommand, Refused
+from pgctl.agent.api.validation.request import AcceptedCommand, Refused, Routes
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.api.waits import Lane, Steps, Turns
 from pgctl.agent.shared.balancers import Balancers
@@ -90,7 +90,9 @@ def _may_resolve_names(request: HttpRequest, requester: Requester) -> bool:
 class RequestHandler:
     """Only `options` is replaced while the agent runs."""
 
-    def __init__(self, options: ApiOptions, services: SharedServices) -> None:
+    def __init__(self, options: ApiOptions, services: SharedServices, known: Routes = ROUTES) -> None:
+        self.parse = lru_cache(maxsize=32)(partial(routes.parse_request, known=known))
+        """Parses a method and a target. The result is cached, because health checks repeat the same few requests."""
         self.options = options
         self.clock = services.clock
         self.balancers = Balancers()
@@ -127,9 +129,9 @@ class RequestHandler:
             return refusal
         if request.endpoint == schema.LOGIN:
             return self._refusal_to_operate(requester)
-        if not request.changes:
+        if request.route is None:
             return None if request.is_health_check else access.refusal_to_read(requester)
-        level = ROUTES[request.method, request.endpoint].right
+        level = request.route.right
         refusal = access.refusal(requester, self._member_addresses, failsafe=request.is_ping, level=level)
         if refusal is not None:
             log.warning("refused %s %s to %s: %s", request.method, request.endpoint, requester.address, refusal.body)
@@ -249,7 +251,7 @@ class RequestHandler:
                 request.endpoint,
                 request.query,
                 accepted.body or {},
-                ROUTES[request.method, request.endpoint].act,
+                request.known[request.method, request.endpoint].act,
                 reply,
                 deadline,
                 requester.description,

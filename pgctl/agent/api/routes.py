@@ -8,9 +8,9 @@ HEAD and OPTIONS are answered as GET on every path, without the body.
 import json
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import cached_property, lru_cache
+from functools import cached_property
 from urllib.parse import parse_qsl
 
 from pgctl.agent.api import health as api_health
@@ -18,8 +18,8 @@ from pgctl.agent.api import metrics, overview, page
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Level
 from pgctl.agent.api.members import NO_ANSWERS, Heard
-from pgctl.agent.api.validation import table as orders
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest
+from pgctl.agent.api.validation import table
+from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Route, Routes
 from pgctl.agent.shared.command_queue import JSON, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.model import events, forecast
@@ -48,6 +48,8 @@ class HttpRequest:
     """The other members' answers, if `asks_members`."""
     may: str = ""
     """What its sender may do: `operate`, `read` or `log in`."""
+    known: Routes = field(default_factory=lambda: table.ROUTES, repr=False, compare=False)
+    """The routes that change something: those of the core, and of the agent's features."""
 
     @cached_property
     def endpoint(self) -> str:
@@ -55,14 +57,18 @@ class HttpRequest:
         return "/" + self.path[1:].partition("/")[0]
 
     @cached_property
+    def route(self) -> Route | None:
+        return self.known.get((self.method, self.endpoint))
+
+    @cached_property
     def changes(self) -> bool:
-        """Whether this is one of the known orders."""
-        return (self.method, self.endpoint) in orders.ROUTES
+        """Whether this is one of the known commands."""
+        return self.route is not None
 
     @cached_property
     def is_anonymous(self) -> bool:
         """Whether it changes something, and yet needs no account."""
-        return self.changes and orders.ROUTES[self.method, self.endpoint].right is Level.NOTHING
+        return self.route is not None and self.route.right is Level.NOTHING
 
     @cached_property
     def is_ping(self) -> bool:
@@ -96,23 +102,19 @@ class HttpRequest:
         return self.is_health_check and api_health.check(self.path) == "primary"
 
 
-@lru_cache(maxsize=32)
-def parse_request(method: str, target: str) -> HttpRequest:
-    """Parses a method and a target. Blank parameters are dropped; of repeated ones the first counts.
-
-    The result is cached, because health checks repeat the same few requests.
-    """
+def parse_request(method: str, target: str, known: Routes = table.ROUTES) -> HttpRequest:
+    """Parses a method and a target. Blank parameters are dropped; of repeated ones the first counts."""
     path, _, query = _ABSOLUTE.sub("", target, count=1).partition("?")
     first: dict[str, str] = {}
     for name, value in parse_qsl(query):
         first.setdefault(name, value)
-    return HttpRequest(method, "/" + path.lstrip("/"), first)
+    return HttpRequest(method, "/" + path.lstrip("/"), first, known=known)
 
 
 def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply | AcceptedCommand | Ping:
     """Answers a request whose access has been checked."""
-    if request.changes:
-        return orders.judge(ChangeRequest(request.method, request.endpoint, request.body, snapshot, now, wall))
+    if request.route is not None:
+        return table.judge(request.route, ChangeRequest(request.method, request.endpoint, request.body, snapshot, now, wall))
     if request.method not in schema.READS:
         return UNSUPPORTED
     if request.asks_members:

@@ -18,6 +18,8 @@ from functools import partial
 from pgctl.agent.api import access, listener
 from pgctl.agent.api.connection import LARGE_AT_ONCE, SLOWEST, Connection
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
+from pgctl.agent.api.validation.request import Routes
+from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.api.waits import Turns, Wait
 from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.services import SharedServices
@@ -40,8 +42,10 @@ _LONGEST_REST = 3600.0
 class RestServer:
     """Listens from `start` to `stop`. Other threads reach the server's own only through `_post`."""
 
-    def __init__(self, section: RestSection, services: SharedServices, slowest: float = SLOWEST) -> None:
-        self.handler = RequestHandler(ApiOptions.of(section), services)
+    def __init__(
+        self, section: RestSection, services: SharedServices, slowest: float = SLOWEST, *, routes: Routes = ROUTES
+    ) -> None:
+        self.handler = RequestHandler(ApiOptions.of(section), services, routes)
         self.connections: dict[int, Connection] = {}
         """By descriptor."""
         self._clock = services.clock

@@ -11,10 +11,9 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from pgctl.agent.commands import change_settings as settings_order
-from pgctl.agent.commands import going_back, gone_member, results, scheduled_restart, switchover_check, upgrade_order
+from pgctl.agent.commands import gone_member, results, scheduled_restart, switchover_check
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
-from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
@@ -29,6 +28,8 @@ from pgctl.rest import schema
 log = logging.getLogger(__name__)
 
 FindReply = Callable[[View], Reply | None]
+Act = Callable[["CommandExecutor", Command, View], Reply | None]
+"""Carries out a command. Returns its reply, or None if that comes later."""
 
 _LEAST = 0.5
 """Seconds that a call gets even when the command's time is used up."""
@@ -59,21 +60,24 @@ class CommandExecutor:
         rejected_parameters: Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]],
         begin_long: Callable[[Command], Reply | None],
         check_set_aside: Callable[[], object] = lambda: None,
+        more: Mapping[str, Act] | None = None,
     ) -> None:
         """`begin_long` starts a long command and answers it when it is done, or returns a refusal at once.
 
         `check_set_aside` raises ServerError if this member's data could not be kept beside a copy of another leader's.
+        `more` has the commands of features.
         """
-        self._store, self._client, self._clock = services.store, services.client, services.clock
-        self._name = services.name
+        self._more = more or {}
+        self.store, self.client, self._clock = services.store, services.client, services.clock
+        self.name = services.name
         self._reload = reload
         self._rejected_parameters = rejected_parameters
         self._begin_long = begin_long
-        self._check_set_aside = check_set_aside
+        self.check_set_aside = check_set_aside
         self._until = Instant(0)
         self._close_reason = self._refusal = ""
         self._pending: list[PendingReply] = []
-        self._next_id = 1
+        self.next_id = 1
         self.current_request: MemberRequest | None = None
         """The order to restart, reinitialize or recover that the next cycle gets."""
         self._order_until = Instant(0)
@@ -104,7 +108,8 @@ class CommandExecutor:
         log.info("%s %s was requested", command.method, command.path)
         try:
             self._until = Instant(self._clock.now() + view.settings.ttl / 3)
-            answer: Reply | None = getattr(self, command.act)(command, view)
+            act: Act = self._more.get(command.act) or getattr(CommandExecutor, command.act)
+            answer = act(self, command, view)
         except StoreUnreachable as error:
             answer = Reply(503, f"the store cannot be reached: {error}")
         except OutcomeUnknown as error:
@@ -123,7 +128,7 @@ class CommandExecutor:
 
     def change_settings(self, command: Command, view: View) -> Reply:
         kept = view.server.kept_settings
-        reply, written = settings_order.change(self._store, command, self._rejected_parameters, self._budget, kept)
+        reply, written = settings_order.change(self.store, command, self._rejected_parameters, self.budget, kept)
         self.config_request = written or self.config_request
         return reply
 
@@ -145,20 +150,7 @@ class CommandExecutor:
     def begin_long(self, command: Command, view: View) -> Reply | None:
         return self._begin_long(command)
 
-    def finish_upgrade(self, command: Command, view: View) -> Reply | None:
-        ended = upgrade_order.end_way_back(self._store, view, command.requested_by, self._budget())
-        return ended or self._begin_long(command)
-
-    def upgrade(self, command: Command, view: View) -> Reply | None:
-        cluster = self._store.read(budget=self._budget())
-        if not command.body.get("dry_run"):
-            return upgrade_order.store(self._store, cluster, view, command.body, command.requested_by, self._budget())
-        found = upgrade_order.former_version(cluster, view)
-        if isinstance(found, str):
-            return Reply(409, found)
-        return self._begin_long(replace(command, body={"former": found}))
-
-    def _budget(self, most: float = 10.0) -> Seconds:
+    def budget(self, most: float = 10.0) -> Seconds:
         """A command may keep the loop from its cycles for a third of the TTL."""
         left = self._until - self._clock.now()
         return Seconds(max(_LEAST, min(most, left)))
@@ -166,26 +158,26 @@ class CommandExecutor:
     # --- switchover and failover --------------------------------------------------------------------------------------
 
     def switchover(self, command: Command, view: View) -> Reply | None:
-        cluster, body = self._store.read(budget=self._budget()), command.body
+        cluster, body = self.store.read(budget=self.budget()), command.body
         at, fault = json_values.timestamp(body.get("scheduled_at"))
         request = FailoverRequest(
             json_values.name(body.get("leader")), json_values.name(body.get("candidate")), at, fault, command.requested_by
         )
         now, failover = datetime.fromtimestamp(self._clock.wall(), UTC), command.path == schema.FAILOVER
-        statuses = None if at is not None else switchover_check.ask(cluster, request, view, self._client, self._budget(2.0))
+        statuses = None if at is not None else switchover_check.ask(cluster, request, view, self.client, self.budget(2.0))
         if refusal := switchover_check.refusal(cluster, request, statuses, now, failover=failover):
             return refusal
-        written = self._write_request(cluster, request)
+        written = self.write_request(cluster, request)
         if not isinstance(written, Applied):
             return Reply(503, "failed to write failover key into DCS")
         if at is not None:
             return Reply(202, "Switchover scheduled")
-        return self._await_lead(command, request, cluster.leader_name)
+        return self.await_new_leader(command, request, cluster.leader_name)
 
-    def _write_request(self, cluster: Cluster, request: FailoverRequest | None) -> Applied | Rejected:
-        return self._store.write_failover_request(request, expect=cluster.revision("failover"), budget=self._budget())
+    def write_request(self, cluster: Cluster, request: FailoverRequest | None) -> Applied | Rejected:
+        return self.store.write_failover_request(request, expect=cluster.revision("failover"), budget=self.budget())
 
-    def _await_lead(self, command: Command, request: FailoverRequest, former: str | None) -> Reply | None:
+    def await_new_leader(self, command: Command, request: FailoverRequest, former: str | None) -> Reply | None:
         """Answers the command when another member leads, or when the request is closed."""
         self._close_reason = ""
         self._pending.append(
@@ -193,63 +185,45 @@ class CommandExecutor:
         )
         return None
 
-    def _go_back(self, command: Command, to: str) -> Reply | None:
-        """Hands the lead to a member with the data of `to`. All later writes are given up; this host keeps a copy."""
-        cluster, name = self._store.read(budget=self._budget()), str(command.body["candidate"])
-        if why := going_back.objection(cluster, self._name):
-            return Reply(409, why)
-        self._check_set_aside()
-        if command.body.get("dry_run"):
-            return Reply(200, "nothing is in the way")
-        member = cluster.member(name)
-        (candidate,) = self._client.status([(name, (member and member.api_url) or "")], budget=self._budget(2.0))
-        if why := going_back.unready(candidate, to):
-            return Reply(409, why)
-        request = FailoverRequest(None, name, by=command.requested_by, restored_to=to)
-        written = self._write_request(cluster, request)
-        if not isinstance(written, Applied):
-            return Reply(503, "another switchover or failover was requested meanwhile")
-        return self._await_lead(command, request, self._name)
-
     def unschedule_switchover(self, command: Command, view: View) -> Reply:
-        cluster = self._store.read(budget=self._budget())
+        cluster = self.store.read(budget=self.budget())
         request = cluster.failover_request
         if request is None or not (request.scheduled_at or request.schedule_fault):
             return Reply(404, "no switchover is scheduled")
-        written = self._write_request(cluster, None)
+        written = self.write_request(cluster, None)
         if isinstance(written, Rejected):
             return Reply(409, f"the switchover was changed meanwhile: {written.reason}")
         return Reply(200, "scheduled switchover deleted")
 
     def forget(self, command: Command, view: View) -> Reply | None:
         """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
-        cluster, name = self._store.read(budget=self._budget()), str(command.body["member"])
+        cluster, name = self.store.read(budget=self.budget()), str(command.body["member"])
         if why := gone_member.objection(cluster, view, name):
             return Reply(409, why)
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
-            self._write_request(cluster, None)
+            self.write_request(cluster, None)
         self._pending.append(PendingReply(command, lambda view: gone_member.forgotten(view, name), forgets=name))
         return None
 
-    # --- restart, reinitialize and recover ----------------------------------------------------------------------------
+    # --- restart and reinitialize -------------------------------------------------------------------------------------
 
     def restart(self, command: Command, view: View) -> Reply | None:
         wanted = scheduled_restart.from_body(command.body, view)
-        if why := upgrade_order.not_for_subscriber(view):
+        if why := _only_subscribes(view):
             return Reply(503, why)
         if wanted.schedule:
             if self.scheduled is not None:
                 return Reply(409, "Another restart is already scheduled")
             self.scheduled, self._scheduled_by = wanted, command.requested_by
             return Reply(202, "Restart scheduled")
-        if busy := self._busy(view):
+        if busy := self.busy(view):
             return Reply(503, busy)
         if why := scheduled_restart.unmet(wanted, view):
             log.info("not restarted: %s", why)
             return Reply(503, "restart conditions are not satisfied")
-        order = RestartRequest(self._next_id, wanted.timeout, by=command.requested_by)
-        return self._await_job(command, order, results.restarted)
+        order = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
+        return self.await_job(command, order, results.restarted)
 
     def unschedule_restart(self, command: Command, view: View) -> Reply:
         if self.scheduled is None:
@@ -259,30 +233,21 @@ class CommandExecutor:
 
     def reinitialize(self, command: Command, view: View) -> Reply | None:
         force, from_leader = bool(command.body.get("force")), bool(command.body.get("from_leader"))
-        if why := upgrade_order.not_for_subscriber(view):
+        if why := _only_subscribes(view):
             return Reply(503, why)
-        if not force and (busy := self._busy(view)):
+        if not force and (busy := self.busy(view)):
             return Reply(503, busy)
-        order = ReinitRequest(self._next_id, force, from_leader, by=command.requested_by)
-        return self._await_job(command, order, results.rebuilding)
+        order = ReinitRequest(self.next_id, force, from_leader, by=command.requested_by)
+        return self.await_job(command, order, results.rebuilding)
 
-    def recover(self, command: Command, view: View) -> Reply | None:
-        to = str(command.body["to"])
-        if "candidate" in command.body:
-            return self._go_back(command, to)
-        if busy := self._busy(view):
-            return Reply(503, busy)
-        order = RecoverRequest(self._next_id, datetime.fromisoformat(to), by=command.requested_by)
-        return self._await_job(command, order, results.recovering)
-
-    def _busy(self, view: View) -> str:
+    def busy(self, view: View) -> str:
         """Names the job or order in progress, if any. The last cycle's view lacks a job that this cycle started."""
         job = self._last_job or view.job
         if job is not None and not job.ended:
             return f"{job.job.name} already in progress"
         return "another order already in progress" if self.current_request is not None else ""
 
-    def _await_job(self, command: Command, order: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
+    def await_job(self, command: Command, order: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
         """Gives the order to the next cycle. The answer comes from its own job, or says that no job started."""
 
         def find(view: View) -> Reply | None:
@@ -295,7 +260,7 @@ class CommandExecutor:
         return None
 
     def _give_order(self, order: MemberRequest, until: Instant) -> None:
-        self._next_id += 1
+        self.next_id += 1
         self.current_request, self._order_until = order, until
 
     def _given_up(self, number: int) -> Reply | None:
@@ -322,14 +287,14 @@ class CommandExecutor:
             log.warning("the scheduled restart is dropped: %s", why)
         else:
             until = Instant(self._clock.now() + scheduled_restart.STALE * view.settings.loop_wait)
-            self._give_order(RestartRequest(self._next_id, self.scheduled.timeout, by=self._scheduled_by), until)
+            self._give_order(RestartRequest(self.next_id, self.scheduled.timeout, by=self._scheduled_by), until)
         self.scheduled = None
 
     def _restore_schedule(self, view: View) -> None:
         """A new agent reads its schedule from its member key, so that a scheduled restart outlives an agent."""
         if self._schedule_restored or view.cluster is None:
             return
-        own, self._schedule_restored = view.cluster.member(self._name), True
+        own, self._schedule_restored = view.cluster.member(self.name), True
         if own is None or own.scheduled_restart is None or self.scheduled is not None:
             return
         self.scheduled = own.scheduled_restart
@@ -353,3 +318,12 @@ class CommandExecutor:
         begun = job is not None and self.current_request is not None and job.job.request_id == self.current_request.id
         if begun or self._refusal or self._late():
             self.current_request = None
+
+
+def _only_subscribes(view: View) -> str:
+    """Why this member accepts no order while its server follows another major version; else empty."""
+    plan = view.stored.upgrade
+    if not plan.apart(view.me):
+        return ""
+    after = "`pgctl upgrade --finish` makes it a standby" if plan.keeper else "wait for the end of the upgrade"
+    return f"its server only follows another major version: {after}"

@@ -53,10 +53,3 @@ def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
 def rebuilding(_job: JobState) -> Reply:
     """The answer to a request to reinitialize, once its job has begun."""
     return Reply(200, "reinitialize started")
-
-
-def recovering(job: JobState) -> Reply | None:
-    """The answer to a request to recover, once the archive has been checked."""
-    if job.ended and not job.ok:
-        return Reply(503, f"recovery failed: {job.message}")
-    return Reply(200, "recovery started") if job.state is not None else None

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from pgctl.agent.workers.job_kinds.steps import Steps
-from pgctl.agent.workers.job_kinds.table import TABLE
+from pgctl.agent.workers.job_kinds.table import TABLE, JobFunctions
 from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
@@ -30,8 +30,9 @@ _STOP_WITHIN = 2.0
 class Jobs:
     """Used by the loop's thread; the job runs in another one."""
 
-    def __init__(self, steps: Steps) -> None:
+    def __init__(self, steps: Steps, functions: JobFunctions = TABLE) -> None:
         """`steps`: what every job works with."""
+        self._functions = functions
         self._steps, self._clock = steps, steps.clock
         self._state: JobState | None = None
         self._cancelled = threading.Event()
@@ -108,7 +109,7 @@ class Jobs:
         begun = self._clock.now()
         ok, message, not_begun = False, "an unexpected error, see the log", False
         try:
-            message = TABLE[type(job)](self._steps_of(cancelled), job) or job.name
+            message = self._functions[type(job)](self._steps_of(cancelled), job) or job.name
             ok = True
             log.info(
                 "%s done  took=%s%s",

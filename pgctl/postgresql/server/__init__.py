@@ -1,7 +1,7 @@
 """The local PostgreSQL server, as the agent uses it. It holds connections and processes, and decides nothing.
 
-Two threads use it: the cycle thread reads the state and makes small changes (`running`), a job thread does one long
-operation at a time (`jobs`). They share no connection; only `positions` uses that of the cycles.
+Two threads use it: the cycle thread reads the state and makes small changes, a job thread does one long
+operation at a time. They share no connection; only `positions` uses that of the cycles.
 """
 
-from pgctl.postgresql.server.jobs import Server as Server
+from pgctl.postgresql.server.local import Server as Server

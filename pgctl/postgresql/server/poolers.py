@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from pgctl.model.values.poolers import Pooler
 from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
@@ -22,6 +22,23 @@ log = logging.getLogger(__name__)
 _SHARED = "so_reuseport is on, and a pause reaches one process of several: switch it off, and give each a port of its own"
 _ANSWER_WITHIN = 1.0
 """Seconds for each pooler to log us in: one that is down must not delay a switchover."""
+
+
+def pause_and_report(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> str:
+    """Pauses the poolers. Logs and returns the result for each, and the transactions that took longer than `longest`."""
+    problems, busy = pause(instance, poolers, longest)
+    lines = [f"{pooler} {f'not paused ({why})' if why else 'paused'}" for pooler, why in problems.items()]
+    if busy:
+        lines.append(f"not waited for longer than {longest:g} s: {_describe_transactions(instance)}")
+    log.log(logging.WARNING if busy or any(problems.values()) else logging.INFO, "poolers: %s", "; ".join(lines))
+    return "; ".join(lines)
+
+
+def _describe_transactions(instance: Instance) -> str:
+    try:
+        return queries.describe_transactions(instance, instance.after(Seconds(1.0)))
+    except ServerError as error:
+        return f"unknown ({error})"
 
 
 def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tuple[dict[Pooler, str], bool]:

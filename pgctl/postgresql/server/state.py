@@ -1,7 +1,9 @@
 """`StateReader`: the state of the local server, from its answers, its files, and what the agent has noted."""
 
 import os
+from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 
 from pgctl.model.server import LastBackup, Phase, ServerState
 from pgctl.postgresql import files, listening
@@ -10,15 +12,18 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import outside, restored_by_hand, set_aside
 from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
-from pgctl.postgresql.upgrade import place
 from pgctl.postgresql.wal import timeline_history
 from pgctl.primitives.units import Seconds
+
+Completion = Callable[[ServerState, Path], ServerState]
+"""Adds what a feature reads from the data directory to the state. It runs in every cycle."""
 
 
 class StateReader:
     """Completes the probe's answer from files, and with what the agent has noted."""
 
-    def __init__(self, configuration: Configuration) -> None:
+    def __init__(self, configuration: Configuration, completions: tuple[Completion, ...]) -> None:
+        self._completions = completions
         self._configuration = configuration
         self.probe = Probe()
         self.problem = ""
@@ -37,7 +42,7 @@ class StateReader:
         self._archive_failing_since = failing
         timeline = found.control.last_timeline if found.control else found.timeline or 0
         usable = found.phase not in (Phase.EMPTY, Phase.UNREADABLE)
-        return replace(
+        state = replace(
             found,
             port=listening.read(instance).port if found.running else None,
             can_rewind=found.can_rewind and not set_aside.mark(data_dir).exists(),
@@ -48,9 +53,6 @@ class StateReader:
             unfinished=usable and files.unfinished(data_dir).exists(),
             replace_diverged=instance.options.replace_diverged or not usable,
             replace_unrewound=instance.options.replace_unrewound or not usable,
-            upgraded_from=place.former_identifier(data_dir),
-            prepared_upgrade=place.prepared(data_dir),
-            upgraded_copy=place.copied(data_dir),
             kept_settings=settings_copy.read(data_dir),
             kept_settings_at=settings_copy.written_at(data_dir),
             restored_to=recovery_target.moment(data_dir),
@@ -61,3 +63,6 @@ class StateReader:
             disk=files.disk_room(data_dir),
             problem=found.problem or (self.problem if found.phase is Phase.DOWN else ""),
         )
+        for complete in self._completions:
+            state = complete(state, data_dir)
+        return state

@@ -33,7 +33,6 @@ log = logging.getLogger(__name__)
 _CREATE = "SELECT pg_create_logical_replication_slot(%s, %s)"
 _CREATE_FAILOVER = "SELECT pg_create_logical_replication_slot(%s, %s, false, false, true)"
 _CONFIRMED = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = %s"
-_SLOTS = "SELECT row_to_json(s) FROM pg_replication_slots s WHERE slot_name = ANY(%s)"
 _RESTARTS = """
 SELECT slot_name, restart_lsn FROM pg_replication_slots
 WHERE slot_type = 'logical' AND restart_lsn IS NOT NULL AND slot_name = ANY(%s)
@@ -66,7 +65,7 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
     names = {*plan.read_xmins, *plan.check_failover, *plan.make_synced}
     if names and plan.leader is not None and not stopped():
         try:
-            rows = connection.ask(instance, plan.leader, _SLOTS, [list(names)], instance.after(_ASK_WITHIN))
+            rows = connection.ask(instance, plan.leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
             lacking = _without_snapshot(instance, plan.leader, plan.read_xmins)
             there = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in lacking)
             failed += [f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}" for name in lacking]

@@ -20,7 +20,6 @@ from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 
-_SLOTS = "SELECT row_to_json(s) FROM pg_replication_slots s WHERE slot_name = ANY(%s)"
 _COPY = "SELECT pg_copy_logical_replication_slot(%s, %s, %s)"
 _DROP = "SELECT pg_drop_replication_slot(%s)"
 _SYNC = "SELECT pg_sync_replication_slots()"
@@ -74,7 +73,7 @@ def _restore(instance: Instance, holder: Connection, copy: str, name: str) -> No
 
 
 def _read(instance: Instance, conn: Connection, names: list[str]) -> tuple[Slot, ...]:
-    return queries.slots([row for (row,) in conn.rows(_SLOTS, [names], instance.after(_WITHIN))])
+    return queries.slots([row for (row,) in conn.rows(queries.SLOTS_BY_NAME, [names], instance.after(_WITHIN))])
 
 
 def _connect(instance: Instance, database: str | None) -> Connection:

@@ -76,6 +76,8 @@ Before PostgreSQL 15 statistics are read from a file that their collector writes
 """
 
 
+SLOTS_BY_NAME = "SELECT row_to_json(s) FROM pg_replication_slots s WHERE slot_name = ANY(%s)"
+"""The slots with the given names, as `slots` reads them."""
 _LOOK_AT_POSITIONS = f"SELECT json_build_object({_POSITIONS}) FROM (SELECT pg_is_in_recovery() AS recovery) r"
 
 

@@ -11,6 +11,7 @@ from pgctl.model.server import ControlData
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
+from pgctl.postgresql.wal import segments
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import parse_bool
 
@@ -79,3 +80,14 @@ def with_names(command: str, *, path: str, name: str, **others: str) -> str:
     """archive_command or restore_command: %p is the path, %f the name, %% a percent sign. Source: PostgreSQL 15, 26.3.1."""
     values = {"%p": path, "%f": name, "%%": "%"} | {f"%{letter}": value for letter, value in others.items()}
     return re.sub("%.", lambda match: values.get(match[0], match[0]), command)
+
+
+def archive_own_timeline(instance: Instance, control: ControlData | None, *, goes_on: bool = False) -> None:
+    """Marks the WAL of the recovery's own timeline for archiving, now that this member leads. Raises ServerError.
+
+    With `goes_on` the server stays on this timeline, and archives the last segment itself when it is full.
+    """
+    wal, last = instance.wal_dir, control.redo_wal_file if control else ""
+    for path in wal.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
+        if path.suffix == ".history" or path.name < last or (path.name == last and not goes_on):
+            files.write(wal / "archive_status" / f"{path.name}.ready", "")

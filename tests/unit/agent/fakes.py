@@ -188,21 +188,6 @@ class FakeLeaseRenewer(LeaseRenewer):
         self.noted.append(progress)
 
 
-class FakeUpgrade:
-    """Of the data of a fake server."""
-
-    def __init__(self, server: "FakeServer") -> None:
-        self._server = server
-
-    def prepare(self, to: int, *_: object) -> str:
-        self._server._do(f"prepare {to}")
-        return "7000000000000000002"
-
-    def upgrade(self, timeline: int, *_: object) -> str:
-        self._server._do(f"upgrade to timeline {timeline}")
-        return "/data.pg15-20261220T010203"
-
-
 class FakeServer(Server):
     """A server that does what `fails` and `holds` say: calls are noted by name; none reaches a process."""
 
@@ -365,10 +350,6 @@ class FakeServer(Server):
         self.progress("copied 1 of 2 MB")
         self.reason = replacing
         self._do("replace" if replacing else "clone")
-
-    @property
-    def data_upgrade(self) -> "FakeUpgrade":
-        return FakeUpgrade(self)
 
     def check_source(self, source: Upstream | None, conf: ServerConfig, identifier: str = "") -> None:
         if self.fails.get("check_source"):

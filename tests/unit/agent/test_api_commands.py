@@ -8,13 +8,14 @@ import pytest
 
 from pgctl.agent.api import routes
 from pgctl.agent.api.validation.request import AcceptedCommand
+from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.agent.wiring import FEATURES
 from pgctl.ha.types.jobs import Clone
 from pgctl.model.failsafe import Ping
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
-from pgctl.model.upgrade import UpgradePlan
 from pgctl.primitives.units import Instant, Seconds
 from tests.unit.agent import snapshots
 from tests.unit.agent.snapshots import NOW, STANDBY_CLUSTER, WALL, cluster, primary, snapshot, standby
@@ -33,7 +34,9 @@ UNCLEAR = "Unable to parse scheduled timestamp. It should be in an unambiguous f
 def send(method: str, path: str, body: Any = None, found: AgentSnapshot = REPLICA) -> Reply | AcceptedCommand | Ping:
     """`body` None: none; bytes as they are; else as JSON."""
     raw = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-    return routes.answer(replace(routes.parse_request(method, path), body=raw), found, Instant(NOW), WALL)
+    return routes.answer(
+        replace(routes.parse_request(method, path, {**ROUTES, **FEATURES.routes}), body=raw), found, Instant(NOW), WALL
+    )
 
 
 def refusal(method: str, path: str, body: Any = None, found: AgentSnapshot = REPLICA) -> tuple[int, str]:
@@ -177,33 +180,6 @@ def test_reinitializations_accepted_by_both_spellings() -> None:
 def test_who_is_to_be_forgotten_has_a_name() -> None:
     assert order("POST", "/forget", {"member": "old"}).body == {"member": "old"}
     assert refusal("POST", "/forget", {"name": "old"}, LEADER)[0] == 400
-
-
-def test_an_upgrade_is_ordered_by_its_version_alone() -> None:
-    assert order("POST", "/upgrade", {"to": 17, "bin_dir": "/tmp/evil"}, LEADER).body == {"to": 17, "way": "in place"}
-    odd = ({"to": 17, "way": "live", "copies": "b"}, {"to": 17, "way": "live", "copies": [1]})
-    for wrong in ({"to": "17"}, {"to": True}, {"to": 170}, {"way": "in place"}, {"to": 17, "way": "sideways"}, *odd):
-        assert refusal("POST", "/upgrade", wrong, LEADER)[0] == 400
-    roomy = {"to": 17, "way": "live", "copies": ["b"]}
-    assert order("POST", "/upgrade", roomy, LEADER).body == roomy
-    assert order("DELETE", "/upgrade", None, LEADER).body is None
-    running = cluster("a")._replace(upgrade=UpgradePlan(17))
-    assert refusal("DELETE", "/upgrade", None, snapshot(primary(), running, leads=True))[0] == 409
-
-
-def test_an_upgrade_check_names_a_version_and_nothing_that_could_be_run() -> None:
-    assert order("POST", "/upgrade-check").body == {"to": None}
-    assert order("POST", "/upgrade-check", {"to": 17, "bin_dir": "/tmp/evil"}).body == {"to": 17}
-    for wrong in "17", "/tmp/evil", True, 0, 170005:
-        assert refusal("POST", "/upgrade-check", {"to": wrong}, LEADER)[0] == 400
-
-
-def test_a_moment_to_go_back_to_is_past_and_has_a_zone() -> None:
-    assert order("POST", "/recover", {"to": BEFORE}).body == {"to": BEFORE}
-    assert refusal("POST", "/recover", {"to": LATER}) == (422, "that moment has not come yet")
-    for wrong in "yesterday", "2025-12-31 12:00", None:
-        assert refusal("POST", "/recover", {"to": wrong})[0] == 400
-    assert refusal("POST", "/recover", {"to": BEFORE}, LEADER)[0] == 503
 
 
 SWITCH = {"leader": "b", "candidate": "c"}

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.agent.api.validation.table import ROUTES
-from pgctl.agent.commands import going_back, results, scheduled_restart
+from pgctl.agent.commands import results, scheduled_restart
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.backup.rules.jobs import Recover, RecoverRequest
+from pgctl.agent.wiring import FEATURES
 from pgctl.config.sections import CtlSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
@@ -20,14 +20,13 @@ from pgctl.ha.types.jobs import Clone, Rebuild, Restart, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Host, JobState, ReinitRequest, RestartRequest, View
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.documents.cluster import read_upgrade, write_upgrade
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, PendingParameter, RejectedParameter, ScheduledRestart, State, Tags
+from pgctl.model.member import Member, MemberName, PendingParameter, RejectedParameter, ScheduledRestart, Tags
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, Postmaster, ServerState, Slot
-from pgctl.model.server_config import ServerConfig, Upstream
-from pgctl.model.settings import Settings, StandbyCluster, SyncMode
+from pgctl.model.server_config import ServerConfig
+from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.primitives.errors import ConfigError, ServerError
@@ -37,6 +36,7 @@ from pgctl.rest.client import MemberClient
 from tests.inproc import CallOutcome, Fault, InprocStore, SharedStore
 from tests.unit.agent.fakes import FakeClock
 
+ALL_ROUTES = {**ROUTES, **FEATURES.routes}
 STARTED = "2026-01-01 00:00:00.000000+00:00"
 ME, OTHER = MemberName("a"), MemberName("b")
 
@@ -71,12 +71,13 @@ class CommandClient:
         self.replies: list[Reply] = []
         self.other = InprocStore(self.shared_store, "b", self.clock)
         store = ClusterStore(InprocStore(self.shared_store, "a", self.clock), "prod")
-        self.upgrade_checks: list[Command] = []
+        self.long_commands: list[Command] = []
         self.executor = CommandExecutor(
             SimpleNamespace(store=store, client=AllReachable(CtlSection()), clock=self.clock, name="a"),
             self.reload,
             self.rejected,
             self.begin_long,
+            more=FEATURES.commands,
         )
 
     def rejected(self, section: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
@@ -88,8 +89,8 @@ class CommandClient:
 
     def begin_long(self, command: Command) -> Reply | None:
         """Takes one, and is busy with it."""
-        self.upgrade_checks.append(command)
-        return None if len(self.upgrade_checks) == 1 else Reply(503, "too many are under way")
+        self.long_commands.append(command)
+        return None if len(self.long_commands) == 1 else Reply(503, "too many are under way")
 
     def reload(self) -> tuple[str, ...]:
         self.reloads += 1
@@ -118,7 +119,7 @@ class CommandClient:
             path,
             query or {},
             body or {},
-            ROUTES[method, path].act,
+            ALL_ROUTES[method, path].act,
             self.replies.append,
             Instant(now + limit),
             may_name_programs=may_name_programs,
@@ -142,112 +143,12 @@ def client() -> CommandClient:
     return CommandClient()
 
 
-def test_an_order_to_upgrade_becomes_a_plan_in_the_store(client: CommandClient) -> None:
-    """Of a leader whose server runs an earlier version, and where no other upgrade is under way."""
-    version = {"version": 150018, "system_identifier": "7000000000000000001"}
-    leading = replace(view(), server=replace(view().server, phase=Phase.PRIMARY, **version))
-    assert (client.order("POST", "/upgrade", {"to": 17, "way": "in place"}, leading) or Reply(0)).status == 409, "b leads"
-    client.write("leader", "a")
-    assert "already" in (client.order("POST", "/upgrade", {"to": 15, "way": "in place"}, leading) or Reply(0)).body
-    ordered = client.order("POST", "/upgrade", {"to": 17, "way": "in place"}, leading)
-    assert ordered is not None and ordered.status == 202, ordered
-    stored = read_upgrade(client.shared_store.rows["upgrade"].value)
-    assert stored == UpgradePlan(17, leader="a", old="7000000000000000001", former=15)
-    again = client.order("POST", "/upgrade", {"to": 18, "way": "in place"}, leading)
-    assert again is not None and again.status == 409 and "under way" in again.body
-
-
-def test_an_order_to_go_back_turns_the_plan_of_an_upgrade_and_to_finish_ends_the_way_back(client: CommandClient) -> None:
-    kept = UpgradePlan(17, LIVE, Step.DONE, "b", "1", "2", first="a", former=15, back="b")
-    client.write("leader", "a")
-    server = replace(view().server, phase=Phase.PRIMARY, version=170005)
-
-    def order(method: str, plan: UpgradePlan, body: Mapping[str, object] | None = None) -> tuple[Reply | None, UpgradePlan]:
-        client.write("upgrade", write_upgrade(plan))
-        answer = client.order(
-            method, "/upgrade", body, replace(view(), cluster=client.executor._store.read(budget=Seconds(1)), server=server)
-        )
-        return answer, read_upgrade(client.shared_store.rows["upgrade"].value)
-
-    def refusal(plan: UpgradePlan, body: Mapping[str, object]) -> str:
-        answer, stored = order("POST", plan, body)
-        assert answer is not None and answer.status == 409 and stored == plan
-        return answer.body
-
-    client.write("members/b", '{"state":"running","conn_url":"postgres://10.0.0.2:5432/postgres"}')
-    following = kept._replace(back_step=Step.FOLLOWING)
-    assert "does not follow: it broke" in refusal(kept._replace(fault="it broke"), {"way": "back"})
-    assert "no member keeps" in refusal(following._replace(back_step=Step.GIVEN_UP), {"way": "back"})
-    assert "`pgctl upgrade --finish` ends that" in refusal(following, {"to": 18, "way": "live"})
-    assert "does not follow" in refusal(kept, {"way": "back", "dry_run": True}) and not client.upgrade_checks
-    answer, stored = order("POST", following, {"way": "back", "dry_run": True})
-    (asked,) = client.upgrade_checks
-    assert answer is None and stored == following and (asked.body or {})["former"] == Upstream("b", "10.0.0.2", 5432, None)
-    client.upgrade_checks.clear()
-    answer, stored = order("POST", following, {"way": "back"})
-    assert answer is not None and answer.status == 202 and stored == following.turned(Step.FOLLOWING)
-    answer, stored = order("DELETE", following)
-    assert answer is not None and answer.status == 202 and stored == following._replace(back_step=Step.GIVEN_UP)
-    answer, stored = order("DELETE", following._replace(back="", back_step=Step.GIVEN_UP, fault="it broke"))
-    assert answer is None and not stored.fault and len(client.upgrade_checks) == 1, "nothing is left but files"
-
-
 @pytest.mark.parametrize("path", ["/restart", "/reinitialize"])
 def test_a_server_that_follows_another_major_version_takes_no_orders(client: CommandClient, path: str) -> None:
     kept = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a")
     cluster = (view().cluster or Cluster("prod"))._replace(upgrade=kept)
     answer = client.order("POST", path, {}, replace(view(), cluster=cluster))
     assert answer is not None and answer.status == 503 and "`pgctl upgrade --finish`" in answer.body
-
-
-def test_an_upgrade_check_is_answered_by_its_own_thread(client: CommandClient) -> None:
-    assert client.order("POST", "/upgrade-check", {"to": 17}) is None
-    busy = client.order("POST", "/upgrade-check", {"to": 17})
-    assert busy is not None and busy.status == 503 and "under way" in busy.body
-
-
-def test_a_recovery_is_answered_once_it_is_known_whether_it_can_be_done(client: CommandClient) -> None:
-    to = datetime(2025, 12, 31, tzinfo=UTC)
-    for ended, ok, state, status in ((True, False, None, 503), (False, False, State.CREATING_REPLICA, 200)):
-        assert client.order("POST", "/recover", {"to": to.isoformat()}) is None
-        asked = client.executor.current_request
-        assert isinstance(asked, RecoverRequest) and asked.to == to
-        job = JobState(Recover(to=to, request_id=asked.id), client.clock.now())
-        assert client.finish_cycle(replace(view(), job=job), job) is None, "it still looks for a backup"
-        assert client.executor.current_request is None
-        job = replace(job, ended=ended, ok=ok, state=state, message="there is no backup")
-        reply = client.finish_cycle(replace(view(), job=job), job)
-        assert reply is not None and reply.status == status
-        client.finish_cycle(view(), None)
-
-
-def test_a_leader_hands_over_only_to_a_member_that_has_the_data_of_that_moment(client: CommandClient) -> None:
-    to, body = "2025-12-31T00:00:00+00:00", {"to": "2025-12-31T00:00:00+00:00", "candidate": "b"}
-
-    def refused(**more: object) -> Reply | None:
-        return client.order("POST", "/recover", {**body, **more})
-
-    reply = refused()
-    assert reply is not None and (reply.status, reply.body) == (409, "only the leader hands over, and no member leads")
-    client.write("leader", "a")
-    client.write("members/b", '{"api_url": "http://b:8008/patroni"}')
-    reply = refused(dry_run=True)
-    assert reply is not None and reply.status == 200
-    reply = refused()
-    assert reply is not None and reply.status == 409 and to in reply.body
-    assert "failover" not in client.shared_store.values()
-
-
-def test_what_keeps_a_cluster_from_going_back() -> None:
-    led = Cluster("prod", leader=Leader(ME, Revision(1)))
-    assert going_back.objection(led, "a") == ""
-    assert "maintenance" in going_back.objection(led._replace(settings=Settings(pause=True)), "a")
-    assert "standby cluster" in going_back.objection(
-        led._replace(settings=Settings(standby_cluster=StandbyCluster("h"))), "a"
-    )
-    there = PeerStatus("b", True, restored_to="T", body={"state": "restored"})
-    assert going_back.unready(there, "T") == "" and "does not have" in going_back.unready(there, "U")
-    assert "gone" in going_back.unready(PeerStatus("b", False, problem="gone"), "T")
 
 
 # --- settings ---------------------------------------------------------------------------------------------------------
@@ -573,7 +474,7 @@ def test_a_restart_that_failed_says_why(message: str, text: str) -> None:
 
 def test_one_order_at_a_time(client: CommandClient) -> None:
     busy = view(job=done(Clone(), ended=False))
-    for path, body in (("/restart", {}), ("/reinitialize", {}), ("/recover", {"to": STARTED})):
+    for path, body in (("/restart", {}), ("/reinitialize", {})):
         assert client.order("POST", path, body, seen=busy) == Reply(503, "clone already in progress")
     client.order("POST", "/restart", {})
     assert client.order("POST", "/restart", {}) == Reply(503, "another order already in progress")
@@ -719,5 +620,7 @@ def test_what_the_server_cannot_take_is_not_stored() -> None:
 
 def test_each_order_of_the_table_is_carried_out_by_a_method() -> None:
     assert {
-        name for order in ROUTES.values() if (name := order.act) and not callable(getattr(CommandExecutor, name))
+        name
+        for order in ALL_ROUTES.values()
+        if (name := order.act) and name not in FEATURES.commands and not callable(getattr(CommandExecutor, name))
     } == set()

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.agent.wiring import FEATURES
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
@@ -24,9 +25,9 @@ from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding
 from pgctl.primitives.units import Seconds
-from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
 
+FUNCTIONS = {**TABLE, **FEATURES.jobs}
 SOURCE = Upstream("a", "192.0.2.1", 5432)
 PRIMARY = ServerConfig(standby=False)
 SHARED = StillEnding("could not start the server", detail="pre-existing shared memory block (key 1, ID 2) is still in use")
@@ -41,7 +42,9 @@ class JobRunner:
 
     def jobs(self) -> Jobs:
         poolers = PoolerWorker(self.server)
-        return Jobs(Steps(self.server, poolers, BootstrapSection(), self.clock, lambda: self.may_write(), self.wakeup.set))
+        return Jobs(
+            Steps(self.server, poolers, BootstrapSection(), self.clock, lambda: self.may_write(), self.wakeup.set), FUNCTIONS
+        )
 
     def outcome(self, job: Job) -> JobState:
         jobs = self.jobs()
@@ -72,8 +75,6 @@ def runner() -> Iterator[JobRunner]:
     (Restart(conf=PRIMARY), ["check_restart", "checkpoint", "stop fast", "start"]),
     (Stop(mode=StopMode.SMART), ["stop smart"]),
     (Promote(), ["pre_promote", "promote"]),
-    (PrepareUpgrade(to=17), ["prepare 17"]),
-    (UpgradeData(timeline=3), ["checkpoint", "stop fast", "upgrade to timeline 3"]),
 ], ids=lambda value: type(value).__name__ if isinstance(value, Job) else "")  # fmt: skip
 def test_each_job_is_made_of_the_servers_methods(runner: JobRunner, job: Job, calls: list[str]) -> None:
     assert runner.outcome(job).ok
@@ -310,7 +311,7 @@ def test_clients_go_on_when_the_primary_does(runner: JobRunner) -> None:
 
 def test_there_is_a_function_for_every_kind_of_job() -> None:
     kinds = (kind for base in Job.__subclasses__() for kind in (base, *base.__subclasses__()))
-    assert set(TABLE) == {kind for kind in kinds if kind.__module__.startswith("pgctl.")}
+    assert set(FUNCTIONS) == {kind for kind in kinds if kind.__module__.startswith("pgctl.")}
 
 
 def test_a_job_that_gets_no_thread_blocks_no_later_one(runner: JobRunner, monkeypatch: pytest.MonkeyPatch) -> None:

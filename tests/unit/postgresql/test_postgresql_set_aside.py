@@ -5,7 +5,6 @@ import os
 import pytest
 
 from pgctl.postgresql.operations import remove_data, set_aside
-from pgctl.postgresql.upgrade import place
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Wall
 
@@ -35,13 +34,6 @@ def test_all_that_belongs_to_it_comes_along(data):
     assert os.listdir(data) == [".pg_wal"] and (data / ".pg_wal").resolve() == data.parent / "wal"
     assert os.listdir(data.parent / "wal") == ["lost+found"]
     assert os.listdir(data.parent / "space") == ["PG_13_1"]
-
-
-def test_a_former_version_is_removed_with_all_that_came_along(data):
-    kept = set_aside.rename(data, "it has been upgraded", NOW, "pg15")
-    assert place.kept(data) == [kept]
-    place.remove(kept)
-    assert sorted(os.listdir(data.parent)) == ["data", "space", "wal"] and os.listdir(data.parent / "space") == ["PG_13_1"]
 
 
 def test_there_is_a_bound_and_the_data_stays(data):

@@ -19,9 +19,9 @@ from pgctl.postgresql.config import recovery_target, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import outside, restored, tablespaces
 from pgctl.postgresql.process import rewinding
-from pgctl.postgresql.upgrade import build, definitions, place
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ServerError
+from pgctl.upgrade.postgresql import build, definitions, place
 
 RELEASED = Path(__file__).parents[2] / "released"
 BOOT = bytes(range(16))

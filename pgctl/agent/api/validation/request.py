@@ -1,12 +1,15 @@
 """A request to change something, and the helpers that its checks share. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from pgctl.agent.api import status as api_status
+from pgctl.agent.api.access import Level
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.model.cluster import Cluster
+from pgctl.model.failsafe import Ping
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, Seconds, Wall, parse_bool, show_seconds
 
@@ -30,6 +33,20 @@ class AcceptedCommand:
     body: Mapping[str, object] | None
     timeout: Seconds
     timeout_reply: Reply
+
+
+class Route(NamedTuple):
+    """The level that the sender needs, the check before the command is queued, and the method of `CommandExecutor` or
+    the feature's command that carries it out. `act` is empty if the check itself replies.
+    """
+
+    right: Level
+    check: Callable[[ChangeRequest], Reply | AcceptedCommand | Ping]
+    act: str = ""
+
+
+Routes = Mapping[tuple[str, str], Route]
+"""By method and path."""
 
 
 class Refused(Exception):

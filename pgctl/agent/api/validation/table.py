@@ -1,28 +1,14 @@
 """The table of orders: for each the right that it needs, its check, and the method that carries it out."""
 
-from collections.abc import Callable, Mapping
-from typing import NamedTuple
-
 from pgctl.agent.api.access import Level
-from pgctl.agent.api.validation import checks, restart, upgrade
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused
+from pgctl.agent.api.validation import checks, restart
+from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, Route, Routes
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.model.failsafe import Ping
 from pgctl.rest import schema
 
-
-class Route(NamedTuple):
-    """The level that the sender needs, the check before the order is queued, and the method of `CommandExecutor` that
-    carries it out. `act` is empty if the check itself replies.
-    """
-
-    right: Level
-    check: Callable[[ChangeRequest], Reply | AcceptedCommand | Ping]
-    act: str = ""
-
-
 _ADMINISTER, _OPERATE = Level.ADMINISTER, Level.OPERATE
-ROUTES: Mapping[tuple[str, str], Route] = {
+ROUTES: Routes = {
     ("PATCH", schema.CONFIG): Route(_ADMINISTER, checks.config, "change_settings"),
     ("PUT", schema.CONFIG): Route(_ADMINISTER, checks.config, "change_settings"),
     ("POST", schema.CONFIG): Route(_ADMINISTER, checks.config, "check_settings"),
@@ -39,11 +25,6 @@ ROUTES: Mapping[tuple[str, str], Route] = {
     ("POST", schema.FORGET): Route(_OPERATE, checks.forget, "forget"),
     ("POST", schema.JOIN): Route(Level.NOTHING, checks.join, "begin_long"),
     ("POST", schema.RESTART_ETCD): Route(_OPERATE, checks.restart_etcd, "begin_long"),
-    ("POST", schema.RECOVER): Route(_ADMINISTER, checks.recover, "recover"),
-    ("POST", schema.BACKUPS): Route(_OPERATE, checks.backups, "begin_long"),
-    ("POST", schema.UPGRADE_CHECK): Route(_OPERATE, upgrade.check, "begin_long"),
-    ("POST", schema.UPGRADE): Route(_ADMINISTER, upgrade.begin, "upgrade"),
-    ("DELETE", schema.UPGRADE): Route(_ADMINISTER, upgrade.finish, "finish_upgrade"),
     ("POST", schema.CITUS): Route(_OPERATE, checks.citus),
     ("POST", schema.MPP): Route(_OPERATE, checks.citus),
     ("POST", schema.SIGTERM): Route(_OPERATE, lambda change: Reply(501, "Server does not support this operation")),
@@ -51,9 +32,9 @@ ROUTES: Mapping[tuple[str, str], Route] = {
 """Requests that change something, or make the host do work. Other methods than GET, HEAD and OPTIONS are answered 501."""
 
 
-def judge(change: ChangeRequest) -> Reply | AcceptedCommand | Ping:
+def judge(route: Route, change: ChangeRequest) -> Reply | AcceptedCommand | Ping:
     """Checks an order. Returns an immediate reply, a command for the queue, or a leader's request for a promise."""
     try:
-        return ROUTES[change.method, change.path].check(change)
+        return route.check(change)
     except Refused as refused:
         return refused.reply

@@ -1,0 +1,44 @@
+"""What a feature adds to the agent. `wiring` hands each part to the code that runs it."""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+
+from pgctl.agent.api.validation.request import Routes
+from pgctl.agent.commands.execute import Act
+from pgctl.agent.workers.job_kinds.table import JobFunctions
+from pgctl.agent.workers.long_commands import Answer, LongCommands
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.server.state import Completion
+
+
+@dataclass(frozen=True, slots=True)
+class Extension:
+    """The agent's part of one feature, or of all of them (`combined`)."""
+
+    jobs: JobFunctions = field(default_factory=dict)
+    routes: Routes = field(default_factory=dict)
+    commands: Mapping[str, Act] = field(default_factory=dict)
+    """By `Route.act`. They run in the loop's thread, between two cycles."""
+    long_commands: Mapping[str, Answer] = field(default_factory=dict)
+    """By path. They run in threads of their own, once a command has called `begin_long`."""
+    probes: tuple[Completion, ...] = ()
+    cleanups: tuple[Callable[[Instance], object], ...] = ()
+    """They repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
+    periodic: tuple[Callable[[LongCommands, Callable[[], bool]], None], ...] = ()
+    """Each starts its periodic work. The second argument says whether this member holds the leader lock."""
+
+
+def combined(extensions: Iterable[Extension]) -> Extension:
+    """All of them as one, in the given order."""
+    both = Extension()
+    for each in extensions:
+        both = Extension(
+            {**both.jobs, **each.jobs},
+            {**both.routes, **each.routes},
+            {**both.commands, **each.commands},
+            {**both.long_commands, **each.long_commands},
+            both.probes + each.probes,
+            both.cleanups + each.cleanups,
+            both.periodic + each.periodic,
+        )
+    return both

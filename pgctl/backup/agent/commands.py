@@ -1,0 +1,66 @@
+"""Carries out the requests to recover, and to hand the cluster over to the member that has recovered."""
+
+from datetime import datetime
+
+from pgctl.agent.commands.execute import CommandExecutor
+from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.backup.rules.jobs import RecoverRequest
+from pgctl.dcs.store import Applied
+from pgctl.ha.types.view import JobState, View
+from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.peer_status import PeerStatus
+
+
+def recover(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
+    to = str(command.body["to"])
+    if "candidate" in command.body:
+        return _hand_over(executor, command, to)
+    if busy := executor.busy(view):
+        return Reply(503, busy)
+    request = RecoverRequest(executor.next_id, datetime.fromisoformat(to), by=command.requested_by)
+    return executor.await_job(command, request, _recovering)
+
+
+def _recovering(job: JobState) -> Reply | None:
+    """The answer to a request to recover, once the archive has been checked."""
+    if job.ended and not job.ok:
+        return Reply(503, f"recovery failed: {job.message}")
+    return Reply(200, "recovery started") if job.state is not None else None
+
+
+def _hand_over(executor: CommandExecutor, command: Command, to: str) -> Reply | None:
+    """Switches over to a member that has recovered to `to`. The cluster loses all later writes; this host keeps its data."""
+    cluster, name = executor.store.read(budget=executor.budget()), str(command.body["candidate"])
+    if why := objection(cluster, executor.name):
+        return Reply(409, why)
+    executor.check_set_aside()
+    if command.body.get("dry_run"):
+        return Reply(200, "nothing is in the way")
+    member = cluster.member(name)
+    (candidate,) = executor.client.status([(name, (member and member.api_url) or "")], budget=executor.budget(2.0))
+    if why := unready(candidate, to):
+        return Reply(409, why)
+    request = FailoverRequest(None, name, by=command.requested_by, restored_to=to)
+    written = executor.write_request(cluster, request)
+    if not isinstance(written, Applied):
+        return Reply(503, "another switchover or failover was requested meanwhile")
+    return executor.await_new_leader(command, request, executor.name)
+
+
+def objection(cluster: Cluster, me: str) -> str:
+    """Why the lead cannot be handed over now, to any member; empty if it can. `cluster` is a fresh reading."""
+    if cluster.leader_name != me:
+        return f"only the leader hands over, and {cluster.leader_name or 'no member'} leads"
+    if cluster.settings.pause:
+        return "no member is promoted in maintenance mode"
+    if cluster.settings.standby_cluster is not None:
+        return "a standby cluster has the data of its remote primary"
+    return ""
+
+
+def unready(candidate: PeerStatus, to: str) -> str:
+    """Why the candidate cannot take over yet, judged by its own status; empty if it can."""
+    if not candidate.reachable:
+        return f"{candidate.name} does not answer: {candidate.problem}"
+    return "" if candidate.restored_to == to else f"{candidate.name} does not have the data of {to}"

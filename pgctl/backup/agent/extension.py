@@ -1,0 +1,36 @@
+"""What base backups and point-in-time recovery add to the agent."""
+
+import logging
+
+from pgctl.agent.api.access import Level
+from pgctl.agent.api.validation.request import Route
+from pgctl.agent.extension import Extension
+from pgctl.backup.agent import commands, jobs, listing, validation
+from pgctl.backup.postgresql import recover_beside
+from pgctl.backup.rules.jobs import Recover, RecoverBeside
+from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import ServerError
+from pgctl.rest import schema
+
+log = logging.getLogger(__name__)
+
+
+def _clean_up(instance: Instance) -> None:
+    """Cleans up after an interrupted restore. A failure does not keep the agent from starting."""
+    try:
+        recover_beside.settle(instance)
+    except ServerError as error:
+        log.warning("%s", error)
+
+
+EXTENSION = Extension(
+    jobs={Recover: jobs.in_place, RecoverBeside: jobs.beside},
+    routes={
+        ("POST", schema.RECOVER): Route(Level.ADMINISTER, validation.recover, "recover"),
+        ("POST", schema.BACKUPS): Route(Level.OPERATE, validation.backups, "begin_long"),
+    },
+    commands={"recover": commands.recover},
+    long_commands={schema.BACKUPS: listing.answer},
+    cleanups=(_clean_up,),
+    periodic=(listing.watch,),
+)

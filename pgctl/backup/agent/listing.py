@@ -1,0 +1,54 @@
+"""Lists the base backups in the archive: on request, and periodically on the leader for the time of the last one."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.backup.postgresql import base_backup
+from pgctl.backup.rules.catalog import BackupList, write_backups
+from pgctl.model.server import LastBackup
+from pgctl.postgresql.process import controldata
+from pgctl.postgresql.run import Cancelled
+from pgctl.postgresql.server import Server
+from pgctl.primitives.errors import ServerError
+
+_EVERY = 600.0
+"""Seconds between two checks for the last backup, while this member is the leader."""
+_FIRST = 10.0
+
+
+def answer(runner: LongCommands, _command: Command) -> Document:
+    return write_backups(read(runner.server, runner.stopped))
+
+
+def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:
+    """Periodically reads the time of the last backup, while this member is the leader."""
+    due = 0.0
+
+    def poll() -> None:
+        nonlocal due
+        if is_leader() and runner.clock.now() >= due:
+            due = runner.clock.now() + _EVERY
+            with suppress(ServerError):  # the server's state reports the failure
+                read(runner.server, runner.stopped)
+
+    runner.repeat(_FIRST, poll)
+
+
+def read(server: Server, cancelled: Cancelled) -> BackupList:
+    """The base backups in the configured archive, of any cluster.
+
+    May take long: call it in a thread of its own. From then on `Server.probe` reports the last one. Raises ServerError, also
+    without an archive.
+    """
+    instance = replace(server.configured(), cancelled=cancelled)
+    try:
+        source, found = base_backup.read_backups(instance)
+    except ServerError as error:
+        server.note_last_backup(LastBackup(fault=str(error)) if base_backup.has_archive(instance.options) else None)
+        raise
+    own = [backup.ended for backup in found if backup.identifier in ("", controldata.identifier(server.instance))]
+    server.note_last_backup(LastBackup(max(own, default=None)))
+    return BackupList(str(source), found)

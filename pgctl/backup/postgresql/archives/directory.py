@@ -1,0 +1,99 @@
+"""A directory of backups made by pg_basebackup, each in its own subdirectory, in plain or tar format.
+
+pg_basebackup writes the manifest last, so a backup without one is incomplete. The manifest's modification time counts as the
+end of the backup; it is later if the backup was copied since. Source: PostgreSQL 15, 77 Backup Manifest Format;
+pg_basebackup.
+"""
+
+import re
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from pathlib import Path
+
+from pgctl.backup.postgresql.archives import incremental
+from pgctl.backup.postgresql.archives.source import Ask, Source
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model import lsn as lsns
+from pgctl.postgresql import files
+from pgctl.primitives.errors import ServerError, explained
+
+_SIZE = re.compile(r'"Size": (\d+)')
+_IDENTIFIER = re.compile(r'"System-Identifier": (\d+)')
+_RANGE = re.compile(r'"Timeline": (\d+), "Start-LSN": "[^"]*", "End-LSN": "([^"]*)"')
+"""The WAL that the backup needs to be consistent."""
+_UNPACKED_BY = {".lz4": "lz4", ".zst": "zstd"}
+"""Programs that must be named to tar, as older versions know neither. tar detects the other formats itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class Directory(Source):
+    """`path` is local or mounted on this host. `program` returns the path of a PostgreSQL program."""
+
+    path: Path
+    program: Callable[[str], str] = str
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+    def backups(self, ask: Ask) -> tuple[Backup, ...]:
+        """The backups; incremental ones only if they can be combined."""
+        with self._reading():
+            return tuple(backup for place in sorted(self.path.iterdir()) for backup in _read(place))
+
+    def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
+        found = self.path / backup.label
+        archives = sorted(found.glob("*.tar*"))
+        spaces = [path for path in (found / "pg_tblspc").glob("*") if not archives]
+        spaces += [path for path in archives if path.name.partition(".")[0] not in ("base", "pg_wal")]
+        if spaces:
+            raise ServerError(
+                f'the backup "{found}" has tablespaces',
+                detail=", ".join(path.name for path in spaces),
+                hint="Restore it by hand: only pgBackRest and Barman know where to put them.",
+            )
+        if archives:
+            parts = {path.name.partition(".")[0]: path for path in archives}
+            goals = {"base": place, "pg_wal": place / "pg_wal"}
+            return tuple(_unpack(parts[name], goal) for name, goal in goals.items() if name in parts)
+        with self._reading():
+            links = incremental.chain(found, files.read_text(found / incremental.MANIFEST) or "")
+        match links:
+            case ():
+                raise ServerError(f'the backup "{found}" is incremental, and one that it builds on is gone')
+            case (_,):
+                return (["cp", "-a", f"{found}/.", str(place)],)
+            case _:
+                combine = _installed(self.program("pg_combinebackup"), found)
+                return ([combine, f"--output={place}", *map(str, links)],)
+
+    def _reading(self) -> AbstractContextManager[None]:
+        return explained(f'could not read the backups in "{self.path}"')
+
+
+def _unpack(archive: Path, goal: Path) -> Sequence[str]:
+    program = _UNPACKED_BY.get(archive.suffix)
+    by = [f"--use-compress-program={_installed(program, archive)}"] if program else []
+    return ["tar", *by, "-xf", str(archive), "-C", str(goal)]
+
+
+def _installed(program: str, needed_by: Path) -> str:
+    """Returns `program`. Raises ServerError if it is not installed, so that the restore fails before it changes anything."""
+    if shutil.which(program) is None:
+        raise ServerError(f'"{needed_by}" needs {program}, which is not installed here', hint="Install it on this host.")
+    return program
+
+
+def _read(place: Path) -> Iterator[Backup]:
+    """Yields the backup in this directory, if there is a complete one. Raises OSError, ServerError."""
+    manifest = place / incremental.MANIFEST
+    text = files.read_text(manifest) if place.is_dir() else None
+    ranges = _RANGE.findall(text or "")
+    if text is None or not ranges or not (links := incremental.chain(place, text)):
+        return
+    timeline, end = ranges[-1]
+    size = sum(map(int, _SIZE.findall(text))) if links == (place,) else incremental.size(links)
+    # From PostgreSQL 17 on the manifest has the system identifier.
+    identifier = found[1] if (found := _IDENTIFIER.search(text)) else incremental.identifier(place)
+    yield Backup(place.name, manifest.stat().st_mtime, int(timeline), lsns.parse(end), size, identifier)

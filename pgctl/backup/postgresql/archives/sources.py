@@ -1,0 +1,22 @@
+"""Which archive of base backups is configured: `backup_directory`, or the program that a replica method calls."""
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from pgctl.backup.postgresql.archives import programs
+from pgctl.backup.postgresql.archives.directory import Directory
+from pgctl.backup.postgresql.archives.source import Source
+from pgctl.postgresql.options import Options
+
+_PROGRAMS: tuple[Callable[[Mapping[str, object]], Source | None], ...] = (programs.pgbackrest, programs.barman)
+
+
+def configured(options: Options, program: Callable[[str], str] = str) -> Source | None:
+    """The first configured archive, or None. A method counts even if `create_replica_methods` does not list it.
+
+    `program` returns the path of a PostgreSQL program. Raises ServerError.
+    """
+    if directory := options.section.get("backup_directory"):
+        return Directory(Path(str(directory)), program)
+    methods = [section for section in options.section.values() if isinstance(section, Mapping) and "command" in section]
+    return next((found for section in methods for read in _PROGRAMS if (found := read(section)) is not None), None)

@@ -1,0 +1,149 @@
+"""Point-in-time recovery: replaces the data with the last base backup before a moment, and replays archived WAL up to it.
+
+Recovery runs to its end while clients cannot connect (`restored`); then the server starts as a standby. If it paused at its
+target instead, it would hold the locks of the transactions open at that moment. The lock of a DROP TABLE to be undone would
+make that table unreadable. So the data get a new timeline, whose number the caller has claimed. That timeline is archived
+only if this member is promoted.
+
+Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive Backup; 27.4.2 Handling Query Conflicts.
+"""
+
+import logging
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+from pgctl.backup.postgresql.base_backup import Restore
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model.server_config import ServerConfig
+from pgctl.postgresql import files
+from pgctl.postgresql.config import own_file, parameters, recovery_target, settings_copy
+from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import remove_data as data_removal
+from pgctl.postgresql.operations import restored, script, staging, tablespaces
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, show_bytes
+
+log = logging.getLogger(__name__)
+
+_COMMANDS = ("restore_command", "recovery_end_command")
+"""Settings that a restore may leave in postgresql.auto.conf for its own use."""
+
+
+def restore(instance: Instance, wanted: Restore, reason: str) -> None:
+    """Replaces the data with the backup. Raises ServerError; the data are then unchanged, or gone and can be cloned again.
+
+    The old data are removed when the backup is complete. If both do not fit on the disk, they are removed as soon as its
+    first files arrive.
+    """
+    data_dir = instance.data_dir
+    with files.writing(data_dir), ExitStack() as at_the_end:
+        at_the_end.callback(settle_staged, data_dir)
+        staged = staging.prepare(data_dir, [], 0)
+        staged.mkdir(mode=0o700)
+        tablespaces.put_aside(data_dir)
+        measured = _measuring(instance, staged, wanted.backup.size)
+        both_fit = _has_room_for_both(data_dir, wanted.backup)
+
+        def look() -> bool:
+            if not both_fit and any(staged.iterdir()):
+                _remove_former(staged, reason)
+            return measured()
+
+        what = f"the restore of the backup {wanted.backup.label}"
+        for command in wanted.source.restore(wanted.backup, staged):
+            script.run_command(replace(instance, cancelled=look), what, command, {})
+        _make_ready(instance, wanted, staged)
+        _remove_former(staged, reason)
+        staging.finish(staged)
+        files.remove_if_there(data_dir / "standby.signal")
+
+
+def settle_staged(data_dir: Path) -> None:
+    """Removes an unfinished restore, and gives the old data their tablespaces back. Raises OSError.
+
+    If the restore has destroyed those, the old data are removed.
+    """
+    staging.discard(data_dir, [])
+    if not tablespaces.take_back(data_dir):
+        data_removal.remove(data_dir, "a restore that failed has replaced its tablespaces")
+
+
+def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
+    room = files.disk_room(data_dir)
+    return room is not None and backup.size > 0 and room.free > 1.1 * backup.size
+
+
+def _remove_former(staged: Path, reason: str) -> None:
+    """Removes the data that the copy replaces, if it is still there. Raises ServerError."""
+    if {path.name for path in staged.parent.iterdir()} - {staged.name, data_removal.WAL_LINK, *data_removal.KEPT}:
+        tablespaces.remove(staged.parent)
+        data_removal.remove(staged.parent, reason, keep=staged.name)
+
+
+def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:
+    """Prepares the restored files for recovery, before they become the data directory. Raises ServerError, OSError."""
+    if not (staged / "global" / "pg_control").is_file():
+        raise ServerError(f"the backup {wanted.backup.label} holds no data directory")
+    data_dir = instance.data_dir
+    commands = _commands(staged, data_dir)
+    if wanted.source.restore_command:
+        commands = {"restore_command": wanted.source.restore_command}
+    if not commands.get("restore_command"):
+        configured = instance.options.recovery_conf.get("restore_command") or instance.options.parameters.get(
+            "restore_command"
+        )
+        if not configured:
+            hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
+            raise ServerError("there is no restore_command", hint=hint)
+        commands["restore_command"] = str(configured)
+    staged.chmod(staged.stat().st_mode & 0o750)
+    target = {
+        "recovery_target_time": wanted.to.isoformat(sep=" "),
+        "recovery_target_timeline": str(wanted.line.timeline or "latest"),
+    }
+    recovery_target.write(staged, wanted.to, commands | target)
+    for mark in (files.unfinished(staged), staged / "recovery.signal"):
+        files.write(mark, "")
+    files.remove_if_there(staged / "standby.signal")
+    (staged / "log" / instance.start_log.name).unlink(missing_ok=True)
+    settings_copy.remove(staged)
+
+
+def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[str, ...] = ()) -> None:
+    """Recovers restored data to their target, and begins `timeline`. Continues an interrupted attempt.
+
+    Raises ServerError, for example if the archive lacks WAL.
+    """
+    if (instance.data_dir / "recovery.signal").exists():
+        recovery = recovery_target.recovery(instance.data_dir)
+        restored.replay(instance, recovery, conf, timeline, ("--archive_mode=off", *extra))
+
+
+def _commands(staged: Path, data_dir: Path) -> dict[str, str]:
+    """Takes the restore's recovery settings out of postgresql.auto.conf, where they would override ours.
+
+    Returns the commands among them, with the final path of the data.
+    """
+    path = staged / "postgresql.auto.conf"
+    found = own_file.values(path)
+    files.write(path, config_text.without_settings(files.read_text(path) or "", parameters.RECOVERY)[0])
+    return {name: found[name].replace(str(staged), str(data_dir)) for name in _COMMANDS if name in found}
+
+
+def _measuring(instance: Instance, place: Path, size: int) -> Callable[[], bool]:
+    """Wraps `instance.cancelled` so that it also reports the restored size. Measuring takes at most 5% of the time."""
+    clock = instance.clock
+    next_look = clock.now()
+
+    def look() -> bool:
+        nonlocal next_look
+        begun = clock.now()
+        if begun >= next_look:
+            instance.progress(f"{show_bytes(files.size_of(place))}{f' of {show_bytes(size)}' if size else ''} restored")
+            next_look = Instant(begun + max(1.0, 20 * (clock.now() - begun)))
+        return instance.cancelled()
+
+    return look

@@ -1,0 +1,110 @@
+"""Point-in-time recovery in a second directory while the server runs. The recovered data then replace the current ones.
+
+The old data are kept. They are put back if the agent dies before the new ones are in place.
+"""
+
+import logging
+from pathlib import Path
+
+from pgctl.backup.postgresql import recover
+from pgctl.backup.postgresql.base_backup import Restore
+from pgctl.model.server_config import ServerConfig
+from pgctl.postgresql import files
+from pgctl.postgresql.config import files as config_files
+from pgctl.postgresql.config import recovery_target
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import remove_data as data_removal
+from pgctl.postgresql.operations import set_aside, staging
+from pgctl.postgresql.process import controldata
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.wal import archive
+from pgctl.primitives.errors import NotBegun, ServerError
+
+log = logging.getLogger(__name__)
+
+_STAGED = f"{staging.NAME}-recovered"
+_REPLACED = "recovery.replaced"
+
+
+def check(data_dir: Path) -> None:
+    """Raises NotBegun if a restore beside the running server would write over its files.
+
+    Tablespaces are restored to their original locations, which the running server uses.
+    """
+    if any((data_dir / "pg_tblspc").glob("*")):
+        raise NotBegun(
+            "the server has tablespaces, and no earlier moment can be restored beside it",
+            hint="Add a member on another host: then the moment is restored there.",
+        )
+
+
+def restore(instance: Instance, wanted: Restore, conf: ServerConfig, timeline: int) -> None:
+    """Recovers beside the running server. The second server listens nowhere, and uses little memory. Raises ServerError."""
+    other = _beside(instance)
+    apart = (f"--data_directory={other.data_dir}", "--shared_buffers=32MB")
+    _clear(instance)
+    try:
+        recover.restore(other, wanted, "it is made again")
+        recover.replay(other, conf, timeline, apart)
+    except ServerError:
+        _clear(instance)
+        raise
+
+
+def settle(instance: Instance) -> None:
+    """Cleans up after a crash. Raises ServerError.
+
+    It kills the second server, whose data the next attempt removes. If the crash interrupted the exchange, it puts the old
+    data back, which are still complete. It also removes an unfinished restore from the data directory.
+    """
+    _end(instance)
+    data_dir = instance.data_dir
+    replaced = [path for path in set_aside.kept(data_dir) if (path / _REPLACED).exists()]
+    if replaced and not (data_dir / "global" / "pg_control").exists():
+        set_aside.take_back(data_dir, replaced[-1])
+        log.warning("the restore of an earlier moment was interrupted: the server keeps its current data")
+    unmark_replaced(data_dir)
+    if (data_dir / "global" / "pg_control").exists():
+        with files.writing(data_dir):
+            recover.settle_staged(data_dir)
+
+
+def _end(instance: Instance) -> None:
+    other = _beside(instance)
+    postmasters.kill_tree(other, postmasters.find(other))
+
+
+def _clear(instance: Instance) -> None:
+    """Removes what an interrupted attempt left. Raises ServerError."""
+    _end(instance)
+    if (place := _beside(instance).data_dir).is_dir():
+        data_removal.remove(place, "the restore beside the data was cut short")
+
+
+def mark_replaced(data_dir: Path) -> None:
+    """Marks the current data before they are set aside, so that `settle` can put them back. Raises ServerError."""
+    files.write(data_dir / _REPLACED, "")
+
+
+def unmark_replaced(data_dir: Path) -> None:
+    """Removes that mark, as the data stay."""
+    files.remove_if_there(data_dir / _REPLACED)
+
+
+def move_in(instance: Instance) -> None:
+    """Moves the recovered data into the empty data directory, ready to start as a primary. Raises ServerError."""
+    staged = instance.data_dir / _STAGED
+    with files.writing(instance.data_dir):
+        _beside(instance).data_dir.rename(staged)
+        files.remove_if_there(files.unfinished(staged))
+        recovery_target.forget(staged)
+        staging.finish(staged)
+    for path in set_aside.kept(instance.data_dir):
+        unmark_replaced(path)
+    config_files.signals(instance, standby=False)
+    archive.archive_own_timeline(instance, controldata.read(instance), goes_on=True)
+
+
+def _beside(instance: Instance) -> Instance:
+    """The same server with its data in another directory."""
+    return instance.at(files.beside(instance.data_dir, "recovered"))

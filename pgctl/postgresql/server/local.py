@@ -1,0 +1,484 @@
+"""`Server`: all that the agent does with the local PostgreSQL server. The work is done by the modules that it calls."""
+
+import logging
+import signal
+from collections.abc import Callable, Mapping
+from copy import copy
+from dataclasses import replace
+from functools import partial
+from typing import Self
+
+from pgctl.config.sections import BootstrapSection, PostgresSection
+from pgctl.model.events import LostWal
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import RejectedParameter, State
+from pgctl.model.server import ControlData, LastBackup, Phase, Positions, ServerState
+from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, Upstream
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.values.poolers import Pooler
+from pgctl.postgresql import files, programs, run
+from pgctl.postgresql.config import files as config_files
+from pgctl.postgresql.config import recovery_target
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import bootstrap, clone, restored, restored_by_hand, rewind, set_aside
+from pgctl.postgresql.operations import promote as promotion
+from pgctl.postgresql.process import (
+    controldata,
+    missing_wal,
+    parameter_check,
+    probe,
+    server_log,
+    start,
+    start_errors,
+)
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process.callbacks import Callbacks
+from pgctl.postgresql.run import Cancelled, Progress
+from pgctl.postgresql.server import divergence, poolers, transitions
+from pgctl.postgresql.server.configuration import Configuration
+from pgctl.postgresql.server.state import Completion, StateReader
+from pgctl.postgresql.server.transitions import Operation
+from pgctl.postgresql.slots import copy as slot_copy
+from pgctl.postgresql.slots import logical as logical_slots
+from pgctl.postgresql.slots import physical as physical_slots
+from pgctl.postgresql.sql import connection, queries
+from pgctl.postgresql.wal import archive, cluster_timelines
+from pgctl.postgresql.wal import timeline_history as timeline_histories
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
+
+log = logging.getLogger(__name__)
+
+_ANSWER = 5.0
+"""Seconds for a query on the cycle's session. A timeout closes that session, and a new one may not be available."""
+
+
+class Server:
+    """One data directory and its postmaster. `name` is the member's, and becomes application_name. `environment` is the
+    agent's own: child processes get it without the agent's own variables (see `Instance`). `probes` add to its state.
+    """
+
+    def __init__(
+        self,
+        section: PostgresSection,
+        scope: str,
+        clock: Clock,
+        *,
+        name: str,
+        environment: Mapping[str, str],
+        probes: tuple[Completion, ...] = (),
+    ) -> None:
+        self._instance = Instance(section, scope, name, clock, environment, programs.of_data)
+        self._configuration = Configuration(self._instance)
+        self._state = StateReader(self._configuration, probes)
+        self._callbacks = Callbacks(self._instance)
+
+    def for_job(self, progress: Progress, cancelled: Cancelled) -> Self:
+        """A copy of this object for one job, which reports to `progress` and can be ended by `cancelled`."""
+        own = copy(self)
+        own._instance = replace(self._instance, progress=progress, cancelled=cancelled)
+        return own
+
+    # --- reading: cycle thread ----------------------------------------------------------------------------------------
+
+    def probe(self, budget: Seconds) -> ServerState:
+        """The state of the server, within `budget`. Never raises for a sick server: `problem` says what is wrong."""
+        self._callbacks.reap()
+        server_log.bound(self._instance.start_log)
+        return self._state.read(self.configured(), budget)
+
+    def postmaster_fd(self) -> int | None:
+        """A pidfd of the postmaster, readable when it exits; the same one until then. None when there is no postmaster.
+
+        It is closed here, not by the caller. Source: pidfd_open(2).
+        """
+        return self._state.probe.postmaster_fd(self._instance)
+
+    def timeline_history(self, timeline: int) -> TimelineHistory | None:
+        """The local history file of `timeline`; None when there is none (timeline 1 never has one)."""
+        return timeline_histories.local(self._instance, timeline)
+
+    def is_running(self) -> bool:
+        """Whether there is a postmaster. Asks it nothing; any thread may call this."""
+        return postmasters.find(self._instance) is not None
+
+    def end_orphans(self) -> None:
+        """Kills server processes that have no postmaster, or none that postmaster.pid names. Raises ServerError."""
+        postmasters.end_orphans(self._instance)
+
+    def upstream_history(self, upstream: Upstream, budget: Seconds, *, replayed: Lsn | None = None) -> TimelineHistory:
+        """Another server's timeline and history, and whether the local WAL has diverged from it. Raises ServerError.
+
+        `replayed` is the replay position of a local standby that receives nothing.
+        """
+        return divergence.upstream_history(self.configured(), upstream, replayed, self._instance.after(budget))
+
+    def own_wal(self, source: Upstream, budget: Seconds) -> LostWal | None:
+        """The local WAL that is not in `source`'s history; None if there is none. Raises ServerError."""
+        return divergence.own_wal(self.configured(), source, self._instance.after(budget))
+
+    def missing_wal(self, leader: Upstream, lsn: Lsn, budget: Seconds) -> str:
+        """The segment with `lsn`, if this standby waits for it and neither archive nor leader has it. Raises ServerError."""
+        return missing_wal.find(self.configured(), leader, lsn, self._instance.after(budget))
+
+    # --- small changes: cycle thread, or within a job -------------------------------------------------------------------
+
+    def set_dynamic_section(self, document: Mapping[str, object]) -> None:
+        """Uses the dynamic `postgresql` section now in force; methods with a `ServerConfig` take it from there as well.
+
+        Call this after every reading of the store: a server that is down has no other source for use_pg_rewind.
+        """
+        self._configuration.dynamic = document
+
+    def rejected_parameters(
+        self, document: Mapping[str, object], *, with_own: bool = False
+    ) -> tuple[RejectedParameter, ...]:
+        """The parameters of a cluster-wide `postgresql` section that the server would reject.
+
+        `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
+        fails.
+        """
+        return self._configuration.rejected_of(document, with_own=with_own)
+
+    def write_conf(self, conf: ServerConfig, *, reload: bool) -> bool:
+        """Writes the configuration files; True if any changed, and then reloads if asked. Leaves an empty directory alone.
+        Raises ServerError.
+        """
+        self._configuration.dynamic = conf.postgresql
+        if probe.phase_from_files(self._instance) in (Phase.EMPTY, Phase.UNREADABLE):
+            return False
+        changed = self._configuration.write(conf, reload=reload)
+        if conf.standby and conf.timelines is not None and (conf.archive_line or not reload):
+            cluster_timelines.bring(self._instance, controldata.read(self._instance), conf.timelines)
+        if changed and reload:
+            if conf.standby:
+                physical_slots.try_create_on_upstream(self.configured(conf), conf.upstream)
+            self.reload()
+        if reload:
+            self._configuration.look_for_start_fault(conf)
+        return changed
+
+    def reload(self) -> None:
+        """Makes the postmaster read its files again, and calls on_reload. Does nothing without a postmaster."""
+        if (postmaster := postmasters.find(self._instance)) is not None:
+            postmasters.send(postmaster, signal.SIGHUP)
+            self._callbacks.reloaded(self._configuration.options())
+
+    def change_slots(self, plan: SlotPlan) -> None:
+        """Drops, creates and advances slots. A failure does not stop the others. Raises ServerError naming each failure."""
+        deadline = self._instance.after(Seconds(5.0))
+        physical_slots.apply(partial(self._state.probe.connection, self.configured(), deadline), plan, deadline)
+
+    def maintain_logical_slots(self, plan: LogicalPlan, stopped: Cancelled) -> tuple[LogicalResult, tuple[str, ...]]:
+        """Carries out the plan. Returns the state of the logical slots, and a line for each failed step.
+
+        It opens its own connections; call it in a thread of its own.
+        """
+        return logical_slots.maintain(self.configured(), plan, stopped)
+
+    def positions(self, budget: Seconds) -> Positions:
+        """The server's WAL positions. Any thread may call it: it uses the cycle's session, or else a temporary one.
+
+        A silent server may take longer than `budget`, so that a short budget does not close the cycle's session. Raises
+        ServerError.
+        """
+        session = self._state.probe.session
+        if session is not None:
+            return queries.read_positions(session, self._instance.after(Seconds(max(budget, _ANSWER))))
+        deadline = self._instance.after(budget)
+        with connection.local(self.configured(), "metrics", deadline, timeout=budget) as conn:
+            return queries.read_positions(conn, deadline)
+
+    def activity(self, budget: Seconds) -> str:
+        """What a stop would interrupt, in words: a backup or a long transaction; empty if nothing. Raises ServerError."""
+        return queries.read_activity(self.configured(), self._instance.after(budget))
+
+    def nudge_standbys(self, budget: Seconds) -> None:
+        """Makes standbys report their positions, so that PostgreSQL checks waiting commits again. Raises ServerError."""
+        queries.nudge_standbys(self.configured(), self._instance.after(budget))
+
+    def run_callback(self, action: str, role: str) -> None:
+        """Starts the configured callback in the background, and ends one that still runs. Its result is only logged."""
+        self._callbacks.run(self._configuration.options(), action, role)
+
+    def callback_ended(self, longest: Seconds) -> bool:
+        """Whether all callbacks but on_reload end within `longest`. Any thread may ask."""
+        return self._callbacks.ended(longest)
+
+    def wait_for_callback(self, longest: Seconds) -> None:
+        """Returns once no callback but on_reload runs, or after `longest`."""
+        self._callbacks.wait(longest)
+
+    def reconfigure(self, section: PostgresSection) -> None:
+        """Uses a section that was read again; a job under way keeps the old one. For the cycle thread."""
+        if section == self._instance.section:
+            return
+        self._instance = replace(self._instance, section=section)
+        self._configuration.bare = self._instance
+        self._state.probe.close()
+
+    def close(self) -> None:
+        """Closes the handles, and leaves the server as it is."""
+        self._state.probe.close()
+        self._callbacks.reap()
+
+    # --- long operations: a job thread runs one at a time; `transitions` says which is possible when ----------------------
+
+    def start(self, conf: ServerConfig, *, deadline: Instant, archive_first: bool = False) -> None:
+        """Writes the configuration and starts the server. Returns when it accepts connections.
+
+        `archive_first` archives the last segment of a primary that becomes a standby of another cluster.
+
+        Raises ServerError: `message` names what is wrong, `detail` quotes the server log, `hint` says what to do. If the
+        deadline passes or the job is cancelled, the postmaster is left starting.
+        """
+        self.require(Operation.START)
+        self._state.problem = ""
+        try:
+            if conf.standby:
+                restored.give_up(self._instance)  # another member has made the cluster
+            else:
+                files.remove_if_there(set_aside.mark(self._instance.data_dir))
+            self.write_conf(conf, reload=False)
+            physical_slots.try_create_on_upstream(self.configured(), conf.upstream)
+            if archive_first:
+                archive.archive_last_segment(self.configured(conf), controldata.read(self._instance))
+            slot_copy.copy_missing(self.configured(conf), conf)
+            self._start_with_usable_hba(conf, deadline)
+        except ServerError as error:
+            parameter_check.forget()
+            self._state.problem = str(error)
+            raise
+
+    def _start_with_usable_hba(self, conf: ServerConfig, deadline: Instant) -> None:
+        """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""
+        instance = self.configured(conf)
+        try:
+            start.start(instance, conf, deadline)
+            self._configuration.started(conf)
+        except ServerError as error:
+            if start_errors.HBA_FAULT not in error.message or not config_files.restore_hba(instance):
+                raise
+            log.error("%s; the server starts with the last pg_hba.conf that it took", error)
+            start.start(instance, conf, deadline)
+            fault = f"the last pg_hba.conf is in force, as the current one has an error: {error.detail}"
+            self._configuration.started(conf, fault)
+
+    def checkpoint(self, *, deadline: Instant) -> None:
+        """Runs a checkpoint while writes continue, so that the shutdown checkpoint is short. A failure is only logged."""
+        if self.is_running():
+            queries.checkpoint_before_stop(self.configured(), deadline)
+
+    def stop(
+        self,
+        mode: StopMode,
+        *,
+        deadline: Instant | None,
+        on_safe: Callable[[ControlData], None] | None = None,
+        on_signal: Callable[[], None] = run.ignore,
+    ) -> ControlData | None:
+        """Stops the server, if it runs, and returns the content of pg_control. Raises ServerError.
+
+        When the deadline passes an immediate stop follows, and five seconds later SIGKILL for all its processes. Without a
+        deadline it waits until the server is gone or the job is cancelled.
+
+        `on_signal` is called just before the server stops accepting connections. `on_safe` is called once the shutdown
+        checkpoint is written, even if the archiver and walsenders still run.
+        """
+        if stranded := self._state.probe.without_data(self._instance):
+            on_signal()
+            postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=stranded)
+            return None
+        if not self.is_running():
+            return controldata.read(self._instance)
+        self.require(Operation.STOP)
+        if mode is not StopMode.IMMEDIATE:
+            self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
+        on_signal()
+        postmasters.stop(self._instance, mode, deadline, on_safe)
+        self._state.problem = ""
+        return controldata.read(self._instance)
+
+    @property
+    def poolers(self) -> tuple[Pooler, ...]:
+        """The PgBouncers whose clients wait while the primary moves."""
+        return self._configuration.options().poolers
+
+    def pause_poolers(self, paused: tuple[Pooler, ...], longest: Seconds) -> str:
+        """Pauses the poolers, and waits up to `longest` for their transactions. Returns a summary for the event history."""
+        return poolers.pause_and_report(self.configured(), paused, longest)
+
+    def resume_pooler(self, pooler: Pooler) -> str:
+        """Resumes the pooler. Returns why that failed, or an empty text. Any thread may call it."""
+        return poolers.resume(self._instance, pooler)
+
+    def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
+        """Writes `conf` before a stop. Raises ServerError if the running server could not start again with it.
+
+        With `copying` it also raises if the start could copy none of the missing logical slots.
+        """
+        if copying:
+            slot_copy.check(self.configured(conf), conf)
+        if self.is_running():
+            self._configuration.dynamic = conf.postgresql
+            self._configuration.check_restart(conf)
+
+    def check_files(self, conf: ServerConfig) -> None:
+        """Raises ServerError if the running server could not start again. Rejected lines of the operator are left out."""
+        if self.is_running():
+            self._configuration.check_files(conf)
+
+    def promote(self, *, timeline: int = 0, deadline: Instant, point_of_no_return: Callable[[], bool]) -> int:
+        """Runs pre_promote, asks `point_of_no_return` once, promotes, and returns the new timeline: at least `timeline`.
+
+        Raises ServerError. Nothing was promoted if the script failed or `point_of_no_return` returned False; otherwise
+        `detail` says what happened.
+        """
+        self.require(Operation.PROMOTE)
+        if not self._callbacks.run_and_wait(self._configuration.options(), "pre_promote", deadline):
+            hint = "Run the script by hand and check its exit status, or remove postgresql.pre_promote."
+            raise ServerError("the pre_promote script failed", detail="the server was not promoted", hint=hint)
+
+        def last_moment() -> bool:
+            if not point_of_no_return():
+                return False
+            files.remove_if_there(set_aside.mark(self._instance.data_dir))
+            if recovery_target.forget(self._instance.data_dir):
+                archive.archive_own_timeline(self._instance, controldata.read(self._instance))
+            return True
+
+        return promotion.promote(self.configured(), timeline, deadline, last_moment)
+
+    def bootstrap(
+        self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = run.ignore
+    ) -> None:
+        """Makes a new cluster in an empty data directory, and leaves it running as a primary.
+
+        It also finishes an earlier agent's bootstrap (`ServerState.unfinished`). `on_state` receives the stages of a custom
+        method.
+
+        Raises ServerError; the data directory is then stopped and renamed to `<data_dir>.failed`.
+        """
+        begun, custom = files.unfinished(self._instance.data_dir).exists(), bootstrap.method_of(section) is not None
+        if not begun:
+            self.require(Operation.BOOTSTRAP)
+        self._configuration.check_parameters(conf, again=True)
+        instance = self.configured(conf)
+        try:
+            if begun:
+                postmasters.stop(instance)  # an earlier agent started it
+            else:
+                if custom:
+                    on_state(State.RUNNING_CUSTOM_BOOTSTRAP)
+                bootstrap.create_data(instance, section)
+            if custom:
+                on_state(State.STARTING_AFTER_CUSTOM_BOOTSTRAP)
+            bootstrap.open_cluster(instance, section, conf)
+        except ServerError:
+            bootstrap.set_aside(self._instance)
+            raise
+
+    def clone(self, source: Upstream | None, conf: ServerConfig, *, replacing: str = "") -> None:
+        """Fills the empty data directory from `source`; without one, by the methods that need no leader. Does not start.
+
+        `replacing` is the reason to remove the existing data first; a method with `keep_data` keeps them. Raises
+        ServerError; only the files of this clone are then removed.
+        """
+        self.require(Operation.REMOVE if replacing else Operation.CLONE)
+        if replacing:
+            postmasters.end_orphans(self._instance)
+        clone.clone(self.configured(conf), source, conf.create_replica_methods, replacing)
+        self._state.problem = ""
+
+    def check_source(self, source: Upstream | None, conf: ServerConfig, identifier: str = "") -> None:
+        """Checks that `source` can be cloned, before the local data are removed. Raises NotBegun.
+
+        `identifier` is the system identifier that the source must have; the default is that of the local data.
+        """
+        clone.check_source(self.configured(conf), source, identifier or controldata.identifier(self._instance))
+
+    def rewind(self, source: Upstream, conf: ServerConfig, *, before: Callable[[], None] = run.ignore) -> None:
+        """Stops the server if it runs, and brings its data back to the fork point with `source`. Does not start.
+
+        `before` is called once the source has answered, and nothing here is changed yet.
+        Raises NotBegun if nothing was done. After another ServerError the data are as pg_rewind left them; see `detail`.
+        """
+        timeline = rewind.prepare_source(self.configured(conf), source)
+        before()
+        if self.is_running():
+            self.stop(StopMode.FAST, deadline=self._instance.after(Seconds(60.0)))
+        self.require(Operation.REWIND)
+        self.write_conf(conf, reload=False)  # a server that cannot take its configuration cannot finish its recovery either
+        rewind.rewind(self.configured(conf), source, timeline, conf, controldata.read(self._instance))
+
+    def check_set_aside(self, *, required: bool) -> bool:
+        """Whether the data directory can be set aside. With `required` raises ServerError if it cannot."""
+        try:
+            set_aside.check(self._instance.data_dir)
+        except ServerError as error:
+            if required:
+                raise
+            log.warning("%s", error)
+            return False
+        return True
+
+    def keep_data(self) -> None:
+        """Marks the data to be set aside when another member's replace them, unless this member leads again. Raises
+        ServerError.
+        """
+        files.write(set_aside.mark(self._instance.data_dir), "")
+
+    def set_data_aside(self, reason: str, *, required: bool, former: bool = False) -> str:
+        """Renames the data directory, which may hold data that no other member has. Returns its new path.
+
+        `former` names it as a former major version's, which `pgctl upgrade --finish` will remove.
+
+        If renaming is impossible it raises ServerError with `required`, and otherwise returns an empty text.
+        """
+        self.require(Operation.REMOVE)
+        postmasters.end_orphans(self._instance)
+        try:
+            name = f"pg{files.known_major(self._instance.data_dir)}" if former else set_aside.DIVERGED
+            kept = set_aside.rename(self._instance.data_dir, reason, self._instance.clock.wall(), name)
+        except ServerError as error:
+            if required:
+                raise
+            log.warning("%s", error)
+            return ""
+        self._state.problem = ""
+        return str(kept)
+
+    def recover_backup(self, conf: ServerConfig, timeline: int) -> None:
+        """Recovers a backup that an operator restored, and begins `timeline`. Leaves the server stopped.
+
+        It may be repeated after an interruption, or after WAL was missing. Raises ServerError.
+        """
+        instance = self.configured(conf)
+        postmasters.stop(instance)
+        restored_by_hand.recover(instance, conf, timeline)
+
+    # --- also for features, which bring operations of their own -----------------------------------------------------------
+
+    @property
+    def instance(self) -> Instance:
+        """The instance without options: enough for its files and processes."""
+        return self._instance
+
+    def configured(self, conf: ServerConfig | None = None) -> Instance:
+        """The instance with the options in effect. If `conf` is given, its options take effect."""
+        if conf is not None:
+            self._configuration.dynamic = conf.postgresql
+        return replace(self._instance, options=self._configuration.options(conf))
+
+    def require(self, operation: Operation) -> None:
+        """Raises ServerError if the operation is not possible in the server's phase."""
+        transitions.require(operation, probe.phase_from_files(self._instance))
+
+    def forget_problem(self) -> None:
+        """Forgets why the last start failed, once the data have been replaced."""
+        self._state.problem = ""
+
+    def note_last_backup(self, last: LastBackup | None) -> None:
+        """Sets what `probe` reports as the last base backup. Any thread may call it."""
+        self._state.last_backup = last

@@ -1,0 +1,1 @@
+"""What upgrades add to the agent: `extension` lists it."""

@@ -1,0 +1,139 @@
+"""Orders for an upgrade to another major version: checks them and writes them into the store."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from pgctl.agent.commands.execute import CommandExecutor
+from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.dcs.store import Rejected
+from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.types.view import View
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import MemberName
+from pgctl.model.server import Phase
+from pgctl.model.server_config import Upstream
+from pgctl.model.upgrade import BACK, LIVE, Step, UpgradePlan
+from pgctl.model.values import json_values
+from pgctl.primitives.units import Seconds
+from pgctl.upgrade.agent import on_server
+from pgctl.upgrade.host_report import write_host_report
+from pgctl.upgrade.rules import parts
+
+_NO_STANDBY = "no standby both streams and may become the leader"
+
+
+def upgrade(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
+    """Requests an upgrade or a rollback. A dry run asks the servers whether a rollback is possible."""
+    cluster = executor.store.read(budget=executor.budget())
+    if not command.body.get("dry_run"):
+        return _request(executor.store, cluster, view, command.body, command.requested_by, executor.budget())
+    found = _former_version(cluster, view)
+    if isinstance(found, str):
+        return Reply(409, found)
+    return executor.begin_long(replace(command, body={"former": found}), view)
+
+
+def finish(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
+    """Gives up the rollback, or else removes the data of former versions."""
+    ended = _end_rollback(executor.store, view, command.requested_by, executor.budget())
+    return ended or executor.begin_long(command, view)
+
+
+def ask_host(runner: LongCommands, command: Command) -> Document | str:
+    """Reports whether this host can upgrade or roll back, or removes what an upgrade has kept. In a thread of its own."""
+    server = runner.server
+    if command.method == "DELETE":
+        removed = on_server.data_upgrade(server).remove_former()
+        return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
+    former = command.body.get("former")
+    if isinstance(former, Upstream):
+        on_server.live_upgrade(server).check_rollback(former, command.deadline)
+        return "the cluster could go back"
+    budget = Seconds(command.deadline - runner.clock.now())
+    major = json_values.integer(command.body.get("to"))
+    return write_host_report(on_server.report(server, major, budget, runner.stopped))
+
+
+def _request(
+    where: ClusterStore, cluster: Cluster, view: View, body: Mapping[str, object], by: str, budget: Seconds
+) -> Reply:
+    """Writes the order. The leader's cycles carry it out, or give it up, for example if a standby lags."""
+    if body.get("way") == BACK:
+        return _roll_back(where, cluster, view, json_values.texts(body.get("copies")), by, budget)
+    to = json_values.integer(body.get("to")) or 0
+    if why := _objection(cluster, view, to):
+        return Reply(409, why)
+    former = (view.server.version or 0) // 10000
+    plan = UpgradePlan(
+        to, str(body.get("way")), leader=view.me, old=view.server.system_identifier or "", by=by, former=former
+    )
+    if plan.way == LIVE:
+        wanted, roomy = json_values.text(body.get("first")), json_values.texts(body.get("copies"))
+        first, copies = parts.assign(cluster, view.me, roomy, [wanted] if wanted else None)
+        if first is None:
+            return Reply(409, f"{wanted} does not stream, or may not lead afterwards" if wanted else _NO_STANDBY)
+        back = view.me if body.get("way_back") is True else ""
+        plan = plan._replace(first=first, copies=copies, back=back)
+    return _write(where, cluster, plan, budget, f"upgrade to PostgreSQL {to} ordered")
+
+
+def _write(where: ClusterStore, cluster: Cluster, plan: UpgradePlan, budget: Seconds, done: str) -> Reply:
+    written = where.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=budget)
+    if isinstance(written, Rejected):
+        return Reply(409, f"another upgrade was ordered meanwhile: {written.reason}")
+    return Reply(202, done)
+
+
+def _roll_back(where: ClusterStore, cluster: Cluster, view: View, roomy: tuple[str, ...], by: str, budget: Seconds) -> Reply:
+    """Orders the return to the former version, whose server has received all writes since the upgrade."""
+    former = _former_version(cluster, view)
+    if isinstance(former, str):
+        return Reply(409, former)
+    copies = parts.able_to_copy(cluster, (view.me, cluster.upgrade.keeper), roomy)
+    plan = cluster.upgrade.turned(Step.FOLLOWING)._replace(by=by, copies=copies)
+    return _write(where, cluster, plan, budget, f"the way back to PostgreSQL {plan.to} ordered")
+
+
+def _former_version(cluster: Cluster, view: View) -> Upstream | str:
+    """The server that the cluster can go back to now, or why it cannot."""
+    found = cluster.upgrade
+    if why := _not_now(cluster, view):
+        return why
+    if not found.keeper:
+        return "no member keeps a former version that follows"
+    member = cluster.member(MemberName(found.keeper))
+    server = upstreams.upstream_of(view, member, slot=False) if member is not None else None
+    if found.back_step != Step.FOLLOWING or server is None:
+        return f"{found.keeper} does not follow" + (f": {found.fault}" if found.fault else "")
+    return server
+
+
+def _end_rollback(where: ClusterStore, view: View, by: str, budget: Seconds) -> Reply | None:
+    """Ends the way back: its keeper becomes a standby of the new version. None if no member keeps a former version."""
+    cluster, found = view.stored, view.stored.upgrade
+    if cluster.leader_name != view.me or found.step != Step.DONE:
+        return None
+    if not found.keeper and not (found.back_step and found.fault):
+        return None
+    ended = found._replace(back_step=Step.GIVEN_UP, fault="", by=by)
+    answer = _write(where, cluster, ended, budget, f"{found.keeper} gets PostgreSQL {found.to}")
+    return answer if found.keeper else None
+
+
+def _objection(cluster: Cluster, view: View, to: int) -> str:
+    running = (view.server.version or 0) // 10000
+    if why := _not_now(cluster, view):
+        return why
+    if cluster.upgrade.keeper:
+        return f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
+    return f"the server runs PostgreSQL {running} already" if to <= running else ""
+
+
+def _not_now(cluster: Cluster, view: View) -> str:
+    if cluster.leader_name != view.me or view.server.phase is not Phase.PRIMARY:
+        return "only a leader whose server runs as a primary can upgrade the cluster"
+    if cluster.upgrade.open:
+        return f"an upgrade to PostgreSQL {cluster.upgrade.to} is under way: {cluster.upgrade.step}"
+    return "the cluster is in maintenance mode" if cluster.settings.pause else ""

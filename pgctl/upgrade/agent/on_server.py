@@ -1,0 +1,43 @@
+"""The steps of an upgrade on the local server. Their code is imported on first use: most agents never upgrade."""
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.run import Cancelled
+from pgctl.postgresql.server import Server
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
+from pgctl.upgrade.host_report import HostReport
+
+if TYPE_CHECKING:
+    from pgctl.upgrade.postgresql.in_place import DataUpgrade
+    from pgctl.upgrade.postgresql.live import LiveUpgrade
+
+
+def data_upgrade(server: Server) -> "DataUpgrade":
+    """Upgrades the server's data to another major version."""
+    from pgctl.upgrade.postgresql.in_place import DataUpgrade  # noqa: PLC0415
+
+    return DataUpgrade(server.configured())
+
+
+def live_upgrade(server: Server) -> "LiveUpgrade":
+    """The steps of a live upgrade to another major version on this server."""
+    from pgctl.upgrade.postgresql.live import LiveUpgrade  # noqa: PLC0415
+
+    return LiveUpgrade(server.configured())
+
+
+def report(server: Server, major: int | None, budget: Seconds, cancelled: Cancelled) -> HostReport:
+    """Reports whether this host is ready for an upgrade to `major`, or with None for a minor upgrade.
+
+    Takes seconds: call it in a thread of its own. Raises ServerError, also if the server is down.
+    """
+    postmaster = postmasters.find(server.instance)
+    if postmaster is None:
+        raise ServerError("the server does not run")
+    from pgctl.upgrade.postgresql import host  # noqa: PLC0415
+
+    instance = replace(server.configured(), cancelled=cancelled)
+    return host.report(instance, postmaster.pid, major, instance.after(budget))

@@ -1,0 +1,111 @@
+"""Turns a standby into the first server of a later major version. It has all data up to where its subscriptions begin.
+
+Files in the data directory hold what later steps need to know, and are carried over to the new version. Source: PostgreSQL
+17, 19.5.6 Recovery Target, and pg_createsubscriber.
+"""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
+from pgctl.model.server_config import ServerConfig
+from pgctl.postgresql import files, programs, run
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import controldata, start
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.postgresql import column_marks, definitions, place, publisher, sessions, subscriber, trial
+from pgctl.upgrade.postgresql.definitions import Definitions, Recorded
+from pgctl.upgrade.postgresql.in_place import DataUpgrade
+from pgctl.upgrade.postgresql.publisher import Published
+from pgctl.upgrade.postgresql.sessions import Open
+
+DEFINITIONS = "pgctl.definitions.json"
+
+
+def build(instance: Instance, conf: ServerConfig, serving: Open, major: int, until: Instant) -> None:
+    """Upgrades the data of a stopped standby whose configuration is `conf`. Leaves the server stopped.
+
+    May be repeated, also after a crash of the agent. Raises ServerError; then the data are still the old version's.
+    """
+    upgrade = DataUpgrade(replace(instance, options=replace(instance.options, use_unix_socket=True)))
+    place.settle(instance)
+    if files.known_major(instance.data_dir) == major:
+        return
+    if (instance.data_dir / "standby.signal").exists():
+        remember_beginning(instance, publisher.beginning(serving, until), controldata.identifier(instance))
+    with _separated(instance, conf, beginning(instance).position, until) as own:
+        subscriber.forget(own, until)
+        remember_definitions(instance, definitions.of_all(sessions.each(own, until), until))
+        if not column_marks.known_to(programs.with_major(instance, major)):
+            column_marks.remove(own, until)
+        upgrade.prepare(major, until)
+    place.remove(upgrade.upgrade(0, until))  # the leader still has the old data
+
+
+def remember_beginning(instance: Instance, begins: Published, former: str) -> None:
+    """Records where the local data end, and the system identifier of the server to follow. Raises ServerError."""
+    files.write(instance.data_dir / place.BEGINNING, json.dumps((*begins, former)), 0o600)
+
+
+def remember_definitions(instance: Instance, found: dict[str, Definitions]) -> None:
+    """Writes down the definitions of the followed server, to find later changes. Raises ServerError."""
+    files.write(instance.data_dir / DEFINITIONS, definitions.dumps(found), 0o600)
+
+
+def beginning(instance: Instance) -> Published:
+    """Where the data here end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
+    text = files.read_own(instance.data_dir / place.BEGINNING)
+    if text is None:
+        raise ServerError("it is not known where the data here end")
+    position, databases, _ = json.loads(text)
+    return Published(Lsn(position), tuple(databases))
+
+
+def known_definitions(instance: Instance) -> Recorded:
+    """The definitions with which the new version here was made. Raises ServerError."""
+    path = instance.data_dir / DEFINITIONS
+    return definitions.loads(path, files.read_text(path) or "{}")
+
+
+@contextmanager
+def _separated(instance: Instance, conf: ServerConfig, position: Lsn, until: Instant) -> Iterator[Open]:
+    """Recovers the stopped standby up to `position`, and promotes it. Yields a way to open sessions, then stops it.
+
+    The server is closed to clients, archives no WAL, and runs no subscription. Transactions that are open at the position
+    are missing; logical replication delivers them later. Raises ServerError, also if the standby is already beyond the
+    position.
+    """
+    postmasters.stop(instance, deadline=until)
+    with trial.short_directory() as directory:
+        files.write(Path(directory, "pg_hba.conf"), "local all all trust\n", 0o600)
+        words = [f"--{name}={value}" for name, value in _parameters(directory, position).items()]
+        start.start(instance, conf, until, extra=words, recovering=run.ignore)
+        try:
+            yield sessions.here(instance, until, directory)
+        finally:
+            postmasters.stop(instance, deadline=until)
+
+
+def _parameters(directory: str, position: Lsn) -> dict[str, str]:
+    others = ("recovery_target", "recovery_target_name", "recovery_target_time", "recovery_target_xid")
+    return {
+        **dict.fromkeys(others, ""),
+        "recovery_target_lsn": lsns.show(position),
+        "recovery_target_inclusive": "off",  # the slots deliver the record at this position
+        "recovery_target_timeline": "latest",
+        "recovery_target_action": "promote",
+        "hot_standby": "off",
+        "archive_mode": "off",  # its timeline is no part of the cluster's
+        "synchronous_standby_names": "",
+        "max_logical_replication_workers": "0",
+        "listen_addresses": "",
+        "unix_socket_directories": directory,
+        "unix_socket_permissions": "0700",
+        "hba_file": f"{directory}/pg_hba.conf",
+    }

@@ -1,0 +1,146 @@
+"""Copies what logical replication does not: passwords, transaction ids, sequences, and the content of materialized views.
+
+It serves both the upgrade and the way back. `serving` holds a session for each database of the serving server, and `first`
+the same for the subscriber that will lead.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from pgctl.model.values.sql_names import quoted
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.postgresql import rows
+from pgctl.upgrade.postgresql.rows import Table
+
+Sessions = Mapping[str, Connection]
+
+
+class Stamp(NamedTuple):
+    """A value that changes with each refresh of a view, which makes a new file or, with CONCURRENTLY, changes rows."""
+
+    populated: bool
+    file: int
+    changes: int
+    rows: tuple[object, ...]
+    """A digest of a small view."""
+
+
+Views = Mapping[str, Mapping[str, Stamp]]
+"""The materialized views of each database."""
+
+
+def early(serving: Sessions, first: Sessions, until: Instant) -> Views:
+    """Does the slow part while clients still write. Pass its result to `late`. Raises ServerError."""
+    _carry_passwords(serving, first, until)
+    views = _refresh_differing(serving, first, until)
+    _use_up_transaction_ids(serving, first, until)
+    return views
+
+
+def late(serving: Sessions, first: Sessions, until: Instant, views: Views) -> None:
+    """Carries over the rest, once writes have stopped and the following server has all rows. Raises ServerError."""
+    _carry_passwords(serving, first, until)
+    for database, session in first.items():
+        for name, stamp in _stamps(serving[database], until).items():
+            if views[database].get(name) != stamp:
+                _refresh(session, name, stamp.populated, until)
+    carry_sequences(serving, first, until)
+    _use_up_transaction_ids(serving, first, until)
+
+
+_PASSWORDS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname !~ '^pg_'"
+
+
+def _carry_passwords(serving: Sessions, first: Sessions, until: Instant) -> None:
+    """Copies the stored hashes. Other changes of roles are changes of definitions."""
+    (one, *_), (other, *_) = serving.values(), first.values()
+    known: dict[str, str | None] = dict(other.rows(_PASSWORDS, None, until))
+    changed = {name: stored for name, stored in one.rows(_PASSWORDS, None, until) if known.get(name, stored) != stored}
+    if changed:
+        other.keep_unlogged(until)
+    for name, stored in changed.items():
+        other.rows(f"ALTER ROLE {quoted(name).replace('%', '%%')} PASSWORD %s", [stored], until)
+
+
+_NEXT = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+_SPARE = 1000
+"""Transaction ids for what the serving server does until it has stopped."""
+_AT_ONCE = 100_000
+_USE_UP = "DO $$ BEGIN FOR i IN 1..{} LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$"
+
+
+def _use_up_transaction_ids(serving: Sessions, first: Sessions, until: Instant) -> None:
+    """Advances transaction ids past the serving server's, or programs that track changes by `xid8` would miss new ones."""
+    (one, *_), (other, *_) = serving.values(), first.values()
+    goal = int(one.row(_NEXT, None, until)[0]) + _SPARE
+    other.rows("SET synchronous_commit = off", None, until)
+    while (missing := goal - int(other.row(_NEXT, None, until)[0])) > 0:
+        other.rows(_USE_UP.format(min(missing, _AT_ONCE)), None, until)
+    other.rows("RESET synchronous_commit", None, until)
+
+
+_SEQUENCES = """
+SELECT oid::regclass::text, quote_literal(oid::regclass::text) FROM pg_class
+WHERE relkind = 'S' AND relpersistence <> 't' ORDER BY oid"""
+_WRITE = """SELECT setval(name::regclass, value, called)
+FROM unnest(%s::text[], %s::bigint[], %s::boolean[]) s(name, value, called)"""
+_SEQUENCES_AT_ONCE = 500
+
+
+def sequence_values(session: Connection, until: Instant) -> list[tuple[object, ...]]:
+    """The name, last_value and is_called of each sequence in the database."""
+    names, found = session.rows(_SEQUENCES, None, until), list[tuple[object, ...]]()
+    for begin in range(0, len(names), _SEQUENCES_AT_ONCE):
+        some = names[begin : begin + _SEQUENCES_AT_ONCE]
+        found += session.rows(
+            " UNION ALL ".join(f"SELECT {text}, last_value, is_called FROM {name}" for name, text in some), None, until
+        )
+    return found
+
+
+def carry_sequences(serving: Sessions, first: Sessions, until: Instant) -> None:
+    for name, session in first.items():
+        if values := sequence_values(serving[name], until):
+            session.rows(_WRITE, [list(column) for column in zip(*values, strict=True)], until)
+
+
+_VIEWS = """
+SELECT oid::regclass::text, pg_relation_size(oid), relispopulated, pg_relation_filenode(oid),
+       pg_stat_get_tuples_inserted(oid) + pg_stat_get_tuples_updated(oid) + pg_stat_get_tuples_deleted(oid)
+FROM pg_class WHERE relkind = 'm' ORDER BY oid"""
+
+
+def _refresh_differing(serving: Sessions, first: Sessions, until: Instant) -> Views:
+    """Compares all materialized views in full, and refreshes those that differ.
+
+    Returns the stamps that the serving server's views had before the comparison.
+    """
+    known = {name: _stamps(serving[name], until) for name in first}
+    for database, session in first.items():
+        there = _stamps(session, until)
+        for name, stamp in known[database].items():
+            same = name in there and there[name].populated == stamp.populated
+            content = rows.DIGEST.format(name)
+            if not same or (
+                stamp.populated and serving[database].row(content, None, until) != session.row(content, None, until)
+            ):
+                _refresh(session, name, stamp.populated, until)
+    return known
+
+
+def _stamps(conn: Connection, until: Instant) -> dict[str, Stamp]:
+    found = {}
+    for name, size, populated, file, changes in conn.rows(_VIEWS, None, until):
+        content = rows.digest(conn, Table(name, size, ""), until) if populated else ()
+        found[str(name)] = Stamp(populated, file, changes, content)
+    return found
+
+
+def _refresh(first: Connection, name: str, populated: bool, until: Instant) -> None:
+    try:
+        first.rows(f"REFRESH MATERIALIZED VIEW {name} WITH {'' if populated else 'NO '}DATA", None, until)
+    except ServerError as error:
+        what = f"the new content of the materialized view {name} could not be carried over"
+        raise ServerError(what, detail=str(error), hint="Do not refresh it during the upgrade; then try again.") from error

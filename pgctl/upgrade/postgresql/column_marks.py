@@ -1,0 +1,44 @@
+"""The column option `pg_attver`, which pg_upgrade can only carry over to versions that know it.
+
+PostgreSQL sets it on each new column from 15.20, 17.12 and the minor releases of the same date on. Reading composite values
+depends on it, so it is never removed from a serving server. If the later major version does not know it, pg_upgrade fails
+halfway. In that case it is removed from a copy, which is not read before it is upgraded.
+"""
+
+from pathlib import Path
+
+from pgctl.postgresql import programs
+from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import explained
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.postgresql import sessions
+from pgctl.upgrade.postgresql.sessions import Open
+
+HINT = "Upgrade live, without --in-place; or install a later minor version that knows it on every host."
+
+_MARK = "pg_attver"
+_MARKED = f"attrelid >= 16384 AND EXISTS (SELECT FROM unnest(attoptions) o WHERE starts_with(o, '{_MARK}='))"
+_HAS = f"SELECT EXISTS (SELECT FROM pg_attribute WHERE {_MARKED})"
+_REMOVE = f"""UPDATE pg_attribute
+SET attoptions = nullif(ARRAY(SELECT o FROM unnest(attoptions) o WHERE NOT starts_with(o, '{_MARK}=')), '{{}}')
+WHERE {_MARKED}"""
+
+
+def known_to(new: Instance) -> bool:
+    """Whether these programs know the option, judged by its name in the postgres binary. Raises ServerError."""
+    path = Path(programs.directory(new), new.program("postgres"))
+    with explained(f'could not read "{path}"'):
+        return _MARK.encode() in path.read_bytes()
+
+
+def unknown_to(new: Instance, open_: Open, until: Instant) -> tuple[str, ...]:
+    """The databases with marks that the programs of `new` do not know. Raises ServerError."""
+    if known_to(new):
+        return ()
+    return tuple(name for name, conn in sessions.each(open_, until) if conn.row(_HAS, None, until)[0])
+
+
+def remove(open_: Open, until: Instant) -> None:
+    """Removes the mark from every column of a copy. Raises ServerError."""
+    for _, conn in sessions.each(open_, until):
+        conn.rows(_REMOVE, None, until)

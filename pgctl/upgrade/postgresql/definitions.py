@@ -1,0 +1,215 @@
+"""Detects schema changes since the copy for the new version was made. Logical replication does not carry them over.
+
+Before its upgrade the copy has the serving server's version, so their catalogs are compared row by row. The comparison skips
+what maintenance changes, such as statistics and file numbers, and what `carried` copies. Each row counts for the object that
+owns it, such as a column for its table. Temporary objects are ignored. So are built-in objects, except those that can be
+granted or altered.
+
+Digests are kept in a file for as long as a rollback is possible, and pgctl may be updated meanwhile. So any change to what
+they cover needs a new `VERSION`, and the digests of earlier versions must remain computable.
+
+Source: PostgreSQL 17, 53 System Catalogs, and 9.27.5 Object Information and Addressing Functions.
+"""
+
+import json
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
+
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.postgresql.publisher import PUBLICATION
+
+_NAMED = 5
+ORDER_AGAIN = "Order the upgrade again, and change none meanwhile."
+_FIRST_OF_USERS = 16384
+"""The first OID of user objects."""
+
+Definitions = Mapping[str, str]
+"""Object, such as `table public.t`, → a digest of its whole definition."""
+
+VERSION = 2
+_COVERED_BY = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
+"""Version → the columns that its digests cover, although `without` names them."""
+
+
+class Recorded(NamedTuple):
+    """The definitions in a file, and the versions that their digests may have."""
+
+    databases: dict[str, Definitions]
+    versions: tuple[int, ...]
+
+
+class _Part(NamedTuple):
+    """A catalog `x`. `owner` and `key` give the class and OID of a row's object; `without` lists ignored columns."""
+
+    catalog: str
+    owner: str = ""
+    key: str = "oid"
+    without: str = ""
+    where: str = ""
+    """The condition under which a row of a built-in object counts too."""
+    only: str = "true"
+
+
+_CONSTRAINT_OWNER = "CASE WHEN x.conrelid <> 0 THEN 'pg_class'::regclass ELSE 'pg_type'::regclass END"
+_OWN = (
+    "pg_am", "pg_cast", "pg_collation", "pg_conversion", "pg_default_acl", "pg_event_trigger", "pg_foreign_data_wrapper",
+    "pg_foreign_server", "pg_opclass", "pg_operator", "pg_opfamily", "pg_transform", "pg_ts_config", "pg_ts_dict",
+    "pg_ts_parser", "pg_ts_template", "pg_user_mapping",
+)  # fmt: skip
+_ALTERED = ("pg_extension", "pg_language", "pg_namespace")
+"""Catalogs in which the rows that come with PostgreSQL can be altered too, such as that of the schema public."""
+_OF_DATABASE = (
+    _Part(
+        "pg_class",
+        without="relpages reltuples relallvisible relallfrozen relfilenode reltoastrelid relfrozenxid relminmxid "
+        "relhasindex relhasrules relhastriggers relhassubclass relispopulated",
+        where="x.relacl IS NOT NULL",
+    ),
+    _Part(
+        "pg_attribute",
+        "pg_class",
+        "attrelid",
+        "atthasmissing attmissingval",
+        where="x.attacl IS NOT NULL",
+        only="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # a rebuilt index has others than a new one
+    ),
+    _Part("pg_attrdef", "pg_class", "adrelid"),
+    _Part("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", "conindid"),
+    _Part("pg_foreign_table", "pg_class", "ftrelid"),
+    _Part("pg_index", "pg_class", "indexrelid", "indexrelid indcheckxmin"),
+    _Part("pg_inherits", "pg_class", "inhrelid"),
+    _Part("pg_partitioned_table", "pg_class", "partrelid"),
+    _Part("pg_policy", "pg_class", "polrelid"),
+    _Part("pg_rewrite", "pg_class", "ev_class"),
+    _Part("pg_sequence", "pg_class", "seqrelid"),
+    _Part("pg_statistic_ext", "pg_class", "stxrelid"),
+    _Part("pg_trigger", "pg_class", "tgrelid", "tgconstrindid"),
+    _Part("pg_type", where="x.typacl IS NOT NULL"),
+    _Part("pg_enum", "pg_type", "enumtypid"),
+    _Part("pg_range", "pg_type", "rngtypid"),
+    _Part("pg_proc", where="x.proacl IS NOT NULL"),
+    _Part("pg_aggregate", "pg_proc", "aggfnoid"),
+    _Part("pg_amop", "pg_opfamily", "amopfamily"),
+    _Part("pg_amproc", "pg_opfamily", "amprocfamily"),
+    *map(_Part, _OWN),
+    *(_Part(each, where="true") for each in _ALTERED),
+    _Part("pg_ts_config_map", "pg_ts_config", "mapcfg"),
+    _Part("pg_publication", only=f"x.pubname <> '{PUBLICATION}'"),
+    _Part("pg_publication_rel", "pg_publication", "prpubid"),
+    _Part("pg_description", "x.classoid", "objoid"),
+)
+_OF_CLUSTER = (
+    _Part("pg_authid", without="rolpassword", where="true"),
+    _Part("pg_auth_members", "pg_authid", "member", where="true"),
+    _Part("pg_database", without="datfrozenxid datminmxid", where="true"),
+    _Part("pg_tablespace", where="true"),
+    _Part(
+        "pg_db_role_setting",
+        "CASE WHEN x.setrole <> 0 THEN 'pg_authid'::regclass ELSE 'pg_database'::regclass END",
+        "CASE WHEN x.setrole <> 0 THEN x.setrole ELSE x.setdatabase END",
+        where="true",
+    ),
+)
+"""Not pg_publication_namespace and the like, which only some versions have: an upgrade needs no publications but its own."""
+
+_DIGESTS = """
+SELECT concat_ws(' ', o.type, o.identity), digest
+FROM (SELECT class, object, md5(string_agg(row, '' ORDER BY catalog, row)) AS digest FROM ({parts}) p GROUP BY 1, 2) d,
+     pg_identify_object(class, object, 0) o
+WHERE concat(o.schema, o.identity) !~ '^"?pg_(toast|temp)'"""
+
+
+def _select(part: _Part, version: int) -> str:
+    owner = part.owner if "x." in part.owner else f"'{part.owner or part.catalog}'::regclass"
+    key = part.key if "x." in part.key else f"x.{part.key}"
+    where = f"{key}::bigint >= {_FIRST_OF_USERS}" + (f" OR {part.where}" if part.where else "")
+    left_out = "{" + ",".join(("oid", *sorted(set(part.without.split()) - _COVERED_BY[version]))) + "}"
+    return (
+        f"SELECT '{part.catalog}' AS catalog, ({owner})::oid AS class, ({key})::bigint::oid AS object, "
+        f"md5((to_jsonb(x) - '{left_out}'::text[])::text) AS row FROM {part.catalog} x WHERE ({where}) AND {part.only}"
+    )
+
+
+def _query(parts: Iterable[_Part], version: int) -> str:
+    return _DIGESTS.format(parts=" UNION ALL ".join(_select(part, version) for part in parts))
+
+
+_STAMP = "SELECT " + ", ".join(
+    f"(SELECT (count(*), sum(xmin::text::bigint))::text FROM {catalog})"
+    for catalog in sorted({part.catalog for part in (*_OF_DATABASE, *_OF_CLUSTER)})
+)
+
+
+def of_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
+    """The definitions of a database. Raises ServerError."""
+    return dict(conn.rows(_query(_OF_DATABASE, version), None, until))
+
+
+def of_cluster(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
+    """The definitions of roles, databases and tablespaces. Raises ServerError."""
+    return dict(conn.rows(_query(_OF_CLUSTER, version), None, until))
+
+
+def of_all(among: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
+    """The definitions of each database, and under "" those of the whole cluster. Raises ServerError."""
+    found: dict[str, Definitions] = {}
+    for name, conn in among:
+        found[name] = of_database(conn, until, version)
+        if "" not in found:
+            found[""] = of_cluster(conn, until, version)
+    return found
+
+
+def dumps(databases: Mapping[str, Definitions]) -> str:
+    """The text of a file with these definitions."""
+    return file_versions.dumps(databases, VERSION)
+
+
+def loads(path: object, text: str) -> Recorded:
+    """The definitions in the text of a file. Raises ServerError if a later release wrote it."""
+    file_versions.check_text(path, text, VERSION)
+    databases: dict[str, Definitions] = json.loads(text)
+    named = tuple(version for version in _COVERED_BY if databases.pop(file_versions.key(version), None) is not None)
+    return Recorded(databases, named or (2, 1))  # both were written before the file named its version
+
+
+def stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
+    """A value that changes with every change of a definition, and with some others. Much quicker than reading them all.
+
+    A new or changed row has a new xmin, and a deleted one is no longer counted. Raises ServerError.
+    """
+    return conn.row(_STAMP, None, until)
+
+
+def changed(before: Definitions, now: Definitions) -> tuple[str, ...]:
+    """The objects that were created, altered or dropped in between."""
+    return tuple(sorted(name for name in before.keys() | now.keys() if before.get(name) != now.get(name)))
+
+
+def require_same(
+    known: Recorded, among: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = ORDER_AGAIN
+) -> None:
+    """Raises ServerError with the objects whose definitions in the databases of `among` differ from the recorded ones."""
+    differences = []
+    for version in known.versions:
+        differences.append(_differing(known.databases, of_all(among(), until, version)))
+        if not differences[-1]:
+            return
+    named = min(differences, key=len)  # by the wrong version every table and role differs
+    more = f", and {len(named) - _NAMED} more" if len(named) > _NAMED else ""
+    raise ServerError(
+        "definitions have changed, and the other version does not have them",
+        detail=", ".join(named[:_NAMED]) + more,
+        hint=hint,
+    )
+
+
+def _differing(known: dict[str, Definitions], now: dict[str, Definitions]) -> list[str]:
+    return [
+        f"{each} in {database}" if database else each
+        for database in sorted(known | now)
+        for each in changed(known.get(database, {}), now.get(database, {}))
+    ]

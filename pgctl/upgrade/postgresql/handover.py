@@ -1,0 +1,146 @@
+"""Compares the serving server with the other version's, and hands the cluster over to that.
+
+The long steps run while clients write: comparing the definitions of all databases and the rows of all tables. Once writes
+have stopped, it waits for the last change, and `carried` copies the rest. Only the tables that kept differing are then
+compared again.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import partial
+
+from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
+from pgctl.postgresql.run import Cancelled, never
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
+from pgctl.upgrade.objects import KINDS
+from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber
+from pgctl.upgrade.postgresql.publisher import Published
+from pgctl.upgrade.postgresql.rows import Table
+
+_LOOK_AGAIN = Seconds(0.005)
+_COMPARISONS = 5
+_NEW = tuple(kind for kind in KINDS if kind.new)
+_LOST = "which would be lost"
+_SHORT = 60
+"""Seconds for which a prepared transaction may be open while clients write."""
+_COUNTS = 3
+"""Attempts to count a table's rows. A transaction that empties the table spoils one attempt."""
+_TAKE_BACK = "Take that back, and order it again; or stay with the version that runs."
+_END = "SELECT pg_current_wal_insert_lsn(), (SELECT system_identifier::text FROM pg_control_system())"
+
+
+@dataclass
+class Handover:
+    """`serving` has a session in each database. `first` has one in each published database of the other version."""
+
+    clock: Clock
+    serving: Mapping[str, Connection]
+    first: Mapping[str, Connection]
+    returns: bool = False
+    """Whether this is the way back to the former version."""
+    cancelled: Cancelled = never
+    _loaded: object = None
+    """When the serving server last read its configuration."""
+    _stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
+    _views: carried.Views = field(default_factory=dict)
+    """The materialized views, as they were when their content was carried over."""
+    _restless: dict[str, tuple[Table, ...]] = field(default_factory=dict)
+    """Tables that have differed every time, by database: clients write to them all the time."""
+
+    def compare(self, until: Instant) -> None:
+        """Compares while clients write. Raises ServerError for definitions that differ."""
+        self._stamps = self._read_stamps(until)
+        self.check_objects(until)
+        subscriber.confirm_at_once(self.first.values(), until)
+        self._wait_for_changes(until)
+        self._views = carried.early(self.serving, self.first, until)
+        self._restless = {name: rows.tables(self.serving[name], until) for name in self.first}
+        self._require_same_numbers(until)
+        for _ in range(_COMPARISONS):
+            self._wait_for_changes(until)
+            self._restless = self._differing(until)
+        self._loaded = _loaded_at(next(iter(self.serving.values())), until)
+
+    def check(self, until: Instant) -> None:
+        """Checks what can be checked without any change. Raises ServerError."""
+        self.check_objects(until)
+        (first, *_) = self.first.values()
+        if len(subscriber.workers(first, until)) < len(self.first):
+            hint = "Its server log says why; it tries again every few seconds."
+            raise ServerError("the other version does not follow at the moment", hint=hint)
+
+    def check_objects(self, until: Instant) -> None:
+        """Raises ServerError for objects that the other version does not have, and cannot get."""
+        sessions.refuse(_NEW, self.serving.items(), until, _LOST, seconds=_SHORT)
+        self._compare_definitions(until)
+
+    def complete(self, until: Instant) -> None:
+        """Waits until the other version has all changes. The serving server must have been told to refuse writes.
+
+        Writes of a session that overrides this arrive when the server shuts down. Raises ServerError.
+        """
+        (one, *_) = self.serving.values()
+        while _loaded_at(one, until) == self._loaded:
+            self.clock.sleep(_LOOK_AGAIN)
+        publisher.end_clients(one, until)
+        self._wait_for_changes(until)
+        sessions.refuse(_NEW, self.serving.items(), until, _LOST)
+        carried.late(self.serving, self.first, until, self._views)
+        if self._read_stamps(until) != self._stamps:
+            self._compare_definitions(until)
+        if found := self._differing(until):
+            tables = ", ".join(f"{table.name} of {name}" for name, differing in found.items() for table in differing)
+            raise ServerError("the rows of the two versions differ", detail=f"in {tables}")
+
+    def release(self, until: Instant) -> None:
+        """Ends the subscriptions, once the server is stopped. Raises ServerError."""
+        for session in self.first.values():
+            subscriber.end(session, until)
+
+    def end(self, until: Instant) -> tuple[Published, str]:
+        """The end of the new version's log, the published databases, and its system identifier."""
+        (first, *_) = self.first.values()
+        position, identifier = first.row(_END, None, until)
+        return Published(lsns.parse(position), tuple(self.first)), str(identifier)
+
+    def _read_stamps(self, until: Instant) -> dict[str, tuple[object, ...]]:
+        return {name: definitions.stamp(session, until) for name, session in self.serving.items()}
+
+    def _compare_definitions(self, until: Instant) -> None:
+        (first, *_) = self.first.values()
+        known = definitions.loads(build.DEFINITIONS, first.row("SELECT pg_read_file(%s)", [build.DEFINITIONS], until)[0])
+        hint = _TAKE_BACK if self.returns else definitions.ORDER_AGAIN
+        definitions.require_same(known, self.serving.items, until, hint)
+
+    def _require_same_numbers(self, until: Instant) -> None:
+        """Compares the numbers of rows in large tables."""
+        caught_up = partial(self._wait_for_changes, until)
+        for name, tables in self._restless.items():
+            one, other = self.serving[name], self.first[name]
+            for table in filter(lambda each: each.large, tables):
+                if not any(rows.same_number(one, other, table, self.clock, caught_up, until) for _ in range(_COUNTS)):
+                    raise ServerError("the numbers of rows of the two versions differ", detail=f"in {table.name} of {name}")
+
+    def _differing(self, until: Instant) -> dict[str, tuple[Table, ...]]:
+        found = {
+            name: rows.different(self.serving[name], self.first[name], among, until)
+            for name, among in self._restless.items()
+        }
+        return {name: tables for name, tables in found.items() if tables}
+
+    def _wait_for_changes(self, until: Instant) -> None:
+        """Waits until the new version has all that is committed by now."""
+        (one, *_) = self.serving.values()
+        goal: Lsn = publisher.end_of_log(one, until)
+        while (publisher.confirmed(one, until) or 0) < goal:
+            if self.cancelled() or self.clock.now() > until:
+                raise ServerError("the other version did not get all changes in time", hint="Read its server log.")
+            self.clock.sleep(_LOOK_AGAIN)
+
+
+def _loaded_at(conn: Connection, until: Instant) -> object:
+    return conn.row("SELECT pg_conf_load_time()::text", None, until)[0]

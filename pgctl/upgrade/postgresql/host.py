@@ -1,0 +1,91 @@
+"""Reports whether this host is ready for a major upgrade, or for a restart with the installed programs. Changes nothing."""
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from pgctl.model.member import RejectedParameter
+from pgctl.postgresql import files, programs
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.options import Options
+from pgctl.postgresql.process import parameter_check
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
+from pgctl.upgrade.postgresql import column_marks, place, sessions, trial
+
+_STATE = """SELECT current_setting('server_version_num')::int, pg_is_in_recovery(),
+  (SELECT sum(pg_database_size(oid))::bigint FROM pg_database)"""
+_SETTINGS = "SELECT name, current_setting(name) FROM pg_settings WHERE source = 'configuration file'"
+_PLUGINS = "SELECT DISTINCT plugin FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary ORDER BY 1"
+_DEFAULT_VERSION = re.compile(r"^\s*default_version\s*=\s*'([^']*)'", re.MULTILINE)
+
+
+def report(instance: Instance, pid: int, major: int | None, until: Instant) -> HostReport:
+    """`major` defaults to the version of the running server, whose postmaster is `pid`. Raises ServerError."""
+    old = instance.with_programs(programs.directory(instance))
+    with connection.local(instance, "upgrade", until) as conn:
+        ((running, standby, size),) = conn.rows(_STATE, None, until)
+        wanted = major or running // 10000
+        room, data_dir = files.disk_room(instance.data_dir), instance.data_dir
+        kept, fixed = tuple(map(str, place.kept(data_dir))), place.why_fixed(data_dir, major)
+        here = HostReport(free=room.free if room else 0, kept=kept, fixed=fixed, size=size)
+        if wanted == running // 10000:
+            restart = _of_restart(old, running, pid, here, until)
+            return replace(restart, rejected=_plugins(old, conn, until)) if restart.restart_changes else restart
+        looked_in = programs.places(old.section.bin_dir, running // 10000, wanted)
+        found = programs.find(old, looked_in, wanted, until)
+        if found is None:
+            return replace(here, looked_in=looked_in)
+        new, version = found
+        settings: dict[str, str] = dict(conn.rows(_SETTINGS, None, until))
+        rejected = (*_rejected(new, settings, until), *_plugins(new, conn, until))
+        preload = _preloaded(settings, rejected)
+        marked = () if standby else column_marks.unknown_to(new, sessions.here(instance, until), until)
+        seen = replace(
+            here, bin_dir=new.section.bin_dir, version=version, looked_in=looked_in, restart_changes=True,
+            extensions=_extensions(new, until), rejected=rejected, marked=marked,
+        )  # fmt: skip
+        return seen if standby else trial.objections(seen, old, new, wanted, preload, conn, until)
+
+
+def _of_restart(instance: Instance, running: int, pid: int, here: HostReport, until: Instant) -> HostReport:
+    """The report on the programs that a restart would use."""
+    bin_dir, version = instance.section.bin_dir, programs.version_of(instance, until)
+    if version // 10000 != running // 10000:
+        return replace(here, looked_in=(bin_dir,) if bin_dir else ())
+    changes = version != running or not programs.is_running(Path(instance.program("postgres")), pid)
+    return replace(here, bin_dir=bin_dir, version=version, looked_in=(bin_dir,), restart_changes=changes)
+
+
+def _rejected(new: Instance, settings: Mapping[str, str], until: Instant) -> tuple[RejectedParameter, ...]:
+    """The parameters in the running server's files that the new version would reject."""
+    libraries = parameter_check.missing_libraries(replace(new, options=Options(parameters=settings)), until)
+    return (*parameter_check.rejected(new, settings, until), *libraries)
+
+
+def _plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
+    """Rejects the plugin setting if these programs would not load a local slot's plugin. The reason lists those plugins."""
+    used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS, None, until)]
+    trusted = parameter_check.in_force(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
+    missing = [plugin for plugin in used if trusted is not None and plugin not in re.split(r'[\s,"]+', trusted)]
+    return (RejectedParameter(PLUGINS, trusted or "", ", ".join(missing)),) if missing else ()
+
+
+def _preloaded(settings: Mapping[str, str], rejected: Iterable[RejectedParameter]) -> str:
+    """shared_preload_libraries, without those that the new version does not have."""
+    name = "shared_preload_libraries"
+    return next((each.used for each in rejected if each.name == name), settings.get(name, ""))
+
+
+def _extensions(new: Instance, until: Instant) -> Mapping[str, str]:
+    """The default version of each extension that the new version has. Raises ServerError."""
+    done = new.run(["pg_config", "--sharedir"], until)
+    if not done.ok or not done.lines:
+        raise ServerError("pg_config does not say where extensions are", detail=done.tail)
+    controls = Path(done.lines[-1], "extension").glob("*.control")
+    read = {path.stem: _DEFAULT_VERSION.search(files.read_text(path) or "") for path in controls}
+    return {name: match[1] if match else "" for name, match in sorted(read.items())}

@@ -1,0 +1,204 @@
+"""Upgrades the data of the server on this host by pg_upgrade, with hard links in place of copies.
+
+Call `prepare` while the server runs. Then shut it down cleanly, call `upgrade`, and start it; `Instance.program` finds the
+new version's programs. This module knows nothing of other members. `place` describes what a crash leaves.
+
+Source: PostgreSQL 17, pg_upgrade and pg_resetwal.
+"""
+
+import json
+import logging
+import os
+import shlex
+import stat
+from dataclasses import dataclass
+from pathlib import Path
+
+from pgctl.model import lsn as lsns
+from pgctl.model.server import ControlData
+from pgctl.postgresql import files, listening, programs
+from pgctl.postgresql.config import paths
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import controldata, parameter_check
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.wal import segments
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Instant, show_seconds
+from pgctl.upgrade.host_report import PLUGINS
+from pgctl.upgrade.postgresql import column_marks, empty_data, place, sessions, trial
+
+log = logging.getLogger(__name__)
+
+_PRELOAD, _LOCKS = "shared_preload_libraries", "max_locks_per_transaction"
+"""The present parameters that both versions need: pg_dump locks every table at once."""
+_PLAIN = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
+"""For the old server while pg_upgrade reads it: nothing may delay it."""
+_RENEWED_WITHIN = 60.0
+_SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replication_slots WHERE slot_type = 'logical'"
+_DROP = "SELECT pg_drop_replication_slot(%s)"
+_CREATE = "SELECT pg_create_logical_replication_slot(%s, %s, false, %s, %s)"
+_NO_SYNC = 15
+_MOST_JOBS = 8
+
+
+@dataclass(frozen=True, slots=True)
+class DataUpgrade:
+    """Upgrades the data of one data directory."""
+
+    instance: Instance
+
+    def prepare(self, major: int, until: Instant) -> str:
+        """Makes an empty data directory of that version beside the present one, and lets pg_upgrade check both. Returns its
+        system identifier.
+
+        The server keeps running. Raises NotBegun if the upgrade is impossible; then nothing has changed.
+        """
+        instance = self.instance
+        place.check(instance.data_dir, major)
+        new = programs.with_major(instance, major).at(place.new_data(instance.data_dir))
+        if programs.version_of(new, until) // 10000 != major:
+            raise NotBegun(f"the programs of PostgreSQL {major} are not on this host", hint="Install them.")
+        try:
+            with files.writing(instance.data_dir):
+                place.settle(instance)
+                place.work_of(instance.data_dir).mkdir(mode=0o700)
+                return self._prepare(new, major, until)
+        except ServerError as error:
+            place.discard(instance.data_dir)
+            raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
+
+    def _prepare(self, new: Instance, major: int, until: Instant) -> str:
+        instance = self.instance
+        old = instance.with_programs(programs.directory(instance))
+        wal = place.wal_beside(instance.data_dir, major)
+        if marked := column_marks.unknown_to(new, sessions.here(instance, until), until):
+            detail = f"in {', '.join(marked)}"
+            raise ServerError(
+                f"PostgreSQL {major} does not know the mark of row types", detail=detail, hint=column_marks.HINT
+            )
+        with connection.local(instance, "upgrade", until) as conn:
+            settings = {name: str(conn.row(f"SHOW {name}", None, until)[0]) for name in (_PRELOAD, _LOCKS)}
+            if trusted := parameter_check.in_force(programs.with_major(instance, major), PLUGINS, until):
+                settings[PLUGINS] = trusted  # without it the new version would not load the plugins of slots
+            more = [f"--waldir={wal}"] if wal else []
+            more += ["--allow-group-access"] if instance.data_dir.stat().st_mode & stat.S_IRGRP else []
+            owner = empty_data.make(new, major, settings, conn, until, more)
+        try:
+            trial.require_socket(old)
+        except ServerError as error:
+            log.warning("pg_upgrade could not look at the running server: %s", error)
+        else:
+            if found := trial.check(old, new, owner, until):
+                raise NotBegun("pg_upgrade objects", detail=found.replace("\n", "; "))
+        control = controldata.read(new)
+        assert control is not None
+        known = {"owner": owner, "locks": settings[_LOCKS]}
+        place.mark(instance.data_dir, place.LIKE, file_versions.dumps(known))
+        place.mark(instance.data_dir, place.IDENTIFIER, control.system_identifier)
+        return control.system_identifier
+
+    def upgrade(self, timeline: int, until: Instant | None) -> Path:
+        """Upgrades the data of a cleanly stopped server to the prepared version, on the new `timeline`.
+
+        Returns where the old data are kept. Raises ServerError; the old data are then in place and complete.
+        """
+        instance = self.instance
+        if not place.prepared(instance.data_dir):
+            raise NotBegun("no upgrade of the data has been prepared")
+        control = controldata.read(instance)
+        if control is None or control.state != "shut down" or postmasters.find(instance) is not None:
+            raise NotBegun("only the data of a primary that was shut down in order can be upgraded")
+        try:
+            with files.writing(instance.data_dir):
+                begun = instance.clock.now()
+                place.mark(instance.data_dir, place.BEGUN)
+                new = self._run(until)
+                log.info("pg_upgrade done  took=%s", show_seconds(instance.clock.now() - begun))
+                self._continue_timeline(new, control, max(timeline, control.last_timeline + 1), until)
+                _renew_slots(new)
+                place.carry_over(instance.data_dir.resolve(), new.data_dir)
+                place.sync(instance)
+                return place.exchange(instance.data_dir, instance.clock.wall())
+        except ServerError:
+            place.settle(instance)
+            raise
+
+    def _run(self, until: Instant | None) -> Instance:
+        """Runs pg_upgrade. Returns the instance with the new data in its final place."""
+        instance, work = self.instance, place.work_of(self.instance.data_dir)
+        known = json.loads(files.read_own(work / place.LIKE) or "{}")
+        major = files.known_major(work / "data")
+        old = instance.with_programs(programs.directory(instance))
+        new = programs.with_major(instance, major).at(work / "data")
+        hba = work / "pg_hba.conf"
+        files.write(hba, "local all all trust\n", 0o600)  # by a socket that other users cannot reach
+        settings = {**_PLAIN, _LOCKS: known["locks"], "hba_file": str(hba)}
+        settings["config_file"] = str(paths.main(instance))
+        words = [
+            "--link",
+            f"--old-options={' '.join(f'-c {name}={shlex.quote(value)}' for name, value in settings.items())}",
+            f"--jobs={min(_MOST_JOBS, os.cpu_count() or 1)}",
+            *(("--no-sync",) if major >= _NO_SYNC else ()),  # `place.sync` does it, in one go
+        ]
+        done = trial.pg_upgrade(old, new, known["owner"], words, until, {})
+        if not done.ok:
+            raise ServerError("pg_upgrade failed", detail=trial.explain(done.lines, work).replace("\n", "; ") or done.tail)
+        return new
+
+    def begin_timeline(self, timeline: int, until: Instant) -> None:
+        """Moves the cleanly stopped local data to a new timeline. Raises ServerError."""
+        control = controldata.read(self.instance)
+        if control is None or control.state != "shut down":
+            raise ServerError("only data that were shut down cleanly can begin another timeline")
+        new = self.instance.with_programs(programs.directory(self.instance))
+        self._continue_timeline(new, control, timeline, until)
+
+    def _continue_timeline(self, new: Instance, control: ControlData, timeline: int, until: Instant | None) -> None:
+        """Gives the new data a later timeline than the old ones.
+
+        pg_upgrade starts at timeline 1 again, so the new WAL would collide with the old version's in the archive.
+        """
+        wal = new.wal_dir
+        last = max(segments.names_in(wal))
+        new.run(["pg_resetwal", "-l", f"{timeline:08X}{last[8:]}", str(new.data_dir)], until).require("pg_resetwal failed")
+        former, name = control.last_timeline, f"{timeline:08X}.history"
+        ancestors = files.read_text(self.instance.wal_dir / f"{former:08X}.history") or ""
+        end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\tupgraded to PostgreSQL {files.known_major(new.data_dir)}\n"
+        files.write(wal / name, ancestors + end, files.mode_below(new.data_dir))
+        (wal / "archive_status" / f"{name}.ready").touch(mode=0o600)
+
+    def remove_former(self) -> list[Path]:
+        """Removes the former versions' data, and what was prepared for an upgrade that was given up. Raises ServerError.
+
+        The cluster cannot return to them once the new version has accepted writes.
+        """
+        place.settle(self.instance)
+        found = place.kept(self.instance.data_dir)
+        for path in found:
+            place.remove(path)
+        return found
+
+
+def _renew_slots(instance: Instance) -> None:
+    """Recreates the logical slots of the stopped new version at the end of its WAL. Raises ServerError.
+
+    From version 17 on pg_upgrade carries them over, if their consumers have confirmed all changes. But the new timeline
+    removes the WAL in which they begin. So each is recreated before any client writes, and begins where its consumer
+    stopped. Source: PostgreSQL 18, pg_upgrade.c, create_logical_replication_slots.
+    """
+    if not os.listdir(instance.data_dir / "pg_replslot"):
+        return
+    until = instance.after(_RENEWED_WITHIN)
+    with (
+        trial.short_directory() as directory,
+        trial.private_server(instance, directory, listening.read(instance).port, until),
+    ):
+        open_ = sessions.here(instance, until, directory)
+        with open_("") as conn:
+            slots = conn.rows(_SLOTS, None, until)
+        for database, name, *kind in slots:
+            with open_(database) as conn:
+                conn.rows(_DROP, [name], until)
+                conn.rows(_CREATE, [name, *kind], until)

@@ -1,0 +1,93 @@
+"""The subscriber's side of a live upgrade: it drops the copied subscriptions, and subscribes to the serving server.
+
+Source: PostgreSQL 17, 29.2 Subscription, 9.28.6 Replication Management Functions, and pg_createsubscriber.
+"""
+
+from collections.abc import Callable, Iterable
+
+from pgctl.model import lsn as lsns
+from pgctl.model.values import sql_names
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.units import Instant
+from pgctl.upgrade.objects import SUBSCRIPTION
+from pgctl.upgrade.postgresql import publisher, sessions
+from pgctl.upgrade.postgresql.publisher import Published
+from pgctl.upgrade.postgresql.sessions import Open
+
+_ALL = "SELECT subname FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
+_OURS = f"{_ALL} AND subname = '{SUBSCRIPTION}'"
+_ENABLED = _OURS.replace("subname FROM", "subenabled FROM")
+_BEGIN = (
+    f"SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM ({_OURS.replace('subname FROM', 'oid FROM')}) s"
+)
+_DROP_SLOTS = """SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+WHERE NOT temporary AND coalesce(database, current_database()) = current_database()"""
+_PREPARED = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()"
+_WORKERS = "SELECT pid FROM pg_stat_subscription WHERE subname = %s AND pid IS NOT NULL"
+
+
+def forget(open_: Open, until: Instant) -> None:
+    """Drops the slots and subscriptions that came with the copied data, without affecting the servers that use them.
+
+    Prepared transactions are rolled back; each arrives from the serving server once it commits there. Until this has run,
+    the server must have no logical replication workers. Raises ServerError.
+    """
+    for _, conn in sessions.each(open_, until):
+        for (subscription,) in conn.rows(_ALL, None, until):
+            _drop(conn, str(subscription), until)
+        conn.rows(f"DROP PUBLICATION IF EXISTS {publisher.PUBLICATION}", None, until)
+        conn.rows(_DROP_SLOTS, None, until)
+        for (transaction,) in conn.rows(_PREPARED, None, until):
+            conn.rows(f"ROLLBACK PREPARED {transaction}", None, until)
+
+
+def subscribe(open_: Open, conninfo: Callable[[str], str], published: Published, until: Instant) -> None:
+    """Follows each published database from the position on.
+
+    May be repeated: a subscription then continues with the current connection string, whose password may be new. `conninfo`
+    gives the connection string for a database. Raises ServerError.
+    """
+    for name in published.databases:
+        with open_(name) as conn:
+            enabled = conn.rows(_ENABLED, None, until)
+            conn.keep_unlogged(until)  # there is a password in it
+            if enabled:
+                conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} CONNECTION %s", [conninfo(name)], until)
+            else:
+                conn.rows(
+                    f"CREATE SUBSCRIPTION {SUBSCRIPTION} CONNECTION %s PUBLICATION {publisher.PUBLICATION} "
+                    "WITH (enabled = false, create_slot = false, copy_data = false, slot_name = %s)",
+                    [conninfo(name), publisher.slot_of(name)],
+                    until,
+                )
+            if enabled != [(True,)]:
+                conn.rows(_BEGIN, [lsns.show(published.position)], until)
+                conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE", None, until)
+
+
+def confirm_at_once(sessions: Iterable[Connection], until: Instant) -> None:
+    """Makes the subscriptions flush and confirm each transaction at once, so that the wait for the last one is short.
+
+    Call it only near the end, as it costs more than the usual delay of up to wal_writer_delay. Raises ServerError.
+    """
+    for conn in sessions:
+        conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} SET (synchronous_commit = 'on')", None, until)
+
+
+def workers(conn: Connection, until: Instant) -> frozenset[int]:
+    """The pids of the apply workers, one for each database. A failing one restarts every few seconds. Raises ServerError."""
+    return frozenset(pid for (pid,) in conn.rows(_WORKERS, [SUBSCRIPTION], until))
+
+
+def end(conn: Connection, until: Instant) -> None:
+    """Ends the subscription in this database. The slot on the other server stays. Raises ServerError."""
+    if conn.rows(_OURS, None, until):
+        _drop(conn, SUBSCRIPTION, until)
+
+
+def _drop(conn: Connection, subscription: str, until: Instant) -> None:
+    """Drops the subscription without its slot, which PostgreSQL would otherwise drop on the publisher."""
+    name = sql_names.quoted(subscription)
+    for what in (f"ALTER SUBSCRIPTION {name} DISABLE", f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"):
+        conn.rows(what, None, until)
+    conn.rows(f"DROP SUBSCRIPTION {name}", None, until)

@@ -1,0 +1,78 @@
+"""The jobs and long commands of upgrades, on a fake server; and that an idle agent does not load their steps."""
+
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from pgctl.model.member import RejectedParameter
+from pgctl.model.server_config import Upstream
+from pgctl.primitives.errors import ServerError
+from pgctl.rest import schema
+from pgctl.upgrade.agent import jobs, on_server
+from pgctl.upgrade.agent.extension import EXTENSION
+from pgctl.upgrade.host_report import HostReport, read_host_report
+from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
+from tests.unit.agent.fakes import FakeServer
+from tests.unit.agent.test_jobs import JobRunner
+from tests.unit.agent.test_long_commands import Asked
+
+REPORT = HostReport(
+    "/pg/17/bin", 170005, ("/pg/17/bin",), 7, True, {"hstore": "1.8"}, (RejectedParameter("x", "", "unknown"),), "",
+    "", ("/data.pg15-20261218T140500",), "a volume", 42, ("shop",),
+)  # fmt: skip
+
+
+class FakeUpgrade:
+    """Of the data of a fake server."""
+
+    def __init__(self, server: "FakeServer") -> None:
+        self._server = server
+
+    def prepare(self, to: int, *_: object) -> str:
+        self._server._do(f"prepare {to}")
+        return "7000000000000000002"
+
+    def upgrade(self, timeline: int, *_: object) -> str:
+        self._server._do(f"upgrade to timeline {timeline}")
+        return "/data.pg15-20261220T010203"
+
+
+@pytest.mark.parametrize(("job", "calls"), [
+    (PrepareUpgrade(to=17), ["prepare 17"]),
+    (UpgradeData(timeline=3), ["checkpoint", "stop fast", "upgrade to timeline 3"]),
+], ids=["PrepareUpgrade", "UpgradeData"])  # fmt: skip
+def test_each_job_is_made_of_the_servers_methods(monkeypatch, job, calls):
+    monkeypatch.setattr(jobs, "data_upgrade", FakeUpgrade)
+    runner = JobRunner()
+    assert runner.outcome(job).ok
+    assert runner.server.calls == calls
+
+
+def test_the_report_is_read_back_as_it_was(monkeypatch):
+    monkeypatch.setattr(on_server, "report", lambda server, major, *_: REPORT if major == 17 else None)
+    assert read_host_report(Asked(EXTENSION.long_commands).reply(schema.UPGRADE_CHECK, {"to": 17}).body) == REPORT
+    assert read_host_report("OK") is read_host_report('{"backups": []}') is read_host_report('{"a": 1}') is None
+
+
+def test_whether_the_cluster_could_roll_back_is_asked_of_its_servers(monkeypatch):
+    def check(former, until):
+        if former.name == "c":
+            raise ServerError("the schema has changed")
+
+    monkeypatch.setattr(on_server, "live_upgrade", lambda server: SimpleNamespace(check_rollback=check))
+    asked = Asked(EXTENSION.long_commands)
+    answers = [asked.reply(schema.UPGRADE, {"former": Upstream(name, "", 0)}) for name in "bc"]
+    assert [answer.status for answer in answers] == [200, 503]
+
+
+def test_what_an_upgrade_left_is_removed(monkeypatch):
+    monkeypatch.setattr(on_server, "data_upgrade", lambda server: SimpleNamespace(remove_former=lambda: ["/data.pg15"]))
+    assert Asked(EXTENSION.long_commands).reply(schema.UPGRADE, method="DELETE").body == "removed /data.pg15"
+
+
+def test_an_idle_agent_loads_only_what_reads_the_marks_of_an_upgrade():
+    code = "import sys, pgctl.agent.wiring; print([name for name in sys.modules if 'upgrade.postgresql.' in name])"
+    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
+    assert loaded == "['pgctl.upgrade.postgresql.place']\n"

@@ -1,0 +1,17 @@
+"""The data of a former major version, which a rebuild has set aside."""
+
+import os
+
+from pgctl.postgresql.operations import set_aside
+from pgctl.upgrade.postgresql import place
+from tests.unit.postgresql import test_postgresql_set_aside
+from tests.unit.postgresql.test_postgresql_set_aside import NOW
+
+data = test_postgresql_set_aside.data
+
+
+def test_a_former_version_is_removed_with_all_that_came_along(data):
+    kept = set_aside.rename(data, "it has been upgraded", NOW, "pg15")
+    assert place.kept(data) == [kept]
+    place.remove(kept)
+    assert sorted(os.listdir(data.parent)) == ["data", "space", "wal"] and os.listdir(data.parent / "space") == ["PG_13_1"]
