@@ -66,7 +66,7 @@ class Kind(NamedTuple):
     def query(self, seconds: int = 0) -> str:
         return self.sql.replace("{seconds}", str(seconds))
 
-    def mend(self, name: str) -> str:
+    def fix(self, name: str) -> str:
         """The statement for one object."""
         parts = _OF.fullmatch(name)
         part, whole = parts.groups() if parts else (name, "")

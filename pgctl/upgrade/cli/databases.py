@@ -69,14 +69,14 @@ def objects(kind: Kind, reading: Reading) -> Iterator[Fact]:
     for database in reading.databases:
         if rows := _rows(kind, reading, database):
             evidence = listed([f"{name} ({detail})" if detail else name for name, detail in rows])
-            command = reading.query(database.name, kind.mend(rows[0].name))
+            command = reading.query(database.name, kind.fix(rows[0].name))
             yield Fact(f"{database.name} has {kind.what}", evidence, kind.remedy.format(command))
 
 
 def fixes(reading: Reading) -> Iterator[str]:
     """Yields a psql script that fixes every obstacle that one statement per object can fix without loss."""
     for database in reading.databases:
-        statements = [kind.mend(name) for kind in KINDS if kind.for_each for name, _ in _rows(kind, reading, database)]
+        statements = [kind.fix(name) for kind in KINDS if kind.for_each for name, _ in _rows(kind, reading, database)]
         statements += [sql for each in (_identities, _keys, _other_keys) for sql in each(reading, database)]
         if statements:
             yield f"\\connect {quoted(database.name)}"

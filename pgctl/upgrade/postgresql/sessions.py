@@ -50,7 +50,7 @@ def refuse(
     for database, session in among:
         for kind in kinds:
             if found := [str(name) for name, _ in session.rows(kind.query(seconds), None, until)]:
-                remedy = kind.remedy.format(kind.mend(found[0]))
+                remedy = kind.remedy.format(kind.fix(found[0]))
                 hint = f"{remedy[0].upper()}{remedy[1:]}. Then try again."
                 raise ServerError(f"{database} has {kind.what}, {why}", detail=listed(found), hint=hint)
 
