@@ -18,6 +18,6 @@ ENV PATH=/opt/pgctl/bin:/usr/lib/postgresql/15/bin:$PATH
 USER 999:999
 VOLUME /data
 EXPOSE 5432 8008
-# SIGTERM ends the agent in order: the server is stopped and the lead given to another member.
+# SIGTERM shuts the agent down cleanly: the server is stopped, and another member becomes the leader.
 ENTRYPOINT ["pgctl-agent"]
 CMD ["/etc/pgctl/pgctl.yaml"]

@@ -1,7 +1,7 @@
 #!/bin/sh
 # deb.sh: makes dist/pgctl_VERSION_ARCHITECTURE.deb, for hosts with this machine's release of Debian or Ubuntu.
 #
-# It holds a virtual environment for /opt/pgctl, with the libraries that pgctl needs and the clients of all stores, since
+# It holds a virtual environment for /opt/pgctl, with the libraries that pgctl needs and the client of every DCS, since
 # those of a release may be too old. It runs on the release's own Python. Prints the package's path.
 set -eu
 umask 022
@@ -53,7 +53,7 @@ Description: keeps a PostgreSQL cluster available
  A daemon beside each server, pgctl-agent, and a command line, pgctl, by which
  hosts become a cluster: pgctl setup on the first one, pgctl join on the next.
 END
-# An upgrade leaves the agent running: a restart moves the primary, so it is for an operator to order.
+# An upgrade leaves the agent running: a restart moves the primary, so it is for an operator to request.
 cat >"$root/DEBIAN/postinst" <<'END'
 #!/bin/sh
 [ ! -d /run/systemd/system ] || systemctl daemon-reload

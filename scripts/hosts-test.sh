@@ -1,7 +1,7 @@
 #!/bin/sh
 # hosts-test.sh [PACKAGE]: three bare Debians become a cluster by PACKAGE, or that of `make deb`, and three commands. Each of them
-# loses its power, its cable and its disk, one after the other, while an application writes; then two are lost for good. No row
-# that was acknowledged may be lost. Two hosts and a witness go through the same. Needs root; see hosts.sh.
+# loses its power, its cable and its disk, one after the other, while an application writes; then two are lost permanently. No
+# row that was acknowledged may be lost. Two hosts and a witness go through the same. Needs root; see hosts.sh.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -56,7 +56,7 @@ write() { # One row after the other, as an application; the numbers of those tha
     writer=$!
 }
 
-goes_on() { # Waits for rows that are written after this moment.
+writes_continue() { # Waits for rows that are written after this moment.
     # Each row takes a connection of its own, and so three seconds if the first host of the string is the one that is lost.
     enough=$(($(wc -l <"$place/written") + 3)) since=$(date +%s)
     while [ "$(wc -l <"$place/written")" -lt $enough ]; do
@@ -79,17 +79,17 @@ lose_each() {
         other=$((n % 2 + 1))
         say "host $n loses its power"
         scripts/hosts.sh crash $n
-        goes_on
+        writes_continue
         scripts/hosts.sh power $n
         healthy $other
         say "host $n loses its cable"
         scripts/hosts.sh cut $n
-        goes_on
+        writes_continue
         scripts/hosts.sh mend $n
         healthy $other
         say "host $n loses its disk, and joins again"
         scripts/hosts.sh crash $n
-        goes_on
+        writes_continue
         scripts/hosts.sh wipe $n
         install $n
         join $n "pgctl join 10.24.5.$other ${line##* }" 2>&1 | grep "valid only once" ||
@@ -116,17 +116,17 @@ take_newer_etcd() {
     for n in 1 2 3; do on $n 'cat >/usr/local/bin/etcd && chmod 755 /usr/local/bin/etcd' <"$newer"; done
     on 1 pgctl upgrade --force
     on 1 pgctl list | grep "etcd $("$newer" --version | sed -n 's/^etcd Version: //p'): 3 votes"
-    goes_on
+    writes_continue
 }
 
 lose_two() {
-    say "hosts 1 and 3 are lost for good: host 2 goes on alone"
+    say "hosts 1 and 3 are lost permanently: host 2 continues alone"
     on 2 "pgctl edit-config --force -s synchronous_node_count=2 >/dev/null"
     healthy 2
     scripts/hosts.sh crash 1
     scripts/hosts.sh crash 3
     on 2 "pgctl reset-votes --dry-run; pgctl reset-votes --yes"
-    goes_on
+    writes_continue
     all_there
     say "they come back at once after all, follow it, and join again"
     scripts/hosts.sh power 1

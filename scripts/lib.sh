@@ -76,7 +76,7 @@ install_packages() {
     say "installing $*"
     _hold_back_the_cluster
     _apt_get install "$@" 2>/dev/null || {
-        # Old package lists, or an installation that was interrupted: mend both, then it is a real failure.
+        # Old package lists, or an installation that was interrupted: fix both, then it is a real failure.
         $as_root env DEBIAN_FRONTEND=noninteractive dpkg --configure -a >/dev/null 2>&1 || true
         _apt_get update || true
         _apt_get install "$@" ||

@@ -36,9 +36,9 @@ _HEADER = re.compile(r"(?!(?i:connection|content-length|transfer-encoding)$)[-!#
 """A header name (RFC 9110, 5.6.2), except for the headers that say where a response ends."""
 _UNSUPPORTED = {
     "exhibitor": "List ZooKeeper's own servers in zookeeper.hosts.",
-    "raft": "Move the cluster to another store, such as etcd3, first.",
+    "raft": "Move the cluster to another DCS, such as etcd3, first.",
 }
-"""Unsupported stores, and what to do instead."""
+"""Unsupported kinds of DCS, and what to do instead."""
 _TOKENS = {"original": "Original", "minimal": "Minimal", "productonly": "ProductOnly"}
 
 
@@ -88,7 +88,7 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
 
 
 def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
-    """Builds what the command line needs. A missing store is None; an unusable one is a problem."""
+    """Builds what the command line needs. A missing DCS is None; an unusable one is a problem."""
     named = any(isinstance(reader.raw(kind), Mapping) for kind in table.STORES)
     superuser = "postgresql.authentication.superuser"
     return CtlConfiguration(
@@ -102,7 +102,7 @@ def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
 
 
 def store(reader: Reader) -> StoreSection:
-    """Returns the first configured store. It is a problem if there is none."""
+    """Returns the first configured DCS. It is a problem if there is none."""
     kinds = [kind for kind in table.STORES if isinstance(reader.raw(kind), Mapping)]
     if len(kinds) > 1 and "raft" in kinds:
         kinds.remove("raft")
@@ -111,7 +111,7 @@ def store(reader: Reader) -> StoreSection:
     if not kinds:
         reader.report(
             "etcd3",
-            "is missing: no store is configured",
+            "is missing: no DCS is configured",
             f"Add one section of {', '.join(each for each in table.STORES if each not in _UNSUPPORTED)}.",
         )
     if isinstance(reader.raw("zookeeper.exhibitor"), Mapping) and kind == "zookeeper":
@@ -237,7 +237,7 @@ def _one_of_several(reader: Reader, place: str, default: int) -> tuple[str, int]
 
 
 def postgres(reader: Reader, home: str) -> PostgresSection:
-    """Builds the section `postgresql`. `home` is the default place of pgpass. Faults are added to the reader."""
+    """Builds the section `postgresql`. `home` is the default place of pgpass. Problems are added to the reader."""
     hosts, port = _listen(reader)
     proxy = reader.address("postgresql.proxy_address", 5432)
     data_dir = _absolute(reader.needed("postgresql.data_dir"))

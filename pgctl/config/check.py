@@ -105,7 +105,7 @@ def password_problem(password: str) -> str | None:
 
 
 def _needed(reader: Reader, configuration: Configuration) -> None:
-    """Checks the keys that other members and tools need. Local addresses are allowed only with the embedded store."""
+    """Checks the keys that other members and tools need. Local addresses are allowed only with the embedded DCS."""
     for place in _NEEDED:
         reader.needed(place)
     for role in ("replication", "superuser"):
@@ -127,7 +127,7 @@ def _store_addresses(reader: Reader, store: StoreSection) -> None:
             if place and addresses.split(place, 1) is None:
                 reader.report(f"{store.kind}.{key}", f'must be host:port, not "{place}"')
             elif place.strip() == sample.STORE_ADDRESS:
-                reader.report(f"{store.kind}.{key}", f"is still the sample's {place}", "Name the address of your store.")
+                reader.report(f"{store.kind}.{key}", f"is still the sample's {place}", "Name the address of your DCS.")
 
 
 def _shapes(reader: Reader) -> None:
@@ -193,7 +193,7 @@ def _on_machine(reader: Reader, configuration: Configuration, machine: ThisMachi
         wanted = name != "pg_rewind" or name in postgres.bin_names
         if wanted and machine.program(called, postgres.bin_dir) is None:
             where = postgres.bin_dir or "the search path"
-            reader.report("postgresql.bin_dir", f"has no program {called} in {where}")
+            reader.report("postgresql.bin_dir", f"has no binary {called} in {where}")
 
 
 def _socket_directories(reader: Reader, machine: ThisMachine) -> list[str]:

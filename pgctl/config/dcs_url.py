@@ -1,4 +1,4 @@
-"""Parses the store URL of the command line into a store section. Pure.
+"""Parses the DCS URL of the command line into a `StoreSection`. Pure.
 
 The forms are `[scheme://][user:password@][host[,host...]][:port][/namespace][?option=value&...]`, `sqlite:///path` and
 `kubernetes://[namespace][?labels=name=value,...]`. Without a scheme the port decides. The default is etcd3, because etcd 3.6
@@ -20,7 +20,7 @@ _FAMILY = {"etcd": ("etcd", "etcd3"), "etcd3": ("etcd3", "etcd")}
 
 
 def section(url: str, document: Mapping[str, object]) -> StoreSection:
-    """The store at `url`; TLS files and credentials come from the section of its kind in `document`.
+    """The DCS at `url`; TLS files and credentials come from the section of its kind in `document`.
 
     Raises ConfigError. The namespace is the URL's, else the document's.
     """
@@ -41,7 +41,7 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
     kind = kind or next((_GUESSES[port] for _, port in hosts if port in _GUESSES), "etcd3")
     if kind not in PORTS:
         known = ", ".join((*PORTS, "sqlite", "kubernetes"))
-        raise ConfigError(f'"{kind}" is not a kind of store', hint=f"Use one of {known}.")
+        raise ConfigError(f'"{kind}" is not a kind of DCS', hint=f"Use one of {known}.")
     options = _kept(kind, document) | _addresses(kind, [(host, port or PORTS[kind]) for host, port in hosts])
     if user:
         options |= {"username": unquote(user), "password": unquote(password or "")}
@@ -65,7 +65,7 @@ def _in_zookeeper(path: str, namespace: str, document: Mapping[str, object]) -> 
 
 def _wrong(url: str) -> ConfigError:
     shown = url.rpartition("@")[2].partition("?")[0]
-    return ConfigError(f'"{shown}" is not the address of a store', hint="Write it like etcd3://host:2379/namespace.")
+    return ConfigError(f'"{shown}" is not the address of a DCS', hint="Write it like etcd3://host:2379/namespace.")
 
 
 def _sqlite_path(rest: str, url: str) -> str:

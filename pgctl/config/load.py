@@ -46,7 +46,7 @@ def load_ctl(
 ) -> CtlConfiguration:
     """Loads the command line's configuration. A named file must exist; a default one need not.
 
-    A URL replaces the store's address, and keeps the TLS files and credentials of that kind of store. Raises ConfigError.
+    A URL replaces the DCS's address, and keeps the TLS files and credentials of that kind of DCS. Raises ConfigError.
     """
     environment = dict(os.environ) if environment is None else environment
     text, source, _ = ctl_document(path, environment)

@@ -1,4 +1,4 @@
-"""Examines this host for `check`: ports, programs and directories. Changes nothing."""
+"""Examines this host for `check`: ports, binaries and directories. Changes nothing."""
 
 import os
 import re

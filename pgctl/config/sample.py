@@ -6,7 +6,7 @@ from collections.abc import Callable
 PLACEHOLDER = "FIXME"
 """The placeholder for a password."""
 STORE_ADDRESS = "192.0.2.10:2379"
-"""The placeholder for the address of the store."""
+"""The placeholder for the address of the DCS."""
 
 
 def sample(*, bin_dir: str = "", new_password: Callable[[], str] = lambda: PLACEHOLDER) -> str:

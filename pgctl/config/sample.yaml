@@ -1,9 +1,9 @@
 # The configuration of one pgctl member. Keys that are commented out may be set as well.
-# Instead of etcd3 the store may be one of: consul, etcd, kubernetes, sqlite, zookeeper.
+# Instead of etcd3 the distributed configuration store (DCS) may be one of: consul, etcd, kubernetes, sqlite, zookeeper.
 # All members have the same file, but for `name` and their own addresses: passwords are the same everywhere.
 
 scope: prod  # name of the cluster
-# namespace:  # first part of the keys' path in the store
+# namespace:  # first part of the keys' path in the DCS
 name: node1  # name of this member, unique in the cluster
 
 # log:
@@ -26,7 +26,7 @@ restapi:
   # certfile:  # server certificate: switches to https
   # keyfile:  # its key
   # keyfile_password:  # password of the key
-  # cafile:  # authorities of client certificates
+  # cafile:  # CAs of client certificates
   # ciphers:  # OpenSSL cipher string
   # verify_client:  # none, optional or required
   # allowlist:  # hosts and networks that may change something; all unless said otherwise
@@ -34,13 +34,13 @@ restapi:
   # http_extra_headers:  # headers added to each answer
   # https_extra_headers:  # headers added to each answer over TLS
   # request_queue_size:  # length of the listener's backlog
-  # server_tokens:  # how much the Server header tells: Original, Minimal or ProductOnly
+  # server_tokens:  # how much the Server header shows: Original, Minimal or ProductOnly
   authentication:
     username: pgctl  # who may change anything; the same on all
     password: FIXME  # its password; the same on all
     # previous_password:  # the last one, which counts too while it stands here
   # operator:
-    # username:  # who may give orders, such as a switchover, and not change settings
+    # username:  # who may send requests, such as a switchover, and not change settings
     # password:  # its password
     # previous_password:  # the last one, which counts too while it stands here
   reader:
@@ -50,7 +50,7 @@ restapi:
 
 # ctl:
   # insecure:  # do not verify certificates
-  # cacert:  # authorities of members' certificates; for commands restapi.cafile otherwise
+  # cacert:  # CAs of members' certificates; for commands restapi.cafile otherwise
   # verify:  # ca: who signed members' certificates; full: their host names too, among members as well
   # certfile:  # client certificate
   # keyfile:  # its key
@@ -85,9 +85,9 @@ postgresql:
   data_dir: "/var/lib/postgresql/data"  # the data directory
   # config_dir:  # where postgresql.conf lives; else where the server has it
   # config_base_name:  # name of the main configuration file without .conf
-  # bin_dir:  # directory of PostgreSQL's programs; the search path unless said otherwise
+  # bin_dir:  # directory of PostgreSQL's binaries; the search path unless said otherwise
   # database:  # the database that the agent connects to
-  # pgpass:  # the password file that the agent writes for PostgreSQL's programs
+  # pgpass:  # the password file that the agent writes for PostgreSQL's binaries
   # krbsrvname:  # Kerberos service name
   # use_unix_socket:  # connect to the local server through its socket
   # use_unix_socket_repl:  # the same for replication connections
@@ -117,7 +117,7 @@ postgresql:
   # pre_promote:  # a command that must succeed before a promotion
   # before_stop:  # a command to run before the server is stopped
   # poolers:  # PgBouncers, host:port/database, whose clients wait while the primary moves
-  # bin_name:  # other names of these programs
+  # bin_name:  # other names of these binaries
     # pg_ctl:
     # initdb:
     # pg_controldata:
@@ -182,7 +182,7 @@ bootstrap:
 # tags:
   # nofailover: false  # never become primary
   # failover_priority: 1  # higher is preferred among equals
-  # preferred_leader: false  # gets the lead back once it has been fit for long
+  # preferred_leader: false  # becomes the leader again once it has been eligible for long
   # nosync: false  # never be synchronous
   # sync_priority: 1  # higher is preferred
   # clonefrom: false  # be cloned from rather than the primary

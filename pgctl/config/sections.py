@@ -51,7 +51,7 @@ class RestSection:
     administrator: Credentials = Credentials()
     """May change anything. Members log in to each other with it."""
     operator: Credentials = Credentials()
-    """May give orders, but not change settings."""
+    """May send requests such as a switchover, but not change settings."""
     reader: Credentials = Credentials()
     """May read. Without this account reading needs no login."""
     certfile: str = ""
@@ -119,7 +119,7 @@ class CtlSection(NamedTuple):
 
 
 class StoreSection(NamedTuple):
-    """The kind of store, and its options as configured."""
+    """The kind of DCS, and its options as configured."""
 
     kind: str
     options: Mapping[str, object] = {}
@@ -164,7 +164,7 @@ class BootstrapSection(NamedTuple):
 
 
 class WatchdogSection(NamedTuple):
-    """The watchdog device, which resets this host when the agent hangs while it leads."""
+    """The watchdog device, which resets this host when the agent hangs while it is the leader."""
 
     mode: str = "automatic"
     device: str = "/dev/watchdog"
@@ -210,7 +210,7 @@ class CtlConfiguration(NamedTuple):
     ctl: CtlSection = CtlSection()
     source: str = ""
     api_url: str = ""
-    """The API of this host's agent, if the file is an agent's. It is asked when the store does not answer."""
+    """The API of this host's agent, if the file is an agent's. It is asked when the DCS does not answer."""
     superuser: tuple[str, str] = ("", "")
     """The name and password with which that agent logs in to PostgreSQL."""
 

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 from pgctl.model.values import merge, postgresql_section
 
 STORES = ("consul", "etcd", "etcd3", "exhibitor", "kubernetes", "raft", "zookeeper", "sqlite")
-"""Sections that name a store; of several the first one counts."""
+"""Sections that name a DCS; of several the first one counts."""
 ADDRESSES = frozenset({"host", "hosts", "url", "proxy", "srv", "discovery_srv", "srv_domain"})
-"""Options that each give a store's address."""
+"""Options that each give a DCS's address."""
 
 ROLE_OPTIONS = (
     "sslmode",
@@ -157,7 +157,7 @@ def named_files(section: object) -> Iterator[str]:
 
 
 def lay_over(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
-    """Mappings merge, lists and scalars replace, null deletes. A store's address replaces all its address options."""
+    """Mappings merge, lists and scalars replace, null deletes. A DCS's address replaces all its address options."""
     kept = dict(below)
     for name in STORES:
         options, given = below.get(name), above.get(name)

@@ -1,4 +1,4 @@
-"""Classifies a store's error answers.
+"""Classifies a DCS's error answers.
 
 A write that may have been applied is never reported as refused: its outcome is UNKNOWN.
 
@@ -14,15 +14,15 @@ class RequestOutcome(Enum):
     """What became of the request."""
 
     REFUSED = "refused: nothing was changed, and asking again does not help"
-    NOT_DONE = "not done, for the store is down or busy: it may be asked again"
+    NOT_DONE = "not done, because the DCS is down or busy: it may be asked again"
     UNKNOWN = "it may have been done"
     LEASE_GONE = "refused: the lease or session that it names has ended"
     TOKEN_REFUSED = "refused: the token is not accepted, authenticate and ask again"
-    TTL_REFUSED = "refused: the store allows no lease of that length"
+    TTL_REFUSED = "refused: the DCS allows no lease of that length"
 
 
 class Refusal(StoreUnreachable):
-    """The store refused the request and changed nothing."""
+    """The DCS refused the request and changed nothing."""
 
     def __init__(self, store: str, text: str, outcome: RequestOutcome = RequestOutcome.REFUSED, hint: str = "") -> None:
         super().__init__(f"{store} refused the request", detail=text, hint=hint)
@@ -34,7 +34,7 @@ class LeaseGone(Refusal):
 
 
 def outcome_of_status(status: int) -> RequestOutcome:
-    """The outcome of an HTTP answer without an error code of the store."""
+    """The outcome of an HTTP answer without an error code of the DCS."""
     if status == 429:
         return RequestOutcome.NOT_DONE
     return RequestOutcome.REFUSED if 400 <= status < 500 and status not in (408, 499) else RequestOutcome.UNKNOWN

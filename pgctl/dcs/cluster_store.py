@@ -1,4 +1,4 @@
-"""Reads a cluster from any store, and writes its documents.
+"""Reads a cluster from any DCS, and writes its documents.
 
 A write returns or raises as `store` describes, and is never repeated here. A write that only one member may make compares
 the revision that was read.
@@ -33,7 +33,7 @@ T = TypeVar("T")
 
 
 class ClusterStore:
-    """One cluster in one store. If `/config` is unreadable, the last readable settings stay in force.
+    """One cluster in one DCS. If `/config` is unreadable, the last readable settings stay in effect.
 
     `settings` apply until `/config` exists, as in a new cluster.
     """
@@ -46,19 +46,19 @@ class ClusterStore:
         """Where a watch may continue after the last reading."""
         self.renewed_after_readings = store.renewed_after_readings
         self.notes: tuple[str, ...] = ()
-        """One sentence for each fault that the last reading found in the settings or another document."""
+        """One sentence for each error that the last reading found in the settings or another document."""
 
     def read(self, *, budget: Seconds, journal: bool = True) -> Cluster:
         """Reads the cluster at one instant. A malformed document is read as far as possible, and is not an error.
 
-        With `journal` False the event journal, the longest document, is omitted. Raises StoreUnreachable.
+        With `journal` False the event history, the longest document, is omitted. Raises StoreUnreachable.
         """
         snapshot = self._store.snapshot(budget=budget)
         text = _value(snapshot, keys.CONFIG)
         config = None if text is None else cluster_documents.read_config(text)
         self._settings, notes = settings_table.read(config, self._settings, _kept_by_leader(snapshot))
         if text is not None and config is None:
-            notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in force")
+            notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes, self.revision = (*notes, *malformed_documents(snapshot)), snapshot.revision
         cluster = build_cluster(self._scope, snapshot, self._settings, config, journal=journal)
         return cluster._replace(kept=settings_table.kept(config or {}, self._settings))
@@ -107,24 +107,24 @@ class ClusterStore:
         return self._store.put(keys.FAILSAFE, cluster_documents.write_failsafe(members), expect=expect, budget=budget)
 
     def write_journal(self, journal: Journal, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Writes the event journal. It is compared, so that a replaced leader cannot overwrite its successor's."""
+        """Writes the event history. It is compared, so that a replaced leader cannot overwrite the new leader's."""
         return self._store.put(keys.EVENTS, events.write(journal), expect=expect, budget=budget)
 
     def write_config(
         self, document: Mapping[str, object], *, expect: Revision | None = None, budget: Seconds
     ) -> WriteResult:
-        """Writes the settings. Raises ConfigError if they are too large for the store."""
+        """Writes the settings. Raises ConfigError if they are too large for the DCS."""
         return self._store.put(keys.CONFIG, self.config_text(document), expect=expect, budget=budget)
 
     def config_text(self, document: Mapping[str, object]) -> str:
-        """Serializes the settings. Raises ConfigError if they are too large for the store, or too deep to read again."""
+        """Serializes the settings. Raises ConfigError if they are too large for the DCS, or too deep to read again."""
         if json_values.too_deep(document):
             deep = f"they are nested more than {json_values.DEEPEST} levels deep"
             raise ConfigError("the cluster's settings could not be read again", detail=deep)
         text, most = cluster_documents.write_config(document), self._store.largest_value
         if len(text) <= most:
             return text
-        size = f"they have {show_bytes(len(text))}, and the store takes {show_bytes(most)}"
+        size = f"they have {show_bytes(len(text))}, and the DCS accepts {show_bytes(most)}"
         raise ConfigError("the cluster's settings are too large", detail=size, hint="Move long values into a file.")
 
     def write_sync(self, sync: SyncState, *, expect: Revision, budget: Seconds) -> WriteResult:
@@ -212,7 +212,7 @@ def build_cluster(
 
 
 def read_clusters(store: Store, *, budget: Seconds) -> tuple[Cluster, ...]:
-    """Reads all clusters of a namespace, sorted by name and without journals. `store` must have no scope.
+    """Reads all clusters of a namespace, sorted by name and without event histories. `store` must have no scope.
 
     Raises StoreUnreachable.
     """

@@ -18,7 +18,7 @@ Finder = Callable[[Seconds], Sequence[str]]
 
 
 class Endpoints:
-    """The servers of one store; `store` is its name in messages. The server that answered last is asked first.
+    """The servers of one DCS; `store` is its name in messages. The server that answered last is asked first.
 
     `find` is called while no server is known, and again after none has answered.
     """

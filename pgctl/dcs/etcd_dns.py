@@ -18,7 +18,7 @@ from pgctl.primitives.net import Http
 from pgctl.primitives.units import Seconds
 
 SERVICES = ("etcd-client-ssl", "etcd-client", "etcd-ssl", "etcd", "etcd-server-ssl", "etcd-server")
-"""Tried in this order; the first that has records counts."""
+"""The first of these that has records is used."""
 
 
 def endpoint_finder(section: str, options: Mapping[str, object], clock: Clock) -> Callable[[Seconds], tuple[str, ...]]:

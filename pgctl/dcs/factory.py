@@ -1,6 +1,6 @@
-"""Opens the store that a configuration section names.
+"""Opens the DCS that a configuration section names.
 
-A store's module is imported on demand, because loading every client library would slow down each command.
+A DCS's module is imported on demand, because loading every client library would slow down each command.
 """
 
 import importlib
@@ -26,19 +26,19 @@ _EXTRAS: Mapping[str, str] = {"consul": "consul", "dns": "srv", "etcd": "etcd", 
 
 
 def start_warning(section: StoreSection) -> str | None:
-    """A limit of this store that an agent logs at start; usually None."""
-    return "the embedded store serves members on this host only, and is gone with it" if section.kind == "sqlite" else None
+    """A limit of this DCS that an agent logs at start; usually None."""
+    return "the embedded DCS serves members on this host only, and is gone with it" if section.kind == "sqlite" else None
 
 
 def open_store(section: StoreSection, clock: Clock) -> Store:
-    """Opens the store of one cluster, or of all clusters of the namespace if the scope is empty. Sends no request.
+    """Opens the DCS of one cluster, or of all clusters of the namespace if the scope is empty. Sends no request.
 
     Raises ConfigError if the kind is unknown, its client library is missing, or its options are wrong.
     """
     if section.kind not in _STORES:
         supported = ", ".join(sorted(_STORES))
         raise ConfigError(
-            f'store "{section.kind}" is not supported by this version', hint=f"Use one of those that are: {supported}."
+            f'DCS "{section.kind}" is not supported by this version', hint=f"Use one of those that are: {supported}."
         )
     module, _, name = _STORES[section.kind].rpartition(".")
     store: Callable[..., Store] = getattr(_import(section.kind, module), name)
@@ -57,6 +57,6 @@ def _import(kind: str, name: str) -> Any:
         if library not in _EXTRAS:
             raise
         raise ConfigError(
-            f'store "{kind}" needs the Python library {library}, which is not installed',
+            f'DCS "{kind}" needs the Python library {library}, which is not installed',
             hint=f'Install it: pip install "pgctl-ha[{_EXTRAS[library]}]".',
         ) from error

@@ -1,15 +1,15 @@
 """The holder's side of a lease: which thread may use it, which keys are on it, and until when it can be relied on.
 
-These rules hold for every store:
+These rules hold for every DCS:
 
 - A deadline counts from before the request was sent, on this host's boot-time clock. A late answer only shortens it.
 - A missing answer neither extends nor ends the lease.
 - Only one thread at a time puts keys on the lease or moves them. A renewal may run concurrently.
-- The lead ends with the lease that carries the leader key. A member key may be written on a new lease before the end of the
-  old one is noticed. The next renewal then reports that end, and does not count for the old lease.
+- The leader lock ends with the lease that carries the leader key. A member key may be written on a new lease before the end
+  of the old one is noticed. The next renewal then reports that end, and does not count for the old lease.
 
-Stores that grant leases of a fixed length share `GrantedLease`. For another ttl it gets a new lease and writes each of our
-keys again on it. The old lease is given up when all keys have certainly moved. Until then a key on either is ours.
+Every DCS that grants leases of a fixed length uses `GrantedLease`. For another ttl it gets a new lease and writes each of
+our keys again on it. The old lease is released when all keys have certainly moved. Until then a key on either is ours.
 """
 
 import contextlib
@@ -27,7 +27,7 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 Id = TypeVar("Id", bound=Hashable)
-"""A store's id of a lease: a number in etcd, a session in Consul and ZooKeeper."""
+"""A DCS's id of a lease: a number in etcd, a session in Consul and ZooKeeper."""
 
 LEASE_ENDED = Rejected("the lease has ended")
 
@@ -52,7 +52,7 @@ class LeaseTurn:
 
 
 class Grant(NamedTuple, Generic[Id]):
-    """One lease that the store granted for `ttl`; until `deadline` no other process can hold a key on it."""
+    """One lease that the DCS granted for `ttl`; until `deadline` no other process can hold a key on it."""
 
     id: Id
     ttl: Seconds
@@ -60,7 +60,7 @@ class Grant(NamedTuple, Generic[Id]):
 
 
 class GrantedLease(LeaseTurn, ABC, Generic[Id]):
-    """The lease of one process in a store that grants leases of a fixed length."""
+    """The lease of one process in a DCS that grants leases of a fixed length."""
 
     def __init__(self, clock: Clock) -> None:
         super().__init__(clock)
@@ -73,15 +73,15 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         self._lead_lost = False
         """Whether the leader key ended with its lease, and no renewal has reported that yet."""
         self.rewrite: Callable[[Grant[Id], Instant], Mapping[str, Revision]] = lambda grant, end: {}
-        """Set by the store: writes all our keys again on that lease, and returns their new revisions."""
+        """Set by the `Store`: writes all our keys again on that lease, and returns their new revisions."""
 
     @abstractmethod
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[Id]:
-        """Asks the store for a new lease. If the answer is lost, the lease expires without keys."""
+        """Asks the DCS for a new lease. If the answer is lost, the lease expires without keys."""
 
     @abstractmethod
     def _renew(self, grant: Grant[Id], ttl: Seconds, end: Instant) -> Seconds | None:
-        """Renews the lease in the store. Returns None if it has ended.
+        """Renews the lease in the DCS. Returns None if it has ended.
 
         Otherwise returns for how long no other process can hold its keys, counted from before this call.
         """
@@ -104,7 +104,7 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         """Calls `write`, which puts a key on the lease that it is given. An Applied result gets that lease's deadline.
 
         With `leads` the key is the leader key, and the lease is extended to `ttl` from now. Otherwise `ttl` applies only to
-        a new lease. If the store no longer knows the lease, it is replaced once.
+        a new lease. If the DCS no longer knows the lease, it is replaced once.
         """
         with self.turn(budget) as end:
             for _ in range(2):
@@ -123,7 +123,7 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         raise _new_lease_lost()
 
     def released(self) -> None:
-        """Notes that the leader key is given up, whether or not the store deletes it."""
+        """Notes that the leader key is released, whether or not the DCS deletes it."""
         with self._changed:
             self._leads = False
 
@@ -198,13 +198,13 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         return True
 
     def _forget(self, lease: Id) -> None:
-        """Notes that the store no longer knows this lease."""
+        """Notes that the DCS no longer knows this lease."""
         with self._changed:
             self._grants = tuple(known for known in self._grants if known.id != lease)
             self._changed.notify_all()
 
     def _move_all(self, new: Grant[Id], end: Instant) -> WriteResult:
-        """Moves all our keys to `new` and gives up the other grants. Returns Rejected if no key was left to move."""
+        """Moves all our keys to `new` and releases the other grants. Returns Rejected if no key was left to move."""
         try:
             moved = self.rewrite(new, end)
         except LeaseGone as error:
@@ -218,11 +218,11 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
 
 
 def _new_lease_lost() -> StoreUnreachable:
-    return StoreUnreachable("the store lost a lease that it had just granted")
+    return StoreUnreachable("the DCS lost a lease that it had just granted")
 
 
 class LeasedStore(Store, Generic[Id]):
-    """Base class of stores that grant leases. It serves one cluster, whose keys are below `base`."""
+    """The base class for a DCS that grants leases. It serves one cluster, whose keys are below `base`."""
 
     def __init__(self, base: str, lease: GrantedLease[Id], clock: Clock) -> None:
         super().__init__(clock)

@@ -1,14 +1,14 @@
-"""The interface of every store, and the meaning of its results.
+"""The interface of every DCS, and the meaning of its results.
 
 A write returns `Applied`, or `Rejected` if its comparison failed and nothing was changed. It raises `StoreUnreachable` if it
 was certainly not applied, and `OutcomeUnknown` if it may have been. Callers must not treat an unknown outcome as success or
 as failure. Reads raise only `StoreUnreachable`.
 
-Every method takes a budget in seconds and ends within it. A store is thread-safe. Keys are relative to the cluster's path
+Every method takes a budget in seconds and ends within it. A `Store` is thread-safe. Keys are relative to the cluster's path
 (`leader`, `members/a`).
 
-A lease belongs to one store object, and so to one process. It carries all keys written with a `ttl`, and the leader key that
-`hold` takes. They vanish together when it ends. Its deadline counts from before the request was sent, on this host's
+A lease belongs to one `Store` object, and so to one process. It carries all keys written with a `ttl`, and the leader key
+that `hold` acquires. They vanish together when it ends. Its deadline counts from before the request was sent, on this host's
 boot-time clock, so a late answer shortens it.
 """
 
@@ -24,7 +24,7 @@ from pgctl.primitives.units import Instant, Seconds
 
 
 class Item(NamedTuple):
-    """One key's value. `mine`: it is on the lease of the store object that read it."""
+    """One key's value. `mine`: it is on the lease of the `Store` object that read it."""
 
     value: str
     revision: Revision
@@ -66,14 +66,14 @@ COMPARISON_FAILED = Rejected("what was read has changed since")
 
 
 def held_by(name: str) -> Rejected:
-    """Why the leader key could not be taken."""
+    """Why the leader key could not be acquired."""
     return Rejected(f"leader is held by {name}")
 
 
 class ReadingComparison:
-    """Reports the keys that differ between readings, for stores whose watches do not name them.
+    """Reports the keys that differ between readings, for a DCS whose watches do not name them.
 
-    `last` is the store's last snapshot. If its revision is `since`, comparing starts there. Otherwise anything may have
+    `last` is the last snapshot. If its revision is `since`, comparing starts there. Otherwise anything may have
     changed.
     """
 
@@ -93,7 +93,7 @@ class ReadingComparison:
 
 
 class Store(ABC):
-    """One cluster's part of a store. All methods raise StoreUnreachable or OutcomeUnknown, as said above."""
+    """One cluster's part of a DCS. All methods raise StoreUnreachable or OutcomeUnknown, as said above."""
 
     largest_value = 1000 * 1024
     """The most bytes in one value. ZooKeeper allows one MB for the whole request."""
@@ -133,8 +133,8 @@ class Store(ABC):
     def hold(self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = NO_GUARD, budget: Seconds) -> WriteResult:
         """Atomically creates the leader key on the lease, if it is absent and every key of `guard` is at its revision.
 
-        If the key exists with this name on this lease, the result is Applied, so the call may be repeated. Stores without
-        transactions over several keys check the guards separately, and say so in their docstring.
+        If the key exists with this name on this lease, the result is Applied, so the call may be repeated. A DCS
+        without transactions over several keys checks the guards separately, and its docstring says so.
         """
 
     @abstractmethod
@@ -150,18 +150,18 @@ class Store(ABC):
         """Calls `changed` with the names of keys that changed after `since`, until the budget ends or `close` is called.
 
         The expiry of a lease changes its keys. A watch may call too often, but never misses a lasting change. If it does not
-        know which keys changed, or has lost its place, it passes the empty set. A slow or silent server may delay the end
-        by some seconds. Raises StoreUnreachable.
+        know which keys changed, or has lost its place, it passes the empty set. A slow or unresponsive server may delay the
+        end by some seconds. Raises StoreUnreachable.
         """
 
     @abstractmethod
     def close(self) -> None:
-        """Ends watches and connections. The lease is left to expire; to give it up, delete its keys first."""
+        """Ends watches and connections. The lease is left to expire; to release it, delete its keys first."""
 
     def log_in_with(self, section: StoreSection) -> bool:
-        """Uses the credentials and certificates of `section`, for the same store, from the next request on.
+        """Uses the credentials and certificates of `section`, for the same DCS, from the next request on.
 
-        The lease is kept. Returns False if this kind of store cannot do that. Raises ConfigError.
+        The lease is kept. Returns False if this kind of DCS cannot do that. Raises ConfigError.
         """
         return False
 

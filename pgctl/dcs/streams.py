@@ -1,4 +1,4 @@
-"""Follows a store's watch streams. Each stream continues where the last one ended.
+"""Follows a DCS's watch streams. Each stream continues where the last one ended.
 
 A stream lives for at most thirty seconds. A frozen server keeps its connection open and sends nothing, so only a new stream
 proves that the server is alive.
@@ -31,7 +31,7 @@ class Opened(NamedTuple):
 
 
 class Streams:
-    """The streams of one store; `store` is its name in messages. `close` ends them for good, from any thread."""
+    """The streams of one DCS; `store` is its name in messages. `close` ends them permanently, from any thread."""
 
     def __init__(self, store: str, clock: Clock) -> None:
         self._store = store

@@ -1,4 +1,4 @@
-"""The error family: one class for each answer to "whose fault is it, and what now?".
+"""The error family: one class for each answer to "what went wrong, and what now?".
 
 Every error has a short factual message (lower case, no full stop), optional `detail` (circumstances) and an optional
 `hint` (whole sentences that say what to do next), after PostgreSQL's error style guide. Nothing here formats for a
@@ -11,17 +11,17 @@ from enum import IntEnum
 
 
 class ExitCode(IntEnum):
-    """What a process of ours ends with; the same numbers for every command."""
+    """The exit status of a process of ours; the same numbers for every command."""
 
     DONE = 0  # done, or already so
     FAILED = 1  # refused or failed
     USAGE = 2  # wrong arguments
     UNKNOWN = 3  # the outcome is not known
-    DCS_UNREACHABLE = 4  # the coordination store did not answer
+    DCS_UNREACHABLE = 4  # the DCS did not answer
 
 
 class PgctlError(Exception):
-    """The root of the family; `exit_code` is what a program that stops because of it ends with."""
+    """The root of the family; `exit_code` is the status with which a program exits because of it."""
 
     exit_code = ExitCode.FAILED
 
@@ -41,11 +41,11 @@ class PgctlError(Exception):
 
 
 class ConfigError(PgctlError):
-    """The configuration is missing, unreadable or wrong: the operator's to mend."""
+    """The configuration is missing, unreadable or wrong: the operator must fix it."""
 
 
 class UsageError(PgctlError):
-    """The command line is wrong: the caller's to mend."""
+    """The command line is wrong: the caller must fix it."""
 
     exit_code = ExitCode.USAGE
 
@@ -63,19 +63,19 @@ class NoReply(PgctlError):
 
 
 class StoreUnreachable(PgctlError):
-    """The store did not answer, or refused for a reason of its own; a write was certainly not applied."""
+    """The DCS did not answer, or refused for a reason of its own; a write was certainly not applied."""
 
     exit_code = ExitCode.DCS_UNREACHABLE
 
 
 class OutcomeUnknown(PgctlError):
-    """A write or an order was sent and no answer came: it may have been applied."""
+    """A write or a command was sent and no answer came: it may have been applied."""
 
     exit_code = ExitCode.UNKNOWN
 
 
 class ServerError(PgctlError):
-    """The local PostgreSQL server or one of its programs failed."""
+    """The local PostgreSQL server or one of its binaries failed."""
 
 
 class StillEnding(ServerError):
@@ -83,7 +83,7 @@ class StillEnding(ServerError):
 
 
 class NotBegun(ServerError):
-    """What a copy or a rewind needs is not there, such as an answer of its source. The data is as it was."""
+    """What a clone or a rewind needs is not there, such as an answer of its source. The data is as it was."""
 
 
 class PeerError(PgctlError):
@@ -91,7 +91,7 @@ class PeerError(PgctlError):
 
 
 class RequestRefused(PgctlError):
-    """A switchover, failover or restart cannot be done as asked; `detail` lists every objection."""
+    """A switchover, failover or restart cannot be done as asked; `detail` lists every blocker."""
 
 
 @contextmanager

@@ -24,8 +24,8 @@ _running = threading.local()
 
 
 class Exchange:
-    """A request and its answer. The deadline also holds for a silent name server, a host with several addresses, and an
-    answer that arrives byte by byte.
+    """A request and its answer. The deadline also holds for an unresponsive name server, a host with several addresses, and
+    an answer that arrives byte by byte.
     """
 
     def __init__(self, talk: Callable[[], None], tls_context: Callable[[], ssl.SSLContext], *, check_host: bool) -> None:
@@ -52,7 +52,7 @@ class Exchange:
         """Runs the exchange, and returns its error. After `timeout` nothing more is sent."""
         try:
             call = Call(self._run, "http")
-        except RuntimeError as error:  # there is no room for a thread
+        except RuntimeError as error:  # no more threads can be started
             return error
         if call.ended.wait(timeout):
             return self._error

@@ -41,7 +41,7 @@ logging.getLogger("urllib3").setLevel(logging.ERROR)
 class Tls:
     """Certificates for both sides: paths of PEM files, or their texts. An empty one is not used.
 
-    No `cacert`: the system's authorities count. `cert_text` has certificate and key. `verify` False accepts any certificate,
+    No `cacert`: the system's CAs are trusted. `cert_text` has certificate and key. `verify` False accepts any certificate,
     `check_host` False any name in a valid one.
     """
 
@@ -93,7 +93,7 @@ class Response(NamedTuple):
 
 
 class Stream:
-    """An answer that goes on, header names in lower case. `close`, from any thread, ends the reading at once."""
+    """A streamed answer, header names in lower case. `close`, from any thread, ends the reading at once."""
 
     def __init__(self, exchange: Exchange, response: BaseHTTPResponse, clock: Clock) -> None:
         self.status = response.status
@@ -135,7 +135,7 @@ class Stream:
     def close(self) -> None:
         """Ends the stream. Harmless twice.
 
-        The thread that reads closes the socket: over TLS it would go on with the next file that gets the same number.
+        The thread that reads closes the socket: over TLS it would continue with the next file that gets the same number.
         """
         self._closed = True
         self._exchange.cancel()
@@ -200,7 +200,7 @@ class Http:
         self, method: str, url: str, *, timeout: Seconds, body: bytes | None = None, headers: Mapping[str, str] | None = None
     ) -> Stream:
         """Sends, and waits `timeout` for the head of the answer. Raises NotSent, NoReply."""
-        pools = new_pools()  # its own: closing a stream that has ended must not cut another request
+        pools = new_pools()  # its own: closing a stream that has ended must not interrupt another request
         return Stream(*self._exchange(pools, method, url, timeout, body, headers, lambda _: None), self._clock)
 
     def close(self) -> None:
@@ -209,7 +209,7 @@ class Http:
         self._pools.clear()
 
     def abort(self) -> None:
-        """Closes the client for good: requests under way end with NoReply, later ones with NotSent."""
+        """Closes the client permanently: requests under way end with NoReply, later ones with NotSent."""
         self._aborted = True
         for exchange in tuple(self._under_way):
             exchange.cancel()
@@ -300,7 +300,7 @@ def json_body(document: object) -> bytes:
 _MISSING = "none is configured"
 _CERTIFICATE_ALERTS = {
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": _MISSING,
-    "TLSV1_ALERT_UNKNOWN_CA": "its authority is not known there",
+    "TLSV1_ALERT_UNKNOWN_CA": "its CA is not known there",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it has expired",
     "SSLV3_ALERT_BAD_CERTIFICATE": "it is not accepted there",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it is not accepted there",

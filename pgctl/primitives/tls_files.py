@@ -1,6 +1,6 @@
 """TLS contexts from files that are renewed while we run, by being written again, renamed or linked to others.
 
-Connections that stand keep what they began with; each new one asks for the context, which costs a look at the files.
+Open connections keep their context. Each new one asks for the current context, which costs a `stat` of each file.
 """
 
 import logging
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 class RenewedContext(Generic[Context]):
     """The context that `load` makes of `files`, made again once one of them has changed.
 
-    Files that cannot be used, such as a new certificate whose key is still the old one, leave the last context in force.
+    Files that cannot be used, such as a new certificate whose key is still the old one, leave the last context in effect.
     """
 
     def __init__(self, files: Iterable[str], load: Callable[[], Context]) -> None:
@@ -41,8 +41,8 @@ class RenewedContext(Generic[Context]):
             return self._context
 
     def _read(self) -> Context:
-        """Python 3.13 refuses authorities without a key usage, as many in use are: with them members would not know each
-        other after an upgrade, and a leader without the store would stop.
+        """Python 3.13 refuses CAs without a key usage, as many in use are: with them members would not trust each
+        other after an upgrade, and a leader without the DCS would stop.
         """
         context: Any = self._load()
         flags = context.verify_flags
@@ -54,7 +54,7 @@ class RenewedContext(Generic[Context]):
             self._context = self._read()
         except ConfigError as error:
             if not self._warned:
-                log.warning("renewed TLS files cannot be used, those read before stay in force: %s", error)
+                log.warning("renewed TLS files cannot be used, those read before stay in effect: %s", error)
             self._warned = True
         else:
             log.info("read renewed TLS files  files=%s", ",".join(self._files))
@@ -64,11 +64,11 @@ class RenewedContext(Generic[Context]):
 def files_state(files: Iterable[str]) -> tuple[object, ...]:
     """What differs once one of the files has changed. Links are followed."""
 
-    def look(path: str) -> object:
+    def identity(path: str) -> object:
         try:
             status = os.stat(path)
         except OSError:
             return None
         return status.st_ino, status.st_mtime_ns, status.st_size
 
-    return tuple(look(path) for path in files)
+    return tuple(identity(path) for path in files)

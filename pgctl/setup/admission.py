@@ -1,6 +1,6 @@
 """Admits a host that presents a token: builds a member's answer, and reads it on the new host.
 
-The host gets a certificate for its own key. A server also gets the authority's key and this member's configuration with its
+The host gets a certificate for its own key. A server also gets the CA's key and this member's configuration with its
 passwords, so that the next host can ask any member. A witness gets neither. A host without a valid token learns only why it
 is refused.
 """
@@ -46,7 +46,7 @@ class Answer(NamedTuple):
     certificate: str
     authority: str
     authority_key: str
-    """Empty for a witness."""
+    """The CA's key; empty for a witness. The names of these fields are those of the JSON answer."""
     configuration: str
 
 
@@ -83,13 +83,13 @@ class Admission:
         if key is None:
             raise RequestRefused(
                 f"{own.agent.name} lets no host join",
-                detail="it has no certificate authority; only a cluster that `pgctl setup` made has one",
+                detail="it has no CA; only a cluster that `pgctl setup` made has one",
             )
         text = host.text_of(own.source) or ""
         if request.witness and not configuration.has_own_etcd(text, layout):
             raise RequestRefused(
                 "this cluster has no use for a witness",
-                detail=f"its store is {own.store.kind}, which runs elsewhere and has votes of its own",
+                detail=f"its DCS is {own.store.kind}, which runs elsewhere and has its own quorum",
             )
         self._use_token(request)
         self._name_in_own_file(own.source, text, request.address, layout)
@@ -155,7 +155,7 @@ def _clocks(name: str, apart: float) -> str:
 
 
 def new_token(store: ClusterStore, certificate: str, secret: str, now: Wall) -> str:
-    """A token for the cluster whose authority has this `certificate`. Raises PgctlError where it cannot be stored."""
+    """A token for the cluster whose CA has this `certificate`. Raises PgctlError where it cannot be stored."""
     tokens, revision = store.read_tokens(budget=_STORE_WITHIN)
     fresh = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
     written = store.write_tokens(join_tokens.replaced(tokens, fresh, now), expect=revision, budget=_STORE_WITHIN)

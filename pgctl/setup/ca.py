@@ -18,7 +18,7 @@ _CA_DAYS, _HOST_DAYS = 36500, 800
 NOT_YET_VALID = "not yet valid"
 """Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
 BEGIN_AGAIN = (
-    "If the clock of the first host was ahead during `pgctl setup`, begin there again: "
+    "If the clock of the first host was ahead during `pgctl setup`, start again there: "
     "systemctl stop pgctl-agent pgctl-etcd; rm /etc/pgctl/ca.* /etc/pgctl/host.*; pgctl setup"
 )
 """The hint for a cluster of one member. Its server keeps its data."""

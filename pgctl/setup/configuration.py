@@ -37,7 +37,7 @@ class Member(NamedTuple):
     networks: tuple[str, ...] = ()
     """The networks from which applications connect, besides the hosts' own."""
     store: StoreSection | None = None
-    """An existing store; None for etcd on the cluster's own hosts."""
+    """An existing DCS; None for etcd on the cluster's own hosts."""
     superuser: str = "postgres"
     pg_hba: tuple[str, ...] = _PG_HBA
     parameters: tuple[tuple[str, str], ...] = ()
@@ -60,7 +60,7 @@ restapi:
   listen: "*:{REST_PORT}"
   connect_address: {_address(member.address, REST_PORT)}
   authentication: {{username: pgctl, password: {new_password()}}}  # may change everything
-  reader: {{username: reader, password: {new_password()}}}  # may look: for monitoring
+  reader: {{username: reader, password: {new_password()}}}  # read-only: for monitoring
   certfile: {layout.certificate}
   keyfile: {layout.key}
   cafile: {layout.ca_certificate}
@@ -104,21 +104,21 @@ etcd3:  # it runs on these hosts: {layout.etcd}
   key: {layout.key}
 """
     lines = "".join(f"  {name}: {_yaml(value)}\n" for name, value in member.store.options.items())
-    return f"namespace: {_yaml(member.store.namespace)}  # in the store\n{member.store.kind}:\n{lines}"
+    return f"namespace: {_yaml(member.store.namespace)}  # in the DCS\n{member.store.kind}:\n{lines}"
 
 
 def has_own_etcd(text: str, layout: Layout) -> bool:
-    """Whether the store is etcd on the cluster's own hosts, as `pgctl setup` makes it."""
+    """Whether the DCS is etcd on the cluster's own hosts, as `pgctl setup` makes it."""
     return section(text, "etcd3").get("cacert") == layout.ca_certificate
 
 
 def witness_file(text: str, name: str) -> str:
-    """`pgctl.yaml` of a witness, which has a vote and no server, from a member's file. The command line uses it there."""
+    """`pgctl.yaml` of a witness, which runs etcd and no server, from a member's file. The command line uses it there."""
     section = _section(_read(text), "etcd3")
     hosts = ", ".join(map(_quoted, store_hosts(text)))
     options = "".join(f"  {key}: {value}\n" for key, value in section.items() if key in _OF_WITNESS)
     return f"""\
-# A witness of the cluster: this host has a vote in etcd, and no data.
+# A witness of the cluster: this host is an etcd member, and has no PostgreSQL.
 scope: {names(text)[0]}
 name: {name}
 
@@ -143,7 +143,7 @@ def etcd_file(name: str, address: str, members: Mapping[str, str], layout: Layou
   client-cert-auth: true
 """
     return f"""\
-# etcd on this host: one vote in the cluster. Its unit is pgctl-etcd.
+# This host's member of etcd. Its unit is pgctl-etcd.
 name: {name}
 data-dir: {layout.etcd_data}
 listen-client-urls: {client}
@@ -178,7 +178,7 @@ def peer_url(address: str) -> str:
 def for_host(text: str, name: str, address: str) -> str:
     """Adapts another member's file for this host. Keeps the comments and all else except `bootstrap`. Raises ConfigError.
 
-    A joining host must not create a new cluster if the store loses everything.
+    A joining host must not create a new cluster if the DCS loses everything.
     """
 
     def own(found: re.Match[str]) -> str:

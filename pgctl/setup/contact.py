@@ -32,7 +32,7 @@ def place_of(member: str) -> tuple[str, int]:
 def own_address(member: str) -> str:
     """This host's address on the route to that member. Raises PeerError, with the cause, if it cannot connect."""
     name, port = place = place_of(member)
-    with _way(member, port):
+    with _reaching(member, port):
         try:
             with socket.create_connection(place, _CONNECT_WITHIN) as connection:
                 return str(connection.getsockname()[0]).partition("%")[0]
@@ -45,11 +45,11 @@ def own_address(member: str) -> str:
 
 def check_server(member: str, port: int, within: float = _CONNECT_WITHIN) -> None:
     """Raises PeerError if packets do not reach that member's PostgreSQL port. The server need not be running."""
-    with _way(member, port), suppress(ConnectionRefusedError):
+    with _reaching(member, port), suppress(ConnectionRefusedError):
         socket.create_connection((place_of(member)[0], port), within).close()
 
 
-def _way(member: str, port: int) -> AbstractContextManager[None]:
+def _reaching(member: str, port: int) -> AbstractContextManager[None]:
     return explained(
         f"{member} cannot be reached at port {port}",
         kind=PeerError,
@@ -59,12 +59,12 @@ def _way(member: str, port: int) -> AbstractContextManager[None]:
 
 
 def find_ca(member: str, fingerprint: str) -> str:
-    """The certificate of the member's authority, if it is the one that the token names. Raises PeerError.
+    """The certificate of the member's CA, if it is the one that the token names. Raises PeerError.
 
     Nothing secret is sent before that.
     """
     name, port = place_of(member)
-    with _way(member, port):
+    with _reaching(member, port):
         shown = _presented_chain(name, port)
     if not shown:
         raise PeerError(

@@ -1,7 +1,7 @@
-"""The members of etcd on the cluster's hosts: who has a vote, and how a host gets one or loses it.
+"""The members of etcd on the cluster's hosts: their status, and how one is added or removed.
 
-A new member starts as a learner, which copies the data and has no vote. So a member that never starts cannot cost the
-majority.
+A new member starts as a learner, which replicates the data and does not count for the quorum. So a member that never starts
+cannot cost the quorum.
 """
 
 from collections.abc import Callable, Mapping
@@ -71,7 +71,7 @@ class EtcdMembers:
         self._change("/cluster/member/add", body, within, lambda: of_host(self.list(), peer_url) is not None)
 
     def promote(self, member: EtcdMember, within: Seconds) -> None:
-        """Gives a learner its vote as soon as it has caught up."""
+        """Promotes a learner to a voting member as soon as it has caught up."""
         voter = member.id, False
         self._change(
             "/cluster/member/promote",
@@ -100,7 +100,7 @@ class EtcdMembers:
     def _change(self, path: str, body: messages.Document, within: Seconds, done: Callable[[], bool]) -> None:
         """Sends a change of members, and retries while etcd is not ready for it, or gives no answer and has not `done` it.
 
-        On a busy host etcd elects a new leader whenever a vote is added or removed.
+        On a busy host etcd elects a new leader whenever a voting member is added or removed.
         """
         deadline = Instant(self._clock.now() + within)
         while True:
@@ -139,7 +139,7 @@ def of_host(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None
 
 
 def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Seconds) -> tuple[Vote, ...]:
-    """Asks every member with a vote at once. Raises StoreUnreachable, OutcomeUnknown."""
+    """Polls all voting members at once. Raises StoreUnreachable, OutcomeUnknown."""
     with closing(EtcdMembers(options, clock)) as members:
         voters = [member for member in members.list() if not member.learner]
     cacert, cert, key = (str(options.get(name) or "") for name in ("cacert", "cert", "key"))

@@ -23,7 +23,7 @@ _PAUSE = Seconds(0.3)
 
 def _probe(own: Configuration, clock: Clock) -> EtcdHost:
     if own.store.options.get("cacert") != own.rest.cafile:
-        return EtcdHost()  # the store is elsewhere
+        return EtcdHost()  # the DCS is elsewhere
     return votes.look(
         etcd_members.read_voting_members(own.store.options, clock, _ANSWER_WITHIN), own.agent.name, _installed()
     )

@@ -39,7 +39,7 @@ class Host(NamedTuple):
     addresses: tuple[str, ...]
     """The host's addresses except loopback, in the order of the interfaces."""
     bin_dirs: tuple[str, ...]
-    """Where PostgreSQL's programs are, the newest first."""
+    """Where PostgreSQL's binaries are, the newest first."""
     servers: tuple[DebianServer, ...]
     missing: tuple[str, ...]
     """Programs and units that are not there."""

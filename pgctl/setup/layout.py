@@ -30,7 +30,7 @@ class Layout(NamedTuple):
 
     @property
     def certificate(self) -> str:
-        """This host's certificate, followed by the authority's, so that a joining host can verify it."""
+        """This host's certificate, followed by the CA's, so that a joining host can verify it."""
         return f"{self.directory}/host.crt"
 
     @property

@@ -22,7 +22,7 @@ _FIREWALL = f"Through a firewall open the ports {contact.PORTS} and that of Post
 
 
 class Newcomer(NamedTuple):
-    """How a host presents itself. A `witness` has a vote, and no server."""
+    """How a host presents itself. A `witness` runs etcd, and no server."""
 
     name: str
     address: str
@@ -74,7 +74,7 @@ def join_etcd(
         ):
             mine = etcd_members.of_host(others.list(), url)
         if mine is not None and mine.name and host.empty(data):
-            others.remove(mine, _OTHERS_JOIN)  # this host had a vote, and has lost its disk
+            others.remove(mine, _OTHERS_JOIN)  # this host was an etcd member, and has lost its disk
             mine = None
         if mine is None:
             if not host.empty(data):
@@ -86,19 +86,19 @@ def join_etcd(
         mine = etcd_members.of_host(members, url)
         if mine is not None and mine.learner:
             with _answering(
-                "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` has what it says."
+                "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` shows its log."
             ):
                 others.promote(mine, _CATCHES_UP)
         return others.list()
 
 
 @contextmanager
-def _answering(problem: str, look: str) -> Iterator[None]:
-    """Turns an unreachable etcd into a PgctlError with this `problem`, and a hint that says where to `look`."""
+def _answering(problem: str, advice: str) -> Iterator[None]:
+    """Turns an unreachable etcd into a PgctlError with this `problem`, and a hint with this `advice`."""
     try:
         yield
     except StoreUnreachable as error:
-        hint = f"{_FIREWALL} {look} Then run the same command again."
+        hint = f"{_FIREWALL} {advice} Then run the same command again."
         raise PgctlError(problem, detail=error.detail, hint=hint) from error
 
 

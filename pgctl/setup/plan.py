@@ -41,7 +41,7 @@ def check(host: Host, *, etcd: bool = True) -> None:
     if etcd and host.etcd_space is not None and host.etcd_space < _SPACE_FOR_ETCD:
         raise ConfigError(
             f"the disk is full: etcd needs {show_bytes(_SPACE_FOR_ETCD)}, and has {show_bytes(host.etcd_space)}",
-            hint="Make room below /var/lib/pgctl, and run the same command again.",
+            hint="Free disk space below /var/lib/pgctl, and run the same command again.",
         )
 
 
@@ -64,8 +64,8 @@ def hold_back(host: Host, port: int, data_dir: str) -> tuple[Step, ...]:
                 "new one gets another port.",
             )
         if server.starts:
-            room = [Command(("mv", "--no-target-directory", data_dir, f"{data_dir}.debian"))] if own else []
-            steps += [systemctl("stop", server.unit), *room, _not_by_itself(server)]
+            move_aside = [Command(("mv", "--no-target-directory", data_dir, f"{data_dir}.debian"))] if own else []
+            steps += [systemctl("stop", server.unit), *move_aside, _not_by_itself(server)]
     return tuple(steps)
 
 

@@ -1,4 +1,4 @@
-"""Renews a host's certificate before it expires. Each server can do that, because it has the authority's key.
+"""Renews a host's certificate before it expires. Each server can do that, because it has the CA's key.
 
 etcd, the REST API and PostgreSQL all take the new certificate without an interruption; PostgreSQL needs a reload.
 """
@@ -19,7 +19,7 @@ _BEFORE = timedelta(days=60)
 
 
 def has_ca(own: Configuration) -> bool:
-    """Whether this host has the authority that signed its certificate, as after `pgctl setup` or `pgctl join`."""
+    """Whether this host has the CA that signed its certificate, as after `pgctl setup` or `pgctl join`."""
     layout = admission.layout_of(own)
     return own.rest.certfile == layout.certificate and os.access(layout.ca_key, os.R_OK)
 

@@ -1,1 +1,1 @@
-"""Consul as the store. `store` has the proof of its lease."""
+"""Consul as the DCS. `store` has the proof of its lease."""

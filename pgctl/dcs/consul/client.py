@@ -135,7 +135,7 @@ class ConsulClient:
 
         def attempt(url: str, timeout: Seconds) -> Any:
             if self._closed:
-                raise StoreUnreachable("the store was closed")
+                raise StoreUnreachable("the DCS client was closed")
             agent = _Agent(http or self._http, url, self._access, timeout)
             try:
                 return ask(agent)

@@ -28,7 +28,7 @@ _LONGEST_NAME = 230
 
 
 class ConsulService:
-    """The service entry of one member. The store calls it from several threads; a repeated call does no harm."""
+    """The service entry of one member. `ConsulStore` calls it from several threads; a repeated call does no harm."""
 
     def __init__(self, client: ConsulClient, section: StoreSection, clock: Clock) -> None:
         self._client = client

@@ -1,13 +1,14 @@
-"""Consul as the store: keys are locked by a session.
+"""Consul as the DCS: keys are locked by a session.
 
-Claim: no other member leads before the deadline that the holder was given. Soon after it, the holder's keys are free.
+Claim: no other member is the leader before the deadline that the holder was given. Soon after it, the holder's keys are
+free.
 
 A session ends when it is not renewed, and at once when its node leaves Consul's catalog. A node leaves when its agent shuts
 down cleanly, and when autopilot or an operator removes a failed one. So the Consul agent beside a healthy primary could end
-its lead without the primary noticing. Therefore sessions are *free*: they belong to a node of their own (`lease.NODE`). That
-node has no agent and no `serfHealth` check, so Consul leaves it alone. Points 1 to 3 are about free sessions. A session must
-be on the agent's node if it depends on health checks (`consul.checks`), or if the token may not use our node. Such a session
-is *tied*; see point 4.
+its leadership without the primary noticing. Therefore sessions are *free*: they belong to a node of their own
+(`lease.NODE`). That node has no agent and no `serfHealth` check, so Consul leaves it alone. Points 1 to 3 are about free
+sessions. A session must be on the agent's node if it depends on health checks (`consul.checks`), or if the token may not use
+our node. Such a session is *tied*; see point 4.
 
 A free session has a ttl of s = `ttl / 2`, the behavior `delete`, and practically no lock delay.
 
@@ -21,8 +22,8 @@ A free session has a ttl of s = `ttl / 2`, the behavior `delete`, and practicall
 3. *Renewals.* A renewal skips Consul's log: a server that considers itself the leader resets a timer in memory. A suspended
    server that is no longer the leader may answer a renewal that has no effect. Therefore a consistent read precedes each
    renewal; it is answered only after a majority has confirmed the leader. Suppose that read is sent at p and answered by L.
-   If L also serves the renewal, it resets the timer after p. If L is deposed first, its successor restarts every timer, also
-   after p. So `p + ttl` is safe in both cases.
+   If L also serves the renewal, it resets the timer after p. If L is deposed first, the next leader restarts every timer,
+   also after p. So `p + ttl` is safe in both cases.
    The answer must also come in time. When a timer runs out, Consul forgets it first and logs the session's end afterwards. A
    renewal in between succeeds and gets a new timer, but the session still ends. No timer can run out before the last
    deadline, so only an answer before it counts. After a later answer the session counts as ended, and is destroyed to free
@@ -31,13 +32,13 @@ A free session has a ttl of s = `ttl / 2`, the behavior `delete`, and practicall
    Consul refuses every lock on its keys, from any program. A renewal sent at p proves that the session had not ended at p.
    So the holder relies on the delay, which is `ttl` but at most Consul's limit of 60 s.
    The delay also applies when the host is lost. To shorten that wait, the session ends 2/3 `ttl` after the last renewal,
-   when a holder that cannot renew starts to stop its server. With a `ttl` of 30 s the lead is free after 50 s. A member key
-   needs no protection and must come back at once, so it is on a second session without a delay.
+   when a holder that cannot renew starts to stop its server. With a `ttl` of 30 s the leader lock is free after 50 s. A
+   member key needs no protection and must come back at once, so it is on a second session without a delay.
    Consul's leader checks the delay before it logs the lock. A lock requested while the session's end is being logged would
    pass. So a member first reads that the key is gone, and then the leader knows of the delay. The delay is kept in memory: a
    server that restarts from a snapshot made meanwhile does not know it.
-5. *Deletion.* A member gives up a key by deleting it, which starts no delay. An operator who destroys a free session or
-   deregisters its node frees the lead at once, as by deleting the leader key.
+5. *Deletion.* A member releases a key by deleting it, which starts no delay. An operator who destroys a free session or
+   deregisters its node frees the leader lock at once, as by deleting the leader key.
 6. *Clocks.* Consul's timers are monotonic, like ours. The wall clocks of its servers do not matter.
 
 pgctl and other programs respect each other's locks: a key is taken by `lock`, which fails while a session holds it. A leader
@@ -129,8 +130,8 @@ class ConsulStore(LeasedStore[Sessions]):
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         """Sends blocking queries in a loop. Each returns all keys once one has changed.
 
-        A query waits at most fifteen seconds. A frozen agent keeps its connection open, so a silent query does not prove
-        that nothing changed.
+        A query waits at most fifteen seconds. A frozen agent keeps its connection open, so an unanswered query does not
+        prove that nothing changed.
         """
         comparison, end = store.ReadingComparison(self._last, since, changed), self._end(budget)
         while not self._closed.is_set() and (left := end - self._clock.now()) > 0:

@@ -31,7 +31,7 @@ from pgctl.primitives.net import Http, Stream, basic
 from pgctl.primitives.units import Instant, Seconds
 
 _NO_V2 = "Start etcd with --enable-v2 (3.4 and 3.5 have it), or use the section etcd3."
-_LOGIN = "Look at etcd.username and etcd.password, and at what that user's roles allow."
+_LOGIN = "Check etcd.username and etcd.password, and what that user's roles allow."
 _TRIES = 4
 """Attempts at a comparison: a refresh may come between the read and the write."""
 _NOT_AS_EXPECTED = (100, 101, 102, 105)

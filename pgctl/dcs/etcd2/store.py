@@ -1,4 +1,4 @@
-"""etcd's v2 API as the store, for existing clusters. New clusters should use `etcd3`.
+"""etcd's v2 API as the DCS, for existing clusters. New clusters should use `etcd3`.
 
 Claim: no other process holds a key of this one before the deadline that it was given. This needs two conditions that only an
 operator can keep (1 and 5). v2 has neither leases nor transactions over several keys; each key has its own ttl.
@@ -11,10 +11,10 @@ operator can keep (1 and 5). v2 has neither leases nor transactions over several
 3. *Comparing.* v2 compares the index of the last change, which every refresh moves. So the revision of an expiring key is
    the index of its creation. When a comparison fails, the key is read and compared again: a refresh is not a change.
 4. *Guards.* `hold` checks them, creates the key, and checks them again. It deletes the key if a guard has changed. Until
-   then others may see a leader that never led, and only wait. If the second check gets no answer, the outcome is unknown and
-   only the first check was made.
+   then others may see a leader that never acted as one, and only wait. If the second check gets no answer, the outcome is
+   unknown and only the first check was made.
 5. *Names.* Processes differ only in what they write. The second condition is that no two members have the same name at the
-   same time. So the agent's check for a duplicate name matters more here than with other stores.
+   same time. So the agent's check for a duplicate name matters more here than with any other DCS.
 """
 
 import json
@@ -116,7 +116,7 @@ class Etcd2Lease(LeaseTurn):
         return written
 
     def forget(self, key: str) -> None:
-        """Notes that this key was given up."""
+        """Notes that this key was released."""
         with self._state:
             self._keys.pop(key, None)
 
@@ -250,7 +250,7 @@ class Etcd2Store(Store):
                 stream.close()
                 raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"x-etcd-index: {header[:200]}")
             index = Revision(int(header))
-            if at and index < at:  # the store was replaced, and its index restarted
+            if at and index < at:  # etcd was replaced, and its index restarted
                 stream.close()
                 return begin(Revision(0), timeout)
             if not at:

@@ -1,1 +1,1 @@
-"""etcd 3 as the store. `store` has the proof of its lease."""
+"""etcd 3 as the DCS. `store` has the proof of its lease."""

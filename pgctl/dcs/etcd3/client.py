@@ -169,7 +169,7 @@ class Etcd3Client:
             stream.close()
 
     def _list_members(self, base: str, timeout: Seconds) -> tuple[str, tuple[str, ...]]:
-        """As `messages.read_members`; empty if etcd does not tell. Tokens expire separately at each member."""
+        """As `messages.read_members`; empty if etcd does not report them. Tokens expire separately at each member."""
         for known in (self._token, ""):
             token = known or self._authenticate(base, timeout)
             headers = {"authorization": token} if token else {}

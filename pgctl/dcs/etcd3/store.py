@@ -1,4 +1,4 @@
-"""etcd 3 as the store, over its JSON gateway. This is the default store.
+"""etcd 3 as the DCS, over its JSON gateway. This is the default.
 
 A process has one lease. It carries the member key and, for the leader, the leader key. Patroni does the same, so both can
 share a cluster. `hold` compares absence and guards in one transaction. It extends the lease just before, so that the
@@ -29,7 +29,7 @@ _REVOKE_WITHIN = Seconds(1.0)
 _RECENT = 1 / 12
 """The fraction of the ttl for which the leader's renewal may rely on an earlier read, which saves a request."""
 _RECENT_FOLLOWER = 1 / 2
-"""The same for a member that does not lead."""
+"""The same for a member that is not the leader."""
 
 
 class Etcd3Lease(GrantedLease[int]):
@@ -39,15 +39,15 @@ class Etcd3Lease(GrantedLease[int]):
     holder counts the same time from before it sent the request.
 
     A renewal skips that log: a server that considers itself etcd's leader resets a timer in memory. If its disk hangs, it
-    does not learn that it was replaced, and keeps renewing leases that its successor lets expire. This happens in etcd 3.4
+    does not learn that it was replaced, and keeps renewing leases that the next leader lets expire. This happens in etcd 3.4
     before .31 and 3.5 before .13. Later versions check first, but not when a member forwards the renewal. So a renewal
     counts only if the member that answers it has just answered a request that needs a majority.
 
     Suppose that request was sent at p. When it was answered, the member knew a leader L that a majority had confirmed after
-    p, and it never returns to an earlier leader. So L or a later leader resets the timer. If L still leads, that was after
-    p. If not, its successor was elected after p, and a new leader gives every lease its whole ttl. In both cases no other
-    process can hold the keys before `p + ttl`. A recent read by the agent serves as that request; otherwise one key is read.
-    An answer that the lease has ended is trusted on the same condition.
+    p, and it never returns to an earlier leader. So L or a later leader resets the timer. If L is still the leader, that was
+    after p. If not, the next leader was elected after p, and a new leader gives every lease its whole ttl. In both cases no
+    other process can hold the keys before `p + ttl`. A recent read by the agent serves as that request; otherwise one key is
+    read. An answer that the lease has ended is trusted on the same condition.
     """
 
     def __init__(self, client: Etcd3Client, key: str, clock: Clock) -> None:
@@ -125,7 +125,7 @@ class Etcd3Store(LeasedStore[int]):
         def note(line: bytes, at: Revision) -> Revision:
             message = messages.read_watch_message(messages.read_answer(200, line))
             if message.compacted or message.created and message.revision < at:
-                return Revision(0)  # the missed changes were compacted, or the store was replaced
+                return Revision(0)  # the missed changes were compacted, or etcd was replaced
             if message.ended:
                 raise NoReply("etcd ended the watch", detail=message.ended)
             if message.created and not at:

@@ -1,1 +1,1 @@
-"""Kubernetes as the store. `observed` has the proof of its lease."""
+"""Kubernetes as the DCS. `observed` has the proof of its lease."""

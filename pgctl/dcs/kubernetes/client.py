@@ -40,7 +40,7 @@ _PERSON = Seconds(300.0)
 """Time for a person to log in."""
 
 _HINTS = {
-    401: "The API server does not accept the credentials: look at the service account's token or the kubeconfig.",
+    401: "The API server does not accept the credentials: check the service account's token or the kubeconfig.",
     403: "Give the service account the rights that the files in kubernetes/ have.",
 }
 
@@ -220,7 +220,7 @@ class KubernetesClient:
         self._log_in(left)
 
     def _refresh(self, budget: Seconds) -> None:
-        """Reads credentials again once a minute; with the bypass, looks for the servers every few seconds."""
+        """Reads credentials again once a minute; with the bypass, looks up the servers every few seconds."""
         now = self._clock.now()
         if now - self._read_at > _CREDENTIALS_AGE:
             with suppress(ConfigError):  # a half-written file: keep the old credentials for another minute

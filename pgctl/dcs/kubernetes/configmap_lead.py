@@ -1,14 +1,14 @@
-"""Shows a lead that is held on a Lease to members that look for it on a ConfigMap.
+"""Shows a leader lock that is held on a Lease to members that look for it on a ConfigMap.
 
-So a cluster can move between the two, member by member. Proof that no two members lead meanwhile:
+So a cluster can move between the two, member by member. Proof that no two members are the leader meanwhile:
 
-- A member that uses ConfigMaps takes the lead by writing its name on `<scope>-leader`. It does so only if no name is there,
-  or the record was unchanged for its ttl.
+- A member that uses ConfigMaps acquires the leader lock by writing its name on `<scope>-leader`. It does so only if no name
+  is there, or the record was unchanged for its ttl.
 - A member that uses the Lease first claims the ConfigMap. It writes its name there by the same rules, but with an endless
   ttl. Members that use the Lease ignore such a record. Then it takes the Lease, and checks that the claim is still its own.
-  If not, it claims again or releases the Lease. Only then does it lead.
-- Only the writer of a claim removes it, after it has led and released the Lease. The claim's stamp names the writer. So
-  while a member leads by the Lease, the ConfigMap is claimed and no member can take it.
+  If not, it claims again or releases the Lease. Only then is it the leader.
+- Only the writer of a claim removes it, after it has been the leader and has released the Lease. The claim's stamp names the
+  writer. So while a member is the leader by the Lease, the ConfigMap is claimed and no member can take it.
 
 Limitation: if the last member that uses the Lease dies, the others cannot take over. See docs/kubernetes.md.
 """
@@ -33,7 +33,7 @@ class ConfigMapLead:
         self._stamp = ""
 
     def claim(self, name: str, end: Instant) -> Rejected | None:
-        """Claims the ConfigMap before the Lease is taken. Returns Rejected if a member leads by the ConfigMap.
+        """Claims the ConfigMap before the Lease is taken. Returns Rejected if a member holds the leader lock there.
 
         Raises StoreUnreachable, OutcomeUnknown.
         """
@@ -54,7 +54,7 @@ class ConfigMapLead:
         return None if self._is_ours(self._objects.read(self._object, end)) else self.claim(name, end)
 
     def correct(self, name: str, end: Instant) -> Rejected | None:
-        """Restores the leader's claim if a loser of the race overwrote it. Rejected if another leads by the ConfigMap."""
+        """Restores the leader's claim if a loser of the race overwrote it. Rejected if another holds the lock there."""
         if self._is_ours(self._objects.observed.metadata(self._object)):
             return None
         with contextlib.suppress(PgctlError):
@@ -62,7 +62,7 @@ class ConfigMapLead:
         return None
 
     def leave(self, end: Instant) -> None:
-        """Removes the claim after the Lease was released. If that fails, only members that use the Lease can lead."""
+        """Removes the claim after the Lease was released. If that fails, only users of the Lease can be the leader."""
 
         def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
             if not self._is_ours(metadata):

@@ -113,7 +113,7 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
         raise _failed(plugin, str(error.strerror).lower() if there else "no such file", plugin.install_hint) from error
     if ended.returncode:
         said = (ended.stderr or b"").decode(errors="replace").strip().rpartition("\n")[2]
-        raise _failed(plugin, f"it ended with status {ended.returncode}{said and f' ({said})'}")
+        raise _failed(plugin, f"it exited with status {ended.returncode}{said and f' ({said})'}")
     return _read(plugin, ended.stdout)
 
 

@@ -2,7 +2,7 @@
 
 As with Patroni, keys are annotations. The cluster's keys are on ConfigMaps or on Endpoints, and members' keys are on their
 pods. Patroni spreads `status`, `sync` and `failover` over several annotations; they are joined for reading. A key that
-Patroni does not know has its own object. The lead may be on a Lease instead, whose fields are treated as annotations.
+Patroni does not know has its own object. The leader lock may be on a Lease instead, whose fields are treated as annotations.
 
 Each write of pgctl leaves a unique stamp, `pgctl/<key>`. So every write changes the object's version, a recreated key
 differs from the old one, and an empty document differs from none. Writes without a stamp are read too, and are told apart by
@@ -57,11 +57,11 @@ _FIELD_OF: Mapping[str, str] = {
 _WHOLE_NUMBERS = ("ttl", "transitions")
 _ON_CONFIGMAP = " on a ConfigMap"
 LEADER_ON_CONFIGMAP = f"{keys.LEADER}{_ON_CONFIGMAP}"
-"""The leader key on the ConfigMap, while this cluster has the lead on a Lease."""
+"""The leader key on the ConfigMap, while this cluster has the leader lock on a Lease."""
 KEPT_ON = f"{_PREFIX}kept-on"
 """Annotation of a member's pod: the resource on which that member keeps the cluster's documents."""
 ENDLESS = 10 * 365 * 86400
-"""The ttl of a lead on a ConfigMap that no member may take over."""
+"""The ttl of a leader lock on a ConfigMap that no member may take over."""
 
 
 class ObjectRef(NamedTuple):
@@ -88,7 +88,7 @@ class ObjectMetadata:
 class StoredKey(NamedTuple):
     """One key on an object. Two keys with the same `identity` come from the same write.
 
-    Only the leader key has a `lease_record`. It says who leads and for how long, and changes with each renewal.
+    Only the leader key has a `lease_record`. It says who is the leader and for how long, and changes with each renewal.
     """
 
     value: str
@@ -112,7 +112,7 @@ class Layout:
     labels: Texts
     scope_label: str
     leases: bool = False
-    """Whether the lead is on a Lease. All other keys stay where they are."""
+    """Whether the leader lock is on a Lease. All other keys stay where they are."""
 
     @property
     def resource(self) -> str:
@@ -120,7 +120,7 @@ class Layout:
 
     @property
     def resources(self) -> tuple[str, ...]:
-        """The resources in reading order. A reader that sees a leader's writes then also sees that it leads."""
+        """The resources in reading order. A reader that sees a leader's writes then also sees its leader lock."""
         return (self.resource, "leases") if self.leases else (self.resource,)
 
     @property
@@ -176,7 +176,7 @@ class Layout:
 def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | None]:
     """The annotations that set `key` to `value`, or delete it if `value` is None. None removes an annotation.
 
-    As with Patroni, the record of a released lead stays, and the next holder continues its count.
+    As with Patroni, the record of a released leader lock stays, and the next holder continues its count.
     """
     if keys.member_name(key) is not None:
         return {"status": value, f"{_PREFIX}member": None if value is None else stamp}
@@ -191,7 +191,7 @@ def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | 
 
 
 def lead_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | None) -> dict[str, str | None]:
-    """The annotations by which `name` takes the lead. `before` has the object's annotations, or is None if it is new.
+    """The annotations by which `name` acquires the leader lock. `before` has the object's, or is None if it is new.
 
     As with Patroni, a new holder adds a transition and resets `acquireTime`. Times are for people, and are never compared
     with a clock.

@@ -1,17 +1,17 @@
 """The lease of one process in Kubernetes. Nothing expires there, so members keep the lease by convention.
 
-The deadline is `ttl` after a moment before the last confirmed write was sent. No other process takes the lead before that;
-`observed` has the proof. When the deadline passes, the lease ends for its holder too, even if the lead is still free. The
-process must take it again, and then counts as a new holder.
+The deadline is `ttl` after a moment before the last confirmed write was sent. No other process acquires the leader lock
+before that; `observed` has the proof. When the deadline passes, the lease ends for its holder too, even if the leader lock
+is still free. The process must acquire it again, and then counts as a new holder.
 
 As with Patroni, the leader key names the holder, the `ttl` and the `renewTime`. Each lease has a token, which is the stamp
 of its keys. A leader key with the current lease's token is ours, even if the answer to its write was lost. A renewal is
-written on the object's version that was seen to be ours, so it never takes the lead back from another member.
+written on the object's version that was seen to be ours, so it never takes the leader lock back from another member.
 
 Guards in `take`: the server compares only the leader's object. Other objects are read before the write and again after it,
-before any member acts on the lead. A key that has the same revision both times had it at the instant of the write, so the
-result equals that of a transaction. The cost is that a failed attempt may briefly show a leader. It then releases the lead.
-If it cannot, it reports an unknown outcome, and the guards are compared before the lead is used.
+before any member acts on the leader lock. A key that has the same revision both times had it at the instant of the write, so
+the result equals that of a transaction. The cost is that a failed attempt may briefly show a leader. It then releases the
+leader lock. If it cannot, it reports an unknown outcome, and the guards are compared before the leader lock is used.
 
 Limitation: a process may be killed between the write and the second read, and return within the ttl. It then finds a key
 with its name, and does not know that the guards were never compared.
@@ -43,9 +43,9 @@ Subsets = Callable[[Instant], list[object] | None]
 
 @dataclass(frozen=True, slots=True)
 class HeldLead:
-    """A lead that may be ours: a write to take it was sent on this `version` of its object (0 if there was none).
+    """A leader lock that may be ours: a write to acquire it was sent on this `version` of its object (0 if there was none).
 
-    `guard` has the revisions that must be compared again before the lead is used.
+    `guard` has the revisions that must be compared again before the leader lock is used.
     """
 
     name: str
@@ -54,7 +54,7 @@ class HeldLead:
 
 
 class KubernetesLease(LeaseTurn):
-    """Kept by renewing the leader key. `claims` is given if the lead is on a Lease."""
+    """Kept by renewing the leader key. `claims` is given if the leader lock is on a Lease."""
 
     def __init__(
         self, kubernetes_objects: KubernetesObjects, clock: Clock, subsets: Subsets, claims: ConfigMapLead | None
@@ -68,7 +68,7 @@ class KubernetesLease(LeaseTurn):
         self._held: HeldLead | None = None
 
     def granted(self) -> Grant[str] | None:
-        """The lease, unless it has ended. The lead ends with it."""
+        """The lease, unless it has ended. The leader lock ends with it."""
         with self._state:
             if self._grant is not None and self._clock.now() >= self._grant.deadline:
                 self._grant = self._held = None
@@ -87,11 +87,11 @@ class KubernetesLease(LeaseTurn):
         return lease is not None and stored.stamp == lease.id and (leads or not stored.lease_record)
 
     def leader(self) -> str | None:
-        """The name under which this process leads, as far as is known."""
+        """The name under which this process holds the leader lock, as far as is known."""
         return self._held.name if self.granted() and self._held else None
 
     def forget_lead(self) -> None:
-        """The lead is given up."""
+        """Notes that the leader lock is released."""
         self._held = None
 
     def take(
@@ -133,7 +133,7 @@ class KubernetesLease(LeaseTurn):
             return Applied(self._objects.layout.stored_keys(outcome)[keys.LEADER].revision, Instant(sent + ttl))
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
-        """Renews the lead. A process that does not lead has nothing to send."""
+        """Renews the leader lock. A process that does not hold it has nothing to send."""
         sent = self._clock.now()
         end, lease = Instant(sent + budget), self.granted()
         if lease is None:
@@ -159,12 +159,12 @@ class KubernetesLease(LeaseTurn):
         return Applied(Revision(0), Instant(sent + ttl))
 
     def _is_ours(self) -> bool:
-        """Whether the store showed the lead as ours when it was last looked at."""
+        """Whether the DCS showed the leader lock as ours when it was last read."""
         stored = self._objects.key(keys.LEADER)
         return stored is not None and self.owns(stored)
 
     def _forget_refused(self) -> None:
-        """After a refused write, forgets the lead unless the store shows it as ours or still may.
+        """After a refused write, forgets the leader lock unless the DCS shows it as ours or still may.
 
         An unanswered write may arrive late. The server compares versions, so it can take effect only while the object has
         the version on which it was sent.
@@ -181,7 +181,7 @@ class KubernetesLease(LeaseTurn):
         subsets: list[object] | None,
         guard: Mapping[str, Revision] | None,
     ) -> ObjectChange:
-        """Returns the write that takes the lead. It is recorded first, because it may never be answered."""
+        """Returns the write that acquires the leader lock. It is recorded first, because it may never be answered."""
         self._held = HeldLead(name, metadata.version if metadata else 0, guard)
         before = metadata.annotations if metadata else None
         now, seconds = self._objects.stamps.time(), math.ceil(lease.ttl)
@@ -200,7 +200,7 @@ class KubernetesLease(LeaseTurn):
         return all((stored.revision if stored else store.ABSENT) == guard[key] for key, stored in found.items())
 
     def _may_lead(self, end: Instant) -> bool:
-        """Checks guards and claim after the lead was taken, and releases it if they fail. Raises OutcomeUnknown."""
+        """Checks guards and claim after acquiring the leader lock, and releases it if they fail. Raises OutcomeUnknown."""
         held = self._held
         if held is None or held.guard is None:
             return True

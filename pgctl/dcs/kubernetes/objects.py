@@ -25,7 +25,7 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 
 _ATTEMPTS = 20
-"""Conflicts with other writers before the store is reported as too busy."""
+"""Conflicts with other writers before the DCS is reported as too busy."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _stores = itertools.count()
@@ -51,7 +51,7 @@ class KubernetesObjects:
         self.stamps = WriteStamps(member, clock)
 
     def key(self, key: str) -> StoredKey | None:
-        """The key as last seen; None if it is absent or an expired lead."""
+        """The key as last seen; None if it is absent or an expired leader lock."""
         return self.observed.key(key, self._clock.now())
 
     def read(self, ref: ObjectRef, end: Instant) -> ObjectMetadata | None:
@@ -75,7 +75,7 @@ class KubernetesObjects:
         newest = self.observed.newest_version(resource)
         document = self._client.call("GET", list_path(self._client.namespace, resource, self.layout), end)
         version = number(fields(document.get("metadata")).get("resourceVersion"))
-        if version < newest:  # a list sees all earlier writes, so the store was replaced
+        if version < newest:  # a list sees all earlier writes, so the server's storage was replaced
             self.observed.begin_again()
         listed = (metadata_of(item, resource) for item in rows(document.get("items")))
         self.observed.note_list(resource, listed, version, self._clock.now())
@@ -170,7 +170,7 @@ def removal(layout: Layout, key: str) -> ObjectChange:
 class WriteStamps:
     """Makes strictly increasing times, and unique tokens from them. They are never compared with a clock.
 
-    Each store object has one. `name` tells processes on different hosts apart.
+    Each `Store` object has one. `name` tells processes on different hosts apart.
     """
 
     def __init__(self, name: str, clock: Clock) -> None:

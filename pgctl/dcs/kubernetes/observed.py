@@ -1,18 +1,18 @@
-"""Records which objects this process has seen in Kubernetes, and the age of the lead. No I/O.
+"""Records which objects this process has seen in Kubernetes, and the age of the leader lock. No I/O.
 
-Another process's lead expires when its record has been seen unchanged for its whole ttl. That is measured on this host's
-boot-time clock, from when the answer arrived. The times in the record are never used.
+Another process's leader lock expires when its record has been seen unchanged for its whole ttl. That is measured on this
+host's boot-time clock, from when the answer arrived. The times in the record are never used.
 
-Proof, with `lease`, that two processes never lead at once. A holder relies on its lease until s + ttl, where s is before it
-sent the last confirmed write. Another process sees that write after s, and waits for ttl from then. Its own write then
-compares the object's version with the one it has seen. A renewal that it missed, behind a slow server or a broken watch, has
-changed the version, so the write is refused. Stale information therefore costs time but not safety. Clocks must run at the
-same rate; the fence's margin of ttl / 6 far exceeds their drift. A process that sees a record for the first time waits a
-whole ttl.
+Proof, with `lease`, that two processes never hold the leader lock at once. A holder relies on its lease until s + ttl, where
+s is before it sent the last confirmed write. Another process sees that write after s, and waits for ttl from then. Its own
+write then compares the object's version with the one it has seen. A renewal that it missed, behind a slow server or a broken
+watch, has changed the version, so the write is refused. Stale information therefore costs time but not safety. Clocks must
+run at the same rate; the fence's margin of ttl / 6 far exceeds their drift. A process that sees a record for the first time
+waits a whole ttl.
 
-A deleted object does not free the lead, because a holder that releases it removes only the key. Another program, such as a
-controller, deleted the object. The holder creates it again, and all others wait for the ttl as if it existed. Limitation: a
-process that never saw the object does not wait, and the holder learns that at its next renewal.
+A deleted object does not free the leader lock, because a holder that releases it removes only the key. Another program, such
+as a controller, deleted the object. The holder creates it again, and all others wait for the ttl as if it existed.
+Limitation: a process that never saw the object does not wait, and the holder learns that at its next renewal.
 
 An object has one version for all its keys, and a renewal changes it too. So a key's revision is computed from its content,
 and is the same for every process (`layout.StoredKey`). A process that compares reads the current object, and writes on
@@ -29,7 +29,7 @@ from pgctl.primitives.units import Instant, Seconds
 
 
 class ObservedObject(NamedTuple):
-    """An object as last seen, with its keys. `renewed` is when its current record of the lead was first seen.
+    """An object as last seen, with its keys. `renewed` is when its current record of the leader lock was first seen.
 
     An object that is `gone` keeps only the leader key.
     """
@@ -102,13 +102,13 @@ class ObservedCluster:
             self.note_removed(ref, version)
 
     def begin_again(self) -> None:
-        """Forgets everything, because the store was replaced and its versions restarted. Leads are timed from now on."""
+        """Forgets everything, because the DCS was replaced and its versions restarted. Leader locks are timed from now."""
         with self._lock:
             self._objects.clear()
             self._newest.clear()
 
     def key(self, key: str, now: Instant) -> StoredKey | None:
-        """The key; None if it is absent or an expired lead."""
+        """The key; None if it is absent or an expired leader lock."""
         seen = self._objects.get(self.layout.object_of(key))
         return self._present(seen, now).get(key) if seen else None
 
@@ -116,10 +116,10 @@ class ObservedCluster:
         """All existing keys, by their public names."""
         with self._lock:
             found = {key: stored for seen in self._objects.values() for key, stored in self._present(seen, now).items()}
-        return {public_name(key): found[key] for key in sorted(found, reverse=True)}  # the lead on a Lease wins
+        return {public_name(key): found[key] for key in sorted(found, reverse=True)}  # the leader lock on a Lease wins
 
     def next_end(self, now: Instant) -> Instant:
-        """When the next lead expires, unless it is renewed."""
+        """When the next leader lock expires, unless it is renewed."""
         with self._lock:
             ends = [self._end_of_lead(seen) for seen in self._objects.values()]
         return Instant(min((end for end in ends if end > now), default=math.inf))

@@ -4,9 +4,9 @@ Kubernetes' controllers manage Endpoints too. When they start, they delete Endpo
 If the Service has a selector, they replace the leader with the ready pods, and the cluster's labels with their own. So the
 leader creates a Service without a selector for each object, and warns if a Service has one.
 
-If the lead is on a Lease, the leader's Service finds its pod by an EndpointSlice that only the leader writes. A leader that
-was suspended may think that it still leads. So each write compares a version that was read before the lease was checked. The
-next leader writes after that, and changes the version.
+If the leader lock is on a Lease, the leader's Service finds its pod by an EndpointSlice that only the leader writes. A
+leader that was suspended may think that it is still the leader. So each write compares a version that was read before the
+lease was checked. The next leader writes after that, and changes the version.
 
 Sources: kubernetes/kubernetes, pkg/controller/endpoint/endpoints_controller.go;
 kubernetes.io/docs/concepts/services-networking/endpoint-slices.

@@ -1,9 +1,9 @@
-"""Kubernetes as the store, over its REST API. Keys are annotations of ConfigMaps or Endpoints, and of pods.
+"""Kubernetes as the DCS, over its REST API. Keys are annotations of ConfigMaps or Endpoints, and of pods.
 
 The layout is Patroni's, so both can share a cluster. All keys except members' are on objects of one kind, so one list reads
-them consistently. Members are read afterwards. The lead may be on a Lease instead, which is read after what leaders write;
-`configmap_lead` says why that is safe. Nothing expires by itself: `lease` describes how the lead is kept, and `observed` has
-the proof.
+them consistently. Members are read afterwards. The leader lock may be on a Lease instead, which is read after what leaders
+write; `configmap_lead` says why that is safe. Nothing expires by itself: `lease` describes how the leader lock is kept, and
+`observed` has the proof.
 
 This member's pod has labels such as `role=primary`, by which a Service finds it. They are written with its document, and
 corrected at each renewal of the lease.
@@ -53,7 +53,7 @@ class KubernetesStore(Store):
         self._member = member = section.member
         """The name of this process's own pod."""
         self._told = ""
-        """The last logged reason why this member cannot lead."""
+        """The last logged reason why this member cannot be the leader."""
         self._objects = KubernetesObjects(client, self._layout, member, clock)
         self._claims = ConfigMapLead(self._objects) if self._layout.leases else None
         self._lease = KubernetesLease(self._objects, clock, self._subsets, self._claims)
@@ -164,14 +164,14 @@ class KubernetesStore(Store):
         return ObjectChange({**annotations, layouts.KEPT_ON: self._layout.resource}, self._labels(value))
 
     def _other_cluster(self) -> Rejected | None:
-        """Refuses the lead if another member keeps it on another resource: the same data would have two leaders."""
+        """Refuses the leader lock if another member keeps it on another resource: the same data would have two leaders."""
         here = self._layout.resource
         for pod in self._objects.observed.objects("pods"):
             there = pod.annotations.get(layouts.KEPT_ON, here)
             if there != here and pod.ref.name != self._member:
                 why = f"the cluster's state is on {there} for {pod.ref.name}, and on {here} for this member"
                 if why != self._told:
-                    _LOG.error("this member cannot lead: %s; stop all members before you change use_endpoints", why)
+                    _LOG.error("this member cannot be the leader: %s; stop all members before you change use_endpoints", why)
                 self._told = why
                 return Rejected(why)
         return None

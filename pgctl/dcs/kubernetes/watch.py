@@ -1,4 +1,4 @@
-"""Watches a cluster in Kubernetes: one stream for each resource, and a timer for the lead's expiry.
+"""Watches a cluster in Kubernetes: one stream for each resource, and a timer for the leader lock's expiry.
 
 Each stream has its own thread, because streams cannot be polled. The caller's thread waits for their events and for the next
 expiry. If a stream's version is too old for the server (410), anything may have changed. The stream then restarts from the
@@ -48,9 +48,9 @@ class KubernetesWatch:
             comparison.tell({key: stored.revision for key, stored in self._observed.keys(now).items()} if known else None)
             try:
                 known = self._news.get(timeout=min(end, self._observed.next_end(now)) - now)
-            except queue.Empty:  # a lead has expired, or the watch is over
+            except queue.Empty:  # a leader lock has expired, or the watch is over
                 known = True
-        for reader in readers:  # a stream that a silent server never opened may fail after the end of the budget
+        for reader in readers:  # a stream that an unresponsive server never opened may fail after the end of the budget
             if self._error is None and not self._streams.closed.is_set():
                 reader.join(2 * OPEN_WITHIN)
         if self._error is not None:

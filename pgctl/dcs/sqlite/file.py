@@ -23,7 +23,7 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
-_APPLICATION_ID = 0x70676374  # "pgct": marks a store of pgctl
+_APPLICATION_ID = 0x70676374  # "pgct": marks a DCS file of pgctl
 _VERSION = 1
 _SCHEMA = (
     "CREATE TABLE keys (key TEXT PRIMARY KEY, value TEXT, revision INTEGER NOT NULL, lease INTEGER)",  # NULL: deleted
@@ -97,7 +97,7 @@ class StoreFile:
     @contextlib.contextmanager
     def _turn_until(self, end: Instant) -> Iterator[None]:
         if not self._turn.acquire(timeout=max(0.0, end - self._clock.now())):
-            raise StoreUnreachable(f"store file {self.path} is busy", detail="other threads did not finish in time")
+            raise StoreUnreachable(f"DCS file {self.path} is busy", detail="other threads did not finish in time")
         try:
             yield
         finally:
@@ -113,7 +113,7 @@ class StoreFile:
             raise error_for(error, self.path) from error
         except OSError as error:
             self._forget()
-            raise StoreUnreachable(f"could not use store file {self.path}", detail=error.strerror or "") from error
+            raise StoreUnreachable(f"could not use DCS file {self.path}", detail=error.strerror or "") from error
 
     def _open(self, end: Instant) -> sqlite3.Connection:
         """Returns the connection, and reopens it if the file was replaced."""
@@ -125,14 +125,14 @@ class StoreFile:
             self._identity = _identity(self.path)
             if identity not in (None, self._identity):
                 self._forget()
-                raise StoreUnreachable(f"store file {self.path} was replaced while it was opened")
+                raise StoreUnreachable(f"DCS file {self.path} was replaced while it was opened")
         self._connection.execute(f"PRAGMA busy_timeout = {int(left * 1000)}")
         return self._connection
 
     def _connect(self, budget: Seconds) -> sqlite3.Connection:
         if not self.path.parent.is_dir():
             raise StoreUnreachable(
-                f"the directory of store file {self.path} does not exist",
+                f"the directory of DCS file {self.path} does not exist",
                 hint="Create it, owned by the user who runs the agents.",
             )
         fresh = not self.path.exists()
@@ -172,7 +172,7 @@ class StoreFile:
             _roll_back(connection)
             if error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_IOERR:
                 self._forget()
-                raise OutcomeUnknown(f"the disk failed while writing store file {self.path}", detail=str(error)) from error
+                raise OutcomeUnknown(f"the disk failed while writing DCS file {self.path}", detail=str(error)) from error
             raise
 
     def _forget(self) -> None:
@@ -224,22 +224,22 @@ def error_for(error: sqlite3.Error, path: Path) -> PgctlError:
     """Translates an SQLite error for the user."""
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if _busy(error):
-        return StoreUnreachable(f"store file {path} is locked by another process", detail="it was not released in time")
+        return StoreUnreachable(f"DCS file {path} is locked by another process", detail="it was not released in time")
     if code == sqlite3.SQLITE_FULL:
-        return StoreUnreachable(f"no space left for store file {path}", hint="Free space on its file system.")
+        return StoreUnreachable(f"no space left for DCS file {path}", hint="Free space on its file system.")
     if code in (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT):
         return StoreUnreachable(
-            f"store file {path} is damaged, or no store",
+            f"DCS file {path} is damaged, or is not a DCS file",
             detail=str(error),
-            hint="If it was a store: stop the agents, move the file away, start them again.",
+            hint="If it was one: stop the agents, move the file away, start them again.",
         )
     if code in (sqlite3.SQLITE_READONLY, sqlite3.SQLITE_PERM, sqlite3.SQLITE_CANTOPEN):
         return StoreUnreachable(
-            f"could not open store file {path}",
+            f"could not open DCS file {path}",
             detail=str(error),
             hint="Run this as the user who owns the file and its directory.",
         )
-    return StoreUnreachable(f"could not use store file {path}", detail=str(error))
+    return StoreUnreachable(f"could not use DCS file {path}", detail=str(error))
 
 
 def _check(connection: sqlite3.Connection, path: Path) -> None:
@@ -249,7 +249,7 @@ def _check(connection: sqlite3.Connection, path: Path) -> None:
         for statement in _SCHEMA:
             connection.execute(statement)
     elif application != _APPLICATION_ID:
-        raise StoreUnreachable(f"{path} is a database of another program", hint="Choose another path for the store.")
+        raise StoreUnreachable(f"{path} is a database of another program", hint="Choose another path for the DCS.")
     file_versions.check(path, connection.execute("PRAGMA user_version").fetchone()[0], _VERSION, StoreUnreachable)
     boot = _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
     if connection.execute("SELECT boot FROM state").fetchone()[0] != boot:

@@ -1,4 +1,4 @@
-"""The embedded store: one SQLite file, for members that share one host (a demo, a laptop, end-to-end tests).
+"""The embedded DCS: one SQLite file, for members that share one host (a demo, a laptop, end-to-end tests).
 
 It does not survive its host. Leases are rows with a deadline on the host's boot-time clock. A member that finds an expired
 lease removes it with its keys, in one transaction, before it reads or writes anything. A write compares revisions in its own
@@ -55,7 +55,7 @@ class SqliteStore(LeasedStore[int]):
         """Raises ConfigError without a path."""
         path = section.options.get("path")
         if not isinstance(path, str) or not path:
-            raise ConfigError("sqlite.path is missing", hint="Name the store's file: sqlite: {path: /var/lib/pgctl/store}.")
+            raise ConfigError("sqlite.path is missing", hint="Name the DCS file: sqlite: {path: /var/lib/pgctl/store}.")
         self._file = StoreFile(path, clock)
         super().__init__(keys.base_path(section.namespace, section.scope), SqliteLease(self._file, clock), clock)
         self._closed = threading.Event()
@@ -87,7 +87,7 @@ class SqliteStore(LeasedStore[int]):
     ) -> WriteResult:
         with self._file.writing(end, durable=grant is None) as connection:
             if grant and not connection.execute("SELECT 1 FROM leases WHERE id = ?", (grant.id,)).fetchone():
-                raise LeaseGone("the store", "the lease has ended")
+                raise LeaseGone("the DCS", "the lease has ended")
             for name, revision in expected.items():
                 row = connection.execute(
                     "SELECT revision FROM keys WHERE key = ? AND value IS NOT NULL", (self._base + name,)

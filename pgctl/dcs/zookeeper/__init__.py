@@ -1,1 +1,1 @@
-"""ZooKeeper as the store. `lease` has the proof of its lease."""
+"""ZooKeeper as the DCS. `lease` has the proof of its lease."""

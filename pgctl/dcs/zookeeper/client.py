@@ -7,7 +7,7 @@ then lives on at the server, and a new client resumes it by its id and password.
 Only this module uses kazoo's internals, for what kazoo does not offer:
 
 - to learn which timeout the server granted, and why a connection fails;
-- to leave a silent server, which kazoo notices only while no request is pending;
+- to leave an unresponsive server, which kazoo notices only while no request is pending;
 - to let a session expire, because kazoo's `stop` would end it and delete its keys;
 - to keep errors in kazoo's thread from being printed.
 """
@@ -34,7 +34,7 @@ _SHORTEST_SILENCE = 0.8
 """The least time without an answer before a server is given up."""
 _PINGS_KEPT = 64
 """More than are answered while one renewal is under way."""
-_ACCESS_HINT = "Look at zookeeper.auth_data, zookeeper.sasl_options and zookeeper.set_acls."
+_ACCESS_HINT = "Check zookeeper.auth_data, zookeeper.sasl_options and zookeeper.set_acls."
 _REASONS = {
     "AuthFailedError": "the credentials are not accepted",
     "NoAuthError": "the user has no right to do that",
@@ -45,7 +45,7 @@ _log = logging.getLogger("kazoo")
 
 
 class ZookeeperConnection:
-    """Connects in the background. The server ends a silent session after `granted_timeout` seconds.
+    """Connects in the background. The server ends an inactive session after `granted_timeout` seconds.
 
     With `reopens`, an expired session is replaced by a new one.
     """
@@ -110,7 +110,7 @@ class ZookeeperConnection:
     def ping(self) -> None:
         """Sends a sign of life, unless the last one is still unanswered. Does not wait.
 
-        kazoo sends its own too rarely, and does not tell when. `sync` needs no right, and writes nothing.
+        kazoo sends its own too rarely, and does not report when. `sync` needs no right, and writes nothing.
         """
         sent = self._clock.now()
 

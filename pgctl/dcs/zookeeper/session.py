@@ -101,7 +101,7 @@ class ZookeeperSession(ZookeeperConnection):
             return error
 
     def _await(self, waiting: Any, end: Instant) -> Any:
-        """Waits for an answer until `end`. A server that stays silent is left for another."""
+        """Waits for an answer until `end`. A server that does not answer is left for another."""
         asked = self._clock.now()
         try:
             answer = waiting.get(timeout=max(0.0, end - asked))

@@ -1,4 +1,4 @@
-"""ZooKeeper 3.5 or later as the store, through kazoo.
+"""ZooKeeper 3.5 or later as the DCS, through kazoo.
 
 There are two sessions. One reads, watches, and writes keys without a lease. The other is the lease (see `lease`), which only
 its holder's renewals keep alive. Keys, ephemeral nodes and their owners are as with Patroni, so both can share a cluster.

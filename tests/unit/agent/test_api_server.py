@@ -790,7 +790,7 @@ def test_a_client_hears_why_its_certificate_is_refused_and_nothing_was_done(tmp_
     made = Site(replace(LOCAL, certfile=cert, keyfile=key, cafile=ours.cacert, verify_client="optional"))
     url = f"https://127.0.0.1:{made.server.ports[0]}/patroni"
     wrong = {
-        "its authority is not known there": other.issue("foreign", "/CN=x"),
+        "its CA is not known there": other.issue("foreign", "/CN=x"),
         "expired on 2020-12-31": ours.issue_expired("old"),
     }
     try:

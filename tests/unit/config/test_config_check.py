@@ -250,7 +250,7 @@ def test_custom_tags_and_clone_methods_are_no_unknown_keys() -> None:
             Told(busy=5432),
             "postgresql.listen: cannot be used: port 5432 is in use, or this host does not have the address",
         ),
-        ({}, Told(missing="pg_basebackup"), "postgresql.bin_dir: has no program pg_basebackup in the search path"),
+        ({}, Told(missing="pg_basebackup"), "postgresql.bin_dir: has no binary pg_basebackup in the search path"),
         (
             {},
             Told(directory=frozenset({"lost+found"})),

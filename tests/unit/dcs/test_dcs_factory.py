@@ -29,7 +29,7 @@ def test_a_store_is_opened_by_its_kind_without_asking_it(kind: str, options: dic
 
 @pytest.mark.parametrize("kind", ["raft", "exhibitor", ""])
 def test_an_unsupported_kind_names_those_that_are(kind: str) -> None:
-    with pytest.raises(ConfigError, match=f'store "{kind}" is not supported by this version') as caught:
+    with pytest.raises(ConfigError, match=f'DCS "{kind}" is not supported by this version') as caught:
         factory.open_store(StoreSection(kind, {}), SystemClock())
     assert "etcd3" in caught.value.hint and "sqlite" in caught.value.hint
 
@@ -55,7 +55,7 @@ def test_a_client_that_is_not_installed_is_said_with_the_extra_that_brings_it(
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == [
-        f'store "{kind}" needs the Python library {library}, which is not installed',
+        f'DCS "{kind}" needs the Python library {library}, which is not installed',
         f'Install it: pip install "pgctl-ha[{extra}]".',
     ]
 

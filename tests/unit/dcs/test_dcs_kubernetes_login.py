@@ -120,7 +120,7 @@ def test_a_program_is_told_what_kubectl_tells_it(tmp_path: Path, monkeypatch: py
 @pytest.mark.parametrize(
     ("script", "section", "message"),
     [
-        ("echo nobody knows you >&2; exit 3", {}, r"ended with status 3 \(nobody knows you\)"),
+        ("echo nobody knows you >&2; exit 3", {}, r"exited with status 3 \(nobody knows you\)"),
         ("exec sleep 5", {}, "did not end within 0.5 s"),
         ("echo t", {}, "did not print an ExecCredential"),
         (printed(token="t"), {"apiVersion": f"{V1}beta1"}, "did not print an ExecCredential of .*v1beta1"),

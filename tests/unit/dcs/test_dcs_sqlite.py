@@ -70,7 +70,7 @@ def test_reading_makes_no_file(tmp_path: Path) -> None:
 def test_a_missing_directory_is_said(tmp_path: Path) -> None:
     store = opened(tmp_path / "absent" / "store")
     for call in (lambda: store.snapshot(budget=SOON), lambda: store.put("config", "1", budget=SOON)):
-        assert "the directory of store file" in refused(call)
+        assert "the directory of DCS file" in refused(call)
 
 
 def test_a_file_of_another_kind_is_left_alone(tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ def test_a_file_of_another_kind_is_left_alone(tmp_path: Path) -> None:
     path.write_text("some text that is long enough to be taken for a database header " * 20)
     before = path.read_bytes()
     store = opened(path)
-    assert "is damaged, or no store" in refused(lambda: store.put("config", "1", budget=SOON))
+    assert "is damaged, or is not a DCS file" in refused(lambda: store.put("config", "1", budget=SOON))
     assert path.read_bytes() == before
 
 
@@ -112,7 +112,7 @@ def test_damage_is_said_and_a_file_moved_away_is_begun_anew(tmp_path: Path) -> N
     content = bytearray(path.read_bytes())
     content[100:20000] = os.urandom(19900)
     path.write_bytes(bytes(content))
-    assert "is damaged, or no store" in refused(lambda: store.snapshot(budget=SOON))
+    assert "is damaged, or is not a DCS file" in refused(lambda: store.snapshot(budget=SOON))
     path.rename(tmp_path / "damaged")
     assert store.snapshot(budget=SOON).items == {}
     assert isinstance(store.renew(ttl=Seconds(30), budget=SOON), Rejected)

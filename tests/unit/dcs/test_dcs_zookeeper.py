@@ -108,7 +108,7 @@ def test_wrong_options_are_named(options: dict[str, object], message: str) -> No
 def test_without_kazoo_it_is_said_what_to_install() -> None:
     done = subprocess.run([sys.executable, "-c", WITHOUT], capture_output=True, text=True, check=True)
     assert done.stdout == (
-        'store "zookeeper" needs the Python library kazoo, which is not installed '
+        'DCS "zookeeper" needs the Python library kazoo, which is not installed '
         '| Install it: pip install "pgctl-ha[zookeeper]".\n'
     )
 

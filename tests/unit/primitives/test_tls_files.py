@@ -106,7 +106,7 @@ def test_half_a_renewal_changes_nothing_and_is_said_once(authority: Authority, t
             write(authority, "new", tmp_path, parts)
             assert http.request("GET", url, timeout=SOON).body == b"old"
         warnings = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
-        assert len(warnings) == 1 and "tls.crt" in warnings[0] and "stay in force" in warnings[0]
+        assert len(warnings) == 1 and "tls.crt" in warnings[0] and "stay in effect" in warnings[0]
         write(authority, "new", tmp_path, ("key",))
         assert http.request("GET", url, timeout=SOON).body == b"new"
 
