@@ -1,4 +1,4 @@
-"""A second host gets a vote in a real etcd, as `pgctl join` gives it one, and again after its disk was lost."""
+"""A second host becomes a member of a real etcd, as by `pgctl join`, and again after its disk was lost."""
 
 import os
 import shlex
@@ -77,8 +77,8 @@ def join_both(first, second):
     return second.join()
 
 
-def test_the_host_that_is_left_goes_on_alone(two):
-    """Two votes, and one is lost for good: etcd answers again, also after the next start, and has the one vote."""
+def test_the_host_that_is_left_continues_alone(two):
+    """One of two members is lost permanently: etcd answers again, also after the next start, and has one member."""
     first, second = two
     join_both(first, second)
     text, etcd = (host.text_of(path) for path in (second.layout.configuration, second.layout.etcd))
@@ -100,7 +100,7 @@ def test_the_host_that_is_left_goes_on_alone(two):
     left.close()
 
 
-def test_a_host_that_joins_gets_a_vote_and_a_later_run_finds_it(two):
+def test_a_host_that_joins_becomes_an_etcd_member_and_a_later_run_finds_it(two):
     first, second = two
     joined = join_both(first, second)
     assert {(member.name, member.learner) for member in joined} == {("db1", False), ("db2", False)}
@@ -112,7 +112,7 @@ def test_a_host_that_joins_gets_a_vote_and_a_later_run_finds_it(two):
     assert [member.name for member in members.list()] == ["db1"]
 
 
-def test_a_host_whose_vote_was_taken_gets_another_one_over_its_old_data(two):
+def test_a_host_that_was_removed_from_etcd_joins_again_over_its_old_data(two):
     first, second = two
     mine = next(member for member in join_both(first, second) if member.name == "db2")
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())

@@ -296,7 +296,7 @@ def test_errors_come_before_warnings_and_none_twice() -> None:
     assert len(found) == len(set(found)) > 5
 
 
-def test_addresses_of_one_host_are_fine_for_a_store_of_one_host() -> None:
+def test_addresses_of_one_host_are_fine_for_a_dcs_of_one_host() -> None:
     document = deepcopy(GOOD) | {"sqlite": {"path": "/x"}}
     del document["etcd3"]
     document["restapi"]["connect_address"] = "127.0.0.1:8008"

@@ -1,4 +1,4 @@
-"""The command line's URL of a store."""
+"""The command line's URL of a DCS."""
 
 import pytest
 
@@ -84,7 +84,7 @@ def test_a_connect_string_of_zookeeper_finds_the_cluster_of_the_file(url: str, n
         "etcd3://a b",
     ],
 )
-def test_what_is_no_store(url: str) -> None:
+def test_what_is_no_dcs(url: str) -> None:
     with pytest.raises(ConfigError) as caught:
         dcs_url.section(url, {})
     assert caught.value.hint

@@ -55,7 +55,7 @@ def test_a_pod_of_the_manifest_has_all_it_needs(tmp_path: Path, way: str, option
     }
 
 
-def test_what_a_platform_tells_makes_no_store(tmp_path: Path) -> None:
+def test_what_a_platform_tells_makes_no_dcs(tmp_path: Path) -> None:
     file = tmp_path / "one.yaml"
     file.write_text("scope: prod\netcd3: {host: 'h:2379'}\n", encoding="utf-8")
     environment = {"KUBERNETES_SERVICE_HOST": "10.0.0.1", "KUBECONFIG": "/x"}

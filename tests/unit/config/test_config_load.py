@@ -75,7 +75,7 @@ def test_the_environment_wins_over_the_file_and_pgctl_over_patroni(tmp_path: Pat
         ({"host": "a", "port": 1}, {"PATRONI_ETCD3_PORT": "2"}, {"host": "a", "port": "2"}),
     ],
 )
-def test_a_variable_that_says_where_the_store_is_wins_over_every_address_in_the_file(
+def test_a_variable_that_says_where_the_dcs_is_wins_over_every_address_in_the_file(
     tmp_path: Path, written_options: dict[str, Any], variables: dict[str, str], found_options: dict[str, Any]
 ) -> None:
     assert loaded(tmp_path, {"etcd3": written_options}, variables).store.options == found_options
@@ -156,7 +156,7 @@ def test_a_directory_merges_its_files_by_name_and_null_deletes(tmp_path: Path) -
     assert found.postgres.data_dir == "/data" and found.postgres.local["parameters"] == {"a": 1}
 
 
-def test_a_later_file_says_where_the_store_is(tmp_path: Path) -> None:
+def test_a_later_file_says_where_the_dcs_is(tmp_path: Path) -> None:
     written(tmp_path / "10.yml", {**BASE, "etcd3": {"hosts": ["a:1"], "username": "u"}})
     written(tmp_path / "20.yml", {"etcd3": {"host": "b:2"}})
     assert local.read(str(tmp_path), {}).store.options == {"host": "b:2", "username": "u"}
@@ -503,7 +503,7 @@ def test_where_the_command_line_looks(tmp_path: Path) -> None:
         load.load_ctl(environment={"PGCTL_CONFIG_FILE": str(tmp_path / "absent.yml")})
 
 
-def test_a_url_of_the_store_replaces_the_files(tmp_path: Path) -> None:
+def test_a_url_of_the_dcs_replaces_the_files(tmp_path: Path) -> None:
     path = written(tmp_path / "x.yml", {"scope": "prod", "consul": {}, "etcd3": {"hosts": ["x:1"], "cacert": "/ca"}})
     by_option = load.load_ctl(path, "etcd3://h:1/ns", environment={"DCS_URL": "consul://never"})
     by_variable = load.load_ctl(path, environment={"DCS_URL": "etcd3://h:1/ns"})

@@ -1,4 +1,4 @@
-"""What every error of a store means to us: a row for each of kazoo's, and none is left out."""
+"""What every error of a DCS means to us: a row for each of kazoo's, and none is left out."""
 
 import struct
 from collections.abc import Callable

@@ -118,7 +118,7 @@ def test_no_document_makes_reading_fail(shared_store: SharedStore, text: str) ->
     assert all(cluster.revision(name) > 0 for name in names)  # so that it can be compared with, and mended
 
 
-def test_settings_that_became_unreadable_stay_in_force(shared_store: SharedStore) -> None:
+def test_settings_that_became_unreadable_stay_in_effect(shared_store: SharedStore) -> None:
     store = filled(shared_store, {"config": '{"ttl":60}'})
     assert store.read(budget=SOON).settings.ttl == 60
     filled(shared_store, {"config": "garbage"})
@@ -148,7 +148,7 @@ def test_documents_that_cannot_be_read_are_named(shared_store: SharedStore) -> N
     assert [key for key, note in zip(bad, told, strict=True) if f'"{key}"' in note] == list(bad)
 
 
-def test_a_name_alone_does_not_make_the_lead_mine(shared_store: SharedStore) -> None:
+def test_a_name_alone_does_not_make_the_leader_lock_mine(shared_store: SharedStore) -> None:
     a, again = opened(shared_store), opened(shared_store)
     a.hold_leader(NAME, ttl=TTL, budget=SOON)
     mine, theirs = a.read(budget=SOON).leader, again.read(budget=SOON).leader

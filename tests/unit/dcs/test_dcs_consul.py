@@ -42,7 +42,7 @@ def test_the_agent_as_configured(options: dict[str, object], url: str) -> None:
 @pytest.mark.parametrize(
     "options", [{"host": "a:x"}, {"url": "http://:5"}, {"scheme": "ftp"}, {"consistency": "lazy"}, {"port": "x"}]
 )
-def test_wrong_options_are_the_operators_to_mend(options: dict[str, object]) -> None:
+def test_wrong_options_are_the_operators_to_fix(options: dict[str, object]) -> None:
     with pytest.raises(ConfigError):
         consul_options.read_options(options)
 
@@ -161,7 +161,7 @@ def test_what_a_member_is_registered_as() -> None:
     assert len(consul_service.service_name("x" * 300)) == 230
 
 
-def test_the_library_is_not_imported_before_the_store_is_asked_for() -> None:
+def test_the_library_is_not_imported_before_the_dcs_is_asked_for() -> None:
     code = (
         "import sys; from pgctl.dcs import factory; from pgctl.dcs.consul import options, messages;"
         "from pgctl.cli import main;"

@@ -41,7 +41,7 @@ def test_tls_where_an_endpoint_asks_for_it() -> None:
 @pytest.mark.parametrize(
     "options", [{}, {"hosts": []}, {"hosts": "a:notaport"}, {"host": "a", "port": "x"}, {"hosts": "http://:5"}, {"srv": ""}]
 )
-def test_wrong_options_are_the_operators_to_mend(options: dict[str, object]) -> None:
+def test_wrong_options_are_the_operators_to_fix(options: dict[str, object]) -> None:
     with pytest.raises(ConfigError):
         etcd_options.read_options("etcd3", options)
 

@@ -21,7 +21,7 @@ from pgctl.primitives.units import Instant, Seconds, Wall
         ("consul", {"host": "127.0.0.1:1"}, "ConsulStore"),
     ],
 )
-def test_a_store_is_opened_by_its_kind_without_asking_it(kind: str, options: dict[str, object], name: str) -> None:
+def test_a_dcs_is_opened_by_its_kind_without_asking_it(kind: str, options: dict[str, object], name: str) -> None:
     store = factory.open_store(StoreSection(kind, options, scope="prod"), SystemClock())
     assert type(store).__name__ == name
     store.close()

@@ -56,7 +56,7 @@ def test_each_key_has_its_object(key: str, maps: str, endpoints: str) -> None:
     assert ENDPOINTS.object_of(key) == ObjectRef("endpoints", endpoints)
 
 
-def test_with_a_lease_only_the_lead_is_elsewhere() -> None:
+def test_with_a_lease_only_the_leader_lock_is_elsewhere() -> None:
     leases = Layout("prod", False, {"application": "pg"}, "cluster-name", leases=True)
     assert leases.object_of("leader") == ObjectRef("leases", "prod")
     assert {key: leases.object_of(key) for key in ("status", "sync")} == {

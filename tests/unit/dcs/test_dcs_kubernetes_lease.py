@@ -120,7 +120,7 @@ def test_a_refusal_does_not_forget_a_lead_that_is_held(api, opened):
 
 
 def test_a_key_that_was_deleted_is_absent_for_a_guard(opened):
-    """Else nobody would ever lead again after somebody has emptied the store."""
+    """Else nobody would ever lead again after somebody has emptied the DCS."""
     store = opened()
     store.put("config", "{}", budget=SOON)
     store.delete("config", budget=SOON)

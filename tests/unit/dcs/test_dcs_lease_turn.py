@@ -1,4 +1,4 @@
-"""What a lease is in every store that grants one of a fixed length, against a store in a dictionary."""
+"""What a lease is in every store that grants one of a fixed length, against a DCS in a dictionary."""
 
 import pytest
 
@@ -82,7 +82,7 @@ def test_a_deadline_counts_from_before_the_request_was_sent(lease, clock):
     assert lease.put("leader").deadline == sent + TTL
 
 
-def test_a_lease_that_the_store_does_not_know_any_more_is_replaced_once(lease):
+def test_a_lease_that_the_dcs_does_not_know_any_more_is_replaced_once(lease):
     lease.put("a")
     lease.end(1)
     assert isinstance(lease.put("a"), Applied) and lease.ids() == {2}
@@ -93,8 +93,8 @@ def test_a_lease_that_the_store_does_not_know_any_more_is_replaced_once(lease):
         lease.put("a")
 
 
-def test_the_lead_ends_with_the_lease_that_its_key_was_on(lease):
-    """A member key that was put on a new one meanwhile changes nothing about that; to take the lead again does."""
+def test_the_leader_lock_ends_with_the_lease_that_its_key_was_on(lease):
+    """A member key that was put on a new one meanwhile changes nothing about that; to take the leader lock again does."""
     lease.put("leader")
     lease.put("members/a")
     lease.end(1)
@@ -115,7 +115,7 @@ def test_a_lead_that_was_given_up_cannot_be_lost(lease):
     assert isinstance(lease.renew(TTL, SOON), Applied)
 
 
-def test_with_another_ttl_the_lead_is_lost_when_its_key_cannot_be_moved(lease):
+def test_with_another_ttl_the_leader_lock_is_lost_when_its_key_cannot_be_moved(lease):
     lease.put("leader")
     lease.put("members/a")
     del lease.keys["leader"]

@@ -39,7 +39,7 @@ def opened(path: Path) -> SqliteStore:
 
 @contextmanager
 def watching(store: SqliteStore, since: Revision) -> Iterator[SimpleQueue[frozenset[str]]]:
-    """What a watch reports. The store is closed at the end."""
+    """What a watch reports. The DCS is closed at the end."""
     heard: SimpleQueue[frozenset[str]] = SimpleQueue()
     thread = threading.Thread(target=lambda: store.watch(since, heard.put, budget=Seconds(120)))
     thread.start()
@@ -277,7 +277,7 @@ print(store.snapshot(budget=5).items["config"].value)
 # --- waking ---
 
 
-def test_a_store_that_is_made_later_is_watched_all_the_same(tmp_path: Path) -> None:
+def test_a_dcs_that_is_made_later_is_watched_all_the_same(tmp_path: Path) -> None:
     store = opened(tmp_path / "store")
     with watching(store, store.snapshot(budget=SOON).revision) as heard:
         for key in ("config", "sync"):
@@ -303,7 +303,7 @@ def test_an_agent_of_an_earlier_release_is_notified_of_each_change(tmp_path: Pat
         assert earlier.recv(1) == b""
 
 
-def test_a_store_that_was_closed_can_be_closed_again_and_forgotten(tmp_path: Path) -> None:
+def test_a_dcs_that_was_closed_can_be_closed_again_and_forgotten(tmp_path: Path) -> None:
     before = len(os.listdir("/proc/self/fd"))
     for store in [opened(tmp_path / "store") for _ in range(5)]:
         store.put("config", "1", budget=SOON)

@@ -1,4 +1,4 @@
-"""What a listener is told where a store compares its readings."""
+"""What a listener is told where a DCS compares its readings."""
 
 import pytest
 

@@ -407,7 +407,7 @@ def over_tls(certificate: Path) -> Handler:
     return handler
 
 
-def test_tls_trusts_the_given_authority_only(certificate: Path) -> None:
+def test_tls_trusts_the_given_ca_only(certificate: Path) -> None:
     with listening(over_tls(certificate)) as place:
         trusting = Http(Tls(cacert=str(certificate / "cert.pem")))
         assert trusting.request("GET", f"https://{place}/", timeout=PATIENCE).body == b"ok"
@@ -446,7 +446,7 @@ def test_plain_text_where_tls_is_expected_is_not_sent() -> None:
         Http(Tls(verify=False)).request("GET", f"https://{place}/", timeout=PATIENCE)
 
 
-def test_unusable_tls_files_are_the_operators_to_mend(tmp_path: Path) -> None:
+def test_unusable_tls_files_are_the_operators_to_fix(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="could not load TLS files .*absent.pem: no such file or directory"):
         Http(Tls(cacert=str(tmp_path / "absent.pem")))
     garbage = tmp_path / "garbage.pem"

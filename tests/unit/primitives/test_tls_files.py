@@ -111,7 +111,7 @@ def test_half_a_renewal_changes_nothing_and_is_said_once(authority: Authority, t
         assert http.request("GET", url, timeout=SOON).body == b"new"
 
 
-def test_a_connection_that_stands_goes_on(authority: Authority, tmp_path: Path) -> None:
+def test_a_connection_that_stands_continues(authority: Authority, tmp_path: Path) -> None:
     write(authority, "old", tmp_path)
     with asking_for_certificates(authority, keep_alive=True) as url:
         http = client(authority, tmp_path)
@@ -122,7 +122,7 @@ def test_a_connection_that_stands_goes_on(authority: Authority, tmp_path: Path) 
         assert http.request("GET", url, timeout=SOON).body == b"new"
 
 
-def test_a_client_trusts_its_renewed_authorities(authority: Authority, tmp_path: Path) -> None:
+def test_a_client_trusts_its_renewed_cas(authority: Authority, tmp_path: Path) -> None:
     write(authority, "old", tmp_path)
     trusted = tmp_path / "ca.pem"
     shutil.copy(Path(authority.cacert).parent / "old.crt", trusted)

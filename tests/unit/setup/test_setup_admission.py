@@ -1,4 +1,4 @@
-"""Who is let in by a token, and what it gets: with real certificates, which OpenSSL verifies, and the store of the tests."""
+"""Who is let in by a token, and what it gets: with real certificates, which OpenSSL verifies, and the DCS of the tests."""
 
 import subprocess
 import time
@@ -34,7 +34,7 @@ class TurnedClock(SystemClock):
 
 
 class FirstHost:
-    """A member that has an authority, and another host that wants to join."""
+    """A member that has a CA, and another host that wants to join."""
 
     def __init__(self, root):
         self.clock = TurnedClock()
@@ -61,7 +61,7 @@ def first(tmp_path):
     return FirstHost(tmp_path)
 
 
-def test_a_token_names_the_authority_and_brings_all_that_a_member_needs(first, tmp_path):
+def test_a_token_names_the_ca_and_brings_all_that_a_member_needs(first, tmp_path):
     fingerprint, secret = join_tokens.read_token(first.token)
     answer = first.ask(secret=secret)
     assert ca.fingerprint(answer.authority).startswith(fingerprint)
@@ -76,7 +76,7 @@ def test_a_token_names_the_authority_and_brings_all_that_a_member_needs(first, t
     assert admission.read_answer(join_tokens.json_values.dump(answer._asdict())) == answer
 
 
-def test_a_witness_gets_no_key_of_the_authority_and_no_password(first):
+def test_a_witness_gets_no_key_of_the_ca_and_no_password(first):
     answer = first.ask(witness=True)
     assert answer.authority_key == "" and "secret" not in answer.configuration
     document = configuration.section(answer.configuration, "etcd3")
@@ -104,7 +104,7 @@ def test_it_counts_for_an_hour_and_can_be_taken_back(first):
         first.ask()
 
 
-def test_the_store_has_no_secret(first):
+def test_the_dcs_has_no_secret(first):
     (token,), _ = first.store.read_tokens(budget=Seconds(1))
     assert SECRET not in join_tokens.write_tokens([token]) and token.id == ca.digest(SECRET)[:8]
 
@@ -138,13 +138,13 @@ def test_a_key_that_is_not_the_cas_signs_nothing(first):
         first.ask()
 
 
-def test_a_cluster_without_an_authority_lets_nobody_in(first, tmp_path):
+def test_a_cluster_without_a_ca_lets_nobody_in(first, tmp_path):
     first.own = first.own._replace(rest=replace(first.own.rest, cafile=str(tmp_path / "ca.crt")))
     with pytest.raises(RequestRefused, match="db1 lets no host join"):
         first.ask()
 
 
-def test_with_a_store_elsewhere_there_is_nothing_to_be_a_witness_for(first):
+def test_with_a_dcs_elsewhere_there_is_nothing_to_be_a_witness_for(first):
     text = host.text_of(first.layout.configuration).replace(f"cacert: {first.layout.ca_certificate}\n  cert:", "cert:")
     host.Worker(first.layout).run([File(first.layout.configuration, text)])
     with pytest.raises(RequestRefused, match="has no use for a witness"):
@@ -174,7 +174,7 @@ def test_a_certificate_is_renewed_before_it_ends_and_not_earlier(first):
     assert host.run(["openssl", "x509", "-in", layout.certificate, "-pubkey", "-noout"]) == key
 
 
-def test_without_the_authoritys_key_nothing_is_renewed(first):
+def test_without_the_cas_key_nothing_is_renewed(first):
     assert not renewal.has_ca(first.own._replace(rest=replace(first.own.rest, certfile="/etc/ssl/own.crt")))
     assert days_left(first.layout.ca_certificate)[0] > 36000
 

@@ -26,7 +26,7 @@ def text(member=MEMBER):
 
 
 @pytest.mark.parametrize("address", ["192.0.2.1", "2001:db8::1"])
-def test_the_agent_finds_no_fault_in_its_file(address):
+def test_the_agent_finds_no_problem_in_its_file(address):
     assert check.problems(yaml.safe_load(text(MEMBER._replace(address=address)))) == ()
 
 
@@ -123,7 +123,7 @@ def test_a_dry_run_shows_every_file_and_command():
         ("zookeeper://a,b/ha", "zookeeper", {"hosts": ["a:2181", "b:2181"]}),
     ],
 )  # fmt: skip
-def test_a_store_that_was_there_before_is_taken_as_it_is(url, section, options):
+def test_a_dcs_that_was_there_before_is_taken_as_it_is(url, section, options):
     member = MEMBER._replace(store=dcs_url.section(url, {}))
     document = yaml.safe_load(text(member))
     assert check.problems(document) == () and (document[section], document["namespace"]) == (options, "ha")
@@ -132,7 +132,7 @@ def test_a_store_that_was_there_before_is_taken_as_it_is(url, section, options):
     assert "etcd.conf" not in shown and "systemctl disable" not in shown and "enable --now pgctl-agent" in shown
 
 
-def test_etcd_forgets_the_lost_votes_in_one_start_also_after_an_interrupted_run():
+def test_etcd_forgets_the_lost_members_in_one_start_also_after_an_interrupted_run():
     etcd = configuration.etcd_file("db2", "192.0.2.2", {"db2": configuration.peer_url("192.0.2.2")}, LAYOUT)
     three = configuration.with_store_hosts(text(), ("192.0.2.1:2379", "192.0.2.2:2379", "192.0.2.3:2379"))
     own = configuration.own_store_host(etcd)

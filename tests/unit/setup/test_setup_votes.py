@@ -65,7 +65,7 @@ def test_doctor_knows_the_way_on_when_most_votes_are_lost():
         ((votes(1)[0]._replace(size=3 * 1024**3 // 2 + 1),), ["etcd is nearly full"]),
     ],
 )
-def test_doctor_names_what_makes_the_store_fragile(found, problems):
+def test_doctor_names_what_makes_the_dcs_fragile(found, problems):
     reading = Reading("prod", datetime(2030, 1, 1, tzinfo=UTC), votes=found)
     assert [finding.problem for finding in checks.findings(reading) if finding.check == "vote"] == problems
 
