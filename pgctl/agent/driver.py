@@ -292,7 +292,7 @@ class Driver:
             return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} is still running")
         self.forget_configuration()
         refusal = self._services.jobs.start(job)
-        return Answer(EffectOutcome.REJECTED, refusal) if refusal else APPLIED
+        return APPLIED if refusal is None else Answer(EffectOutcome.REJECTED, refusal)
 
     def _warn_once(self, what: str, text: str) -> None:
         """Logs a warning once. Texts that differ only in WAL positions count as the same."""

@@ -51,11 +51,11 @@ def take(services: Services, request: HoldLease | ReclaimLease, settings: Settin
     """Asks the store for the leader key, unless this member has promised not to lead."""
     if not services.fence.alive():
         return Answer(EffectOutcome.REJECTED, "the fence process is not running")
-    unwatched = services.watchdog.fault(settings.ttl) if request.arm else ""
-    if unwatched:
+    unwatched = services.watchdog.fault(settings.ttl) if request.arm else None
+    if unwatched is not None:
         return Answer(EffectOutcome.REJECTED, f"the watchdog that is required cannot be used: {unwatched}")
     bound = services.promise.begin_attempt(services.clock.now())
-    if bound:
+    if bound is not None:
         return Answer(EffectOutcome.REJECTED, bound)
     armed = services.fence.armed or not (request.arm and request.writable)
     if not armed:
@@ -132,15 +132,15 @@ def _opens(watchdog: Watchdog, ttl: float) -> bool:
     return watchdog.open
 
 
-def check_watchdog(services: Services, settings: Settings) -> str:
+def check_watchdog(services: Services, settings: Settings) -> str | None:
     """Before a cycle: opens a leader's watchdog if it was lost or enabled again. Returns why a required one is unusable."""
     if not services.fence.armed or not services.lease.read().held:
         return services.watchdog.fault(settings.ttl)
     if not services.watchdog.open:
         if _opens(services.watchdog, settings.ttl):
             arm(services, settings)
-        return (services.watchdog.fault(settings.ttl) or "it is not open") if services.watchdog.missing else ""
-    return ""
+        return (services.watchdog.fault(settings.ttl) or "it is not open") if services.watchdog.missing else None
+    return None
 
 
 # --- without the store ------------------------------------------------------------------------------------------------

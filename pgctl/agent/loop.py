@@ -180,8 +180,8 @@ class Loop:
         self._driver.begin()
         fault = leadership.check_watchdog(self._services, self._driver.settings)
         host, scheduled = self.host, self._executor.scheduled
-        if scheduled is not None or fault:
-            host = replace(host, scheduled_restart=scheduled, watchdog_fault=fault)
+        if scheduled is not None or fault is not None:
+            host = replace(host, scheduled_restart=scheduled, watchdog_fault=fault or "")
         start = View(
             clock.now(),
             clock.wall(),

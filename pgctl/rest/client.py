@@ -189,7 +189,7 @@ class MemberClient:
     def _answer_to(self, call: ApiCall, deadline: Instant, login: Mapping[str, str]) -> CallResult:
         body = None if call.body is None else json_body(dict(call.body))
         fault = _fault(call)
-        if fault:
+        if fault is not None:
             return CallResult(call, problem=fault)
         try:
             reply = self._http.request(
@@ -215,25 +215,25 @@ class MemberClient:
         return f"the agent on {member} refused the client certificate: {why}, see ctl.certfile"
 
 
-def _fault(call: ApiCall) -> str:
-    """Why this URL from the store cannot be called; empty if it can."""
+def _fault(call: ApiCall) -> str | None:
+    """Why this URL from the store cannot be called; None if it can."""
     try:
         parts = urlsplit(call.url)
         usable = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
         usable = False
     clean = call.api_url.isprintable() and " " not in call.api_url
-    return "" if usable and clean else f'"{call.api_url}" is not the address of an API'
+    return None if usable and clean else f'"{call.api_url}" is not the address of an API'
 
 
-def _expired(certfile: str, clock: Clock) -> str:
-    """Says when the file's first certificate expired; empty if it is valid or unreadable."""
+def _expired(certfile: str, clock: Clock) -> str | None:
+    """Says when the file's first certificate expired; None if it is valid or unreadable."""
     try:
         with open(certfile, encoding="ascii", errors="replace") as file:
             end = certificates.ends(file.read())[0]
     except (OSError, ValueError, IndexError):
-        return ""
-    return f"expired on {end:%Y-%m-%d}" if end.timestamp() < clock.wall() else ""
+        return None
+    return f"expired on {end:%Y-%m-%d}" if end.timestamp() < clock.wall() else None
 
 
 def _silent(call: ApiCall, budget: Seconds) -> CallResult:

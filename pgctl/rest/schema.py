@@ -102,7 +102,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
     )
     return PeerStatus(
         name,
-        reachable=problem == "",
+        reachable=problem is None,
         role="primary" if role == "master" else role,
         state=state,
         primary=bool(written) or role in ("primary", "master"),
@@ -124,7 +124,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         version=json_values.integer(body.get("server_version")) or 0,
         software=f"pgctl {own.get('version')} ({peer})" if own else peer,
         date=date,
-        problem=problem,
+        problem=problem or "",
         body=body,
     )
 
@@ -160,9 +160,9 @@ def _wal_end(own: Mapping[str, object]) -> WalEnd | None:
     return WalEnd(json_values.timeline(found.get("timeline")) or 0, Lsn(json_values.position(found.get("location")) or 0))
 
 
-def _fault(wal: Mapping[str, object] | None) -> str:
+def _fault(wal: Mapping[str, object] | None) -> str | None:
     """Why these positions cannot be compared in a race. A null is not zero: it may hide the most advanced member."""
     if wal is None:
         return "its server does not answer"
     hidden = next((key for key, value in wal.items() if key.endswith("_location") and value is None), None)
-    return f"{hidden} is not known" if hidden else ""
+    return f"{hidden} is not known" if hidden else None

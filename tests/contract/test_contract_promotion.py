@@ -31,7 +31,7 @@ def test_a_promotion_that_hangs_ends_with_its_server(
         beta.server.start(conf, deadline=soon())
         (tmp_path / "stalled").touch()
         jobs = Jobs(Steps(beta.server, PoolerWorker(beta.server), None, CLOCK, lambda: True, Wakeup().set))
-        assert jobs.start(Promote()) == ""
+        assert jobs.start(Promote()) is None
         wait_for(lambda: jobs.latest().irrevocable, what="the point of no return")
         assert not jobs.wait(Seconds(1))
         assert beta.look().phase is Phase.STANDBY

@@ -163,7 +163,7 @@ class Agent:
 
     def _see_to_watchdog(self) -> str:
         fault = leadership.check_watchdog(self.services, self.settings)
-        return "" if self.node.mutation.ignores_watchdog else fault
+        return "" if self.node.mutation.ignores_watchdog or fault is None else fault
 
     def _step(self, start: View, running: Cycle, answer: object) -> None:
         try:

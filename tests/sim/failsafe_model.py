@@ -99,7 +99,7 @@ def _accept(agent: Any, ping: Ping) -> str:
     if view.cluster is not None and view.cluster.leader_name not in (None, ping.name):
         return f"{view.cluster.leader_name} leads"
     until = Instant(agent.now + max(view.settings.ttl, ping.ttl))
-    refusal: str = agent.promise.accept(ping, until, lambda: Instant(agent.now))
+    refusal: str = agent.promise.accept(ping, until, lambda: Instant(agent.now)) or ""
     if not refusal:
         agent.node.world.note(Promised(agent.node.world.now, agent.node.name, agent.node.clock.true(until), ping.name))
     return refusal

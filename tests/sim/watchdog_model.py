@@ -24,8 +24,8 @@ class DeviceModel:
 
     # --- as `LinuxDevice` ---------------------------------------------------------------------------------------
 
-    def usable(self) -> str:
-        return "the device does not work" if self.broken else ""
+    def usable(self) -> str | None:
+        return "the device does not work" if self.broken else None
 
     def open(self) -> None:
         self._check()

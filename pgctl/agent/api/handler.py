@@ -235,7 +235,7 @@ class RequestHandler:
         """Makes the promise. It runs from now, which is later than the moment when the leader sent its request."""
         now, view = self.clock.now(), self._published_state.read().view
         until = Instant(now + max(view.settings.ttl, ping.ttl))
-        if refusal := self._services.promise.accept(ping, until, self.clock.now):
+        if (refusal := self._services.promise.accept(ping, until, self.clock.now)) is not None:
             log.warning("refused %s the promise not to take the lead: %s", ping.name, refusal)
             return Reply(500, refusal)
         lsn = view.server.lsn

@@ -53,8 +53,8 @@ def writes(snapshot: AgentSnapshot, heard: Heard, statuses: Statuses) -> Writes:
     cluster, leader = snapshot.cluster, last_leader(snapshot)
     primary = next((each for each in statuses.values() if each.role == Role.PRIMARY and each.state == State.RUNNING), None)
     if primary is not None:
-        why = _commits_wait(cluster, primary) if cluster is not None else ""
-        return Writes(not why, why)
+        why = _commits_wait(cluster, primary) if cluster is not None else None
+        return Writes(why is None, why or "")
     if cluster is not None and cluster.settings.standby_cluster is not None:
         return Writes(False, "this cluster follows another one")
     if leader and leader == heard.listening:
@@ -69,11 +69,11 @@ def writes(snapshot: AgentSnapshot, heard: Heard, statuses: Statuses) -> Writes:
     )
 
 
-def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str:
-    """A message if commits wait for a missing synchronous standby, else empty."""
+def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str | None:
+    """A message if commits wait for a missing synchronous standby, else None."""
     wanted = cluster.settings.synchronous and (cluster.sync.standbys or cluster.settings.synchronous_mode_strict)
     there = any(row.get("sync_state") in ("sync", "quorum") for row in _mappings(primary.body.get("replication")))
-    return "commits wait for a synchronous standby, and none is there" if wanted and not there else ""
+    return "commits wait for a synchronous standby, and none is there" if wanted and not there else None
 
 
 def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:

@@ -52,7 +52,7 @@ def change(
     before = known or {}
     if named := () if command.may_name_programs else program_settings.named(before, wanted):
         return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}"), None
-    if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)):
+    if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)) is not None:
         return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it."), None
     outcome = store.write_config(wanted, expect=expected, budget=budget())
     if isinstance(outcome, Rejected):
@@ -74,8 +74,8 @@ def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, 
     return ask(changed) if changed else ()
 
 
-def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> str:
-    """Why the change must be refused: no member can use a new value, or the local server rejects it. Else empty.
+def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> str | None:
+    """Why the change must be refused: no member can use a new value, or the local server rejects it. Else None.
 
     If PostgreSQL cannot be asked, the change is accepted without its check.
     """
@@ -86,8 +86,8 @@ def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, o
         found = _rejected(ask, before, after)
     except ServerError as error:
         log.warning("these parameters are stored unchecked: %s", error)
-        return ""
-    return f"the server cannot take {'; '.join(map(str, found))}" if found else ""
+        return None
+    return f"the server cannot take {'; '.join(map(str, found))}" if found else None
 
 
 def _unusable(document: Mapping[str, object]) -> tuple[str, ...]:

@@ -75,7 +75,8 @@ class CommandExecutor:
         self._begin_long = begin_long
         self.check_set_aside = check_set_aside
         self._until = Instant(0)
-        self._close_reason = self._refusal = ""
+        self._close_reason = ""
+        self._refusal: str | None = None
         self._pending: list[PendingReply] = []
         self.next_id = 1
         self.current_request: MemberRequest | None = None
@@ -198,7 +199,7 @@ class CommandExecutor:
     def forget(self, command: Command, view: View) -> Reply | None:
         """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
         cluster, name = self.store.read(budget=self.budget()), str(command.body["member"])
-        if why := gone_member.objection(cluster, view, name):
+        if (why := gone_member.objection(cluster, view, name)) is not None:
             return Reply(409, why)
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
@@ -210,16 +211,16 @@ class CommandExecutor:
 
     def restart(self, command: Command, view: View) -> Reply | None:
         wanted = scheduled_restart.from_body(command.body, view)
-        if why := _only_subscribes(view):
+        if (why := _only_subscribes(view)) is not None:
             return Reply(503, why)
         if wanted.schedule:
             if self.scheduled is not None:
                 return Reply(409, "Another restart is already scheduled")
             self.scheduled, self._scheduled_by = wanted, command.requested_by
             return Reply(202, "Restart scheduled")
-        if busy := self.busy(view):
+        if (busy := self.busy(view)) is not None:
             return Reply(503, busy)
-        if why := scheduled_restart.unmet(wanted, view):
+        if (why := scheduled_restart.unmet(wanted, view)) is not None:
             log.info("not restarted: %s", why)
             return Reply(503, "restart conditions are not satisfied")
         order = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
@@ -233,19 +234,19 @@ class CommandExecutor:
 
     def reinitialize(self, command: Command, view: View) -> Reply | None:
         force, from_leader = bool(command.body.get("force")), bool(command.body.get("from_leader"))
-        if why := _only_subscribes(view):
+        if (why := _only_subscribes(view)) is not None:
             return Reply(503, why)
-        if not force and (busy := self.busy(view)):
+        if not force and (busy := self.busy(view)) is not None:
             return Reply(503, busy)
         order = ReinitRequest(self.next_id, force, from_leader, by=command.requested_by)
         return self.await_job(command, order, results.rebuilding)
 
-    def busy(self, view: View) -> str:
+    def busy(self, view: View) -> str | None:
         """Names the job or order in progress, if any. The last cycle's view lacks a job that this cycle started."""
         job = self._last_job or view.job
         if job is not None and not job.ended:
             return f"{job.job.name} already in progress"
-        return "another order already in progress" if self.current_request is not None else ""
+        return "another order already in progress" if self.current_request is not None else None
 
     def await_job(self, command: Command, order: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
         """Gives the order to the next cycle. The answer comes from its own job, or says that no job started."""
@@ -267,8 +268,9 @@ class CommandExecutor:
         """The answer to an order that a cycle refused, or that did not begin in time."""
         if self.current_request is None or self.current_request.id != number:
             return None
-        why = self._refusal or ("the member is in no state to do this now" if self._late() else "")
-        return Reply(503, why) if why else None
+        if self._refusal is not None:
+            return Reply(503, self._refusal)
+        return Reply(503, "the member is in no state to do this now") if self._late() else None
 
     def _late(self) -> bool:
         return self._clock.now() > self._order_until - 0.5
@@ -280,11 +282,11 @@ class CommandExecutor:
         self._restore_schedule(view)
         if self.scheduled is None or self.current_request is not None:
             return
-        why = scheduled_restart.objection(self.scheduled, view, self._clock.wall())
-        if why is None:
+        verdict = scheduled_restart.verdict(self.scheduled, view, self._clock.wall())
+        if verdict is scheduled_restart.Turn.WAITS:
             return
-        if why:
-            log.warning("the scheduled restart is dropped: %s", why)
+        if isinstance(verdict, scheduled_restart.Dropped):
+            log.warning("the scheduled restart is dropped: %s", verdict.why)
         else:
             until = Instant(self._clock.now() + scheduled_restart.STALE * view.settings.loop_wait)
             self._give_order(RestartRequest(self.next_id, self.scheduled.timeout, by=self._scheduled_by), until)
@@ -306,7 +308,7 @@ class CommandExecutor:
         self._close_reason = next(
             (each.reason for each in decision.effects if isinstance(each, CloseFailoverRequest)), self._close_reason
         )
-        self._refusal = next((each.reason for each in decision.effects if isinstance(each, RefuseRequest)), "")
+        self._refusal = next((each.reason for each in decision.effects if isinstance(each, RefuseRequest)), None)
         kept = []
         for pending in self._pending:
             answer = pending.find_reply(view)
@@ -316,14 +318,14 @@ class CommandExecutor:
                 kept.append(pending)
         self._pending = kept
         begun = job is not None and self.current_request is not None and job.job.request_id == self.current_request.id
-        if begun or self._refusal or self._late():
+        if begun or self._refusal is not None or self._late():
             self.current_request = None
 
 
-def _only_subscribes(view: View) -> str:
-    """Why this member accepts no order while its server follows another major version; else empty."""
+def _only_subscribes(view: View) -> str | None:
+    """Why this member accepts no order while its server follows another major version; else None."""
     plan = view.stored.upgrade
     if not plan.apart(view.me):
-        return ""
+        return None
     after = "`pgctl upgrade --finish` makes it a standby" if plan.keeper else "wait for the end of the upgrade"
     return f"its server only follows another major version: {after}"

@@ -7,8 +7,8 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 
 
-def objection(cluster: Cluster, view: View, name: str) -> str:
-    """Why the member cannot be forgotten now; empty if it can. `cluster` is a fresh reading."""
+def objection(cluster: Cluster, view: View, name: str) -> str | None:
+    """Why the member cannot be forgotten now; None if it can. `cluster` is a fresh reading."""
     if cluster.leader_name != view.me:
         return f"only the leader forgets members, and {cluster.leader_name or 'no member'} leads"
     if name == view.me:
@@ -19,7 +19,7 @@ def objection(cluster: Cluster, view: View, name: str) -> str:
         return f"the agent of {name} runs, or did a moment ago: its key is in the store"
     if any(slot.active and slot.name == slot_name(name) for slot in view.server.slots):
         return f"the server of {name} runs: it streams from {view.me}"
-    return ""
+    return None
 
 
 def forgotten(view: View, name: str) -> Reply | None:

@@ -5,6 +5,8 @@ A restart may require a role, a server version below a given one, or a pending r
 
 from collections.abc import Mapping
 from datetime import datetime
+from enum import Enum, auto
+from typing import NamedTuple
 
 from pgctl.ha.types.view import View
 from pgctl.model.member import ScheduledRestart
@@ -16,6 +18,15 @@ STALE = 1.5
 """A scheduled restart is dropped when it is late by this many times loop_wait."""
 
 
+class Turn(Enum):
+    WAITS = auto()
+    DUE = auto()
+
+
+class Dropped(NamedTuple):
+    why: str
+
+
 def from_body(body: Mapping[str, object], view: View) -> ScheduledRestart:
     """Reads the request's body. `schedule` is empty for an immediate restart."""
     postmaster = view.server.postmaster
@@ -23,8 +34,8 @@ def from_body(body: Mapping[str, object], view: View) -> ScheduledRestart:
     return json_values.record(ScheduledRestart, body, postmaster_start_time=started, timeout=timeout)
 
 
-def unmet(restart: ScheduledRestart, view: View) -> str:
-    """The condition that does not hold, in words; empty when all hold."""
+def unmet(restart: ScheduledRestart, view: View) -> str | None:
+    """The condition that does not hold, in words; None when all hold."""
     server = view.server
     if restart.role and restart.role != role(view):
         return f"the role is {role(view)}, not {restart.role}"
@@ -32,24 +43,22 @@ def unmet(restart: ScheduledRestart, view: View) -> str:
         return f"the server's version is not below {restart.postgres_version}"
     if restart.restart_pending and not server.pending_restart:
         return "no restart is pending"
-    return ""
+    return None
 
 
-def objection(restart: ScheduledRestart, view: View, wall: Wall) -> str | None:
-    """Why a scheduled restart must be dropped; empty if it is due; None while it waits.
-
-    In maintenance mode it waits until it is too late.
-    """
+def verdict(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
+    """What becomes of a scheduled restart now. In maintenance mode it waits until it is too late."""
     late = wall - instant(restart)
     if replaced(restart, view.server):
-        return "the server was restarted meanwhile"
+        return Dropped("the server was restarted meanwhile")
     if late < 0:
-        return None
+        return Turn.WAITS
     if late > STALE * view.settings.loop_wait:
-        return f"it was missed by {late:.0f} s"
+        return Dropped(f"it was missed by {late:.0f} s")
     if view.settings.pause:
-        return None
-    return unmet(restart, view)
+        return Turn.WAITS
+    why = unmet(restart, view)
+    return Turn.DUE if why is None else Dropped(why)
 
 
 def instant(restart: ScheduledRestart) -> Wall:

@@ -49,7 +49,7 @@ class Watchdog:
         self._wanted = self._timeout = 0
         self._ends = Instant(0)
         """When the lead ends, by the last ping."""
-        self._last_problem = ""
+        self._last_problem: str | None = None
 
     @property
     def open(self) -> bool:
@@ -64,24 +64,24 @@ class Watchdog:
         """Whether a watchdog is required and not open."""
         return self.required and not self.open
 
-    def fault(self, ttl: float) -> str:
+    def fault(self, ttl: float) -> str | None:
         """Why a required watchdog could not be opened, as far as is known without opening it."""
-        return self._why_not(ttl) if self.missing else ""
+        return self._why_not(ttl) if self.missing else None
 
     def lead_duration(self, ttl: float) -> float:
         """Seconds that a lead lasts after it was prolonged."""
         return min(ttl, self._timeout - slack(self._timeout)) if self.open else ttl
 
-    def arm(self, ttl: float) -> str:
-        """Opens the device if needed, which starts its timer. Returns why a required one cannot be opened, else ""."""
+    def arm(self, ttl: float) -> str | None:
+        """Opens the device if needed, which starts its timer. Returns why a required one cannot be opened, else None."""
         with self._lock:
             if self._section.mode == "off" or self.open:
-                return ""
+                return None
             why = self._why_not(ttl) or self._open(ttl)
-            if why and why != self._last_problem:
+            if why is not None and why != self._last_problem:
                 log.log(logging.ERROR if self.required else logging.INFO, "the watchdog is not used: %s", why)
             self._last_problem = why
-            return why if self.required else ""
+            return why if self.required else None
 
     def extend(self, deadline: Instant, ttl: float) -> Instant:
         """Pings the device, if that is safe, after the lease was extended to `deadline`. Returns when the lead ends."""
@@ -125,15 +125,15 @@ class Watchdog:
         with self._lock:
             self._device = self._device if self.open else device_of(section)
             self._section = section
-            self._last_problem = ""
+            self._last_problem = None
 
-    def _why_not(self, ttl: float) -> str:
+    def _why_not(self, ttl: float) -> str | None:
         seconds = wanted(self._section, ttl)
         if seconds < SHORTEST:
             return f"its time-out would be {seconds} s, less than {SHORTEST}: lower watchdog.safety_margin or raise ttl"
         return self._device.usable()
 
-    def _open(self, ttl: float) -> str:
+    def _open(self, ttl: float) -> str | None:
         """Writes the mark first, so that another process can close a device that this one leaves open."""
         try:
             self._mark.write_text(self._section.device)
@@ -142,13 +142,13 @@ class Watchdog:
         except OSError as error:
             why = f"{self._section.device}: {error.strerror}"
             self._device.abandon()
-        if why:
+        if why is not None:
             self._timeout = 0
         else:
             log.info("the watchdog guards this machine  device=%s timeout=%ds", self._section.device, self._timeout)
         return why
 
-    def _set(self, ttl: float) -> str:
+    def _set(self, ttl: float) -> str | None:
         """Sets the timeout and starts the timer. If the device offers no usable timeout, closes it and returns why."""
         self._wanted = wanted(self._section, ttl)
         taken = self._device.set_timeout(self._wanted)
@@ -158,7 +158,7 @@ class Watchdog:
             return f"the device takes a time-out of {taken} s in place of {self._wanted} s"
         self._timeout = taken
         self._ends = Instant(self._clock.now() + taken - slack(taken))
-        return ""
+        return None
 
 
 def slack(timeout: int) -> int:

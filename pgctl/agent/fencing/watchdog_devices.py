@@ -22,11 +22,11 @@ class LinuxDevice:
         self._path = path
         self._file = -1
 
-    def usable(self) -> str:
-        """Why the device cannot be opened, as far as is known without starting its timer; else empty."""
+    def usable(self) -> str | None:
+        """Why the device cannot be opened, as far as is known without starting its timer; else None."""
         if not os.path.exists(self._path):
             return f"{self._path} does not exist"
-        return "" if os.access(self._path, os.W_OK) else f"{self._path} may not be written by this user"
+        return None if os.access(self._path, os.W_OK) else f"{self._path} may not be written by this user"
 
     def open(self) -> None:
         self._file = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC)

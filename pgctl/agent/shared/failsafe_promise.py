@@ -90,8 +90,8 @@ class SharedPromise:
     def read(self) -> Promise | None:
         return self._promise
 
-    def accept(self, ping: Ping, until: Instant, now: Callable[[], Instant]) -> str:
-        """Makes a promise, and never shortens one that stands. Returns why it cannot, else ""."""
+    def accept(self, ping: Ping, until: Instant, now: Callable[[], Instant]) -> str | None:
+        """Makes a promise, and never shortens one that stands. Returns why it cannot, else None."""
         with self._lock:
             if self._attempting or self._lease.read().left(now()) > 0 or self._armed():
                 return "this member leads, or is about to, or its server may still take writes"
@@ -103,16 +103,16 @@ class SharedPromise:
             except OSError as error:
                 return f"the promise could not be kept: {error.strerror}"
             self._promise = promise
-            return ""
+            return None
 
-    def begin_attempt(self, now: Instant) -> str:
-        """Call before requesting the leader key, and `end_attempt` after. Returns why that is forbidden, else ""."""
+    def begin_attempt(self, now: Instant) -> str | None:
+        """Call before requesting the leader key, and `end_attempt` after. Returns why that is forbidden, else None."""
         with self._lock:
             promise = self._promise
             if promise is not None and promise.ping is not None and now < promise.until:
                 return f"promised to {promise.ping.name} for {promise.until - now:.1f}s more"
             self._attempting = True
-            return ""
+            return None
 
     def end_attempt(self) -> None:
         """Call when the shared lease has the store's answer, or when no answer came."""

@@ -38,8 +38,8 @@ class Jobs:
         self._cancelled = threading.Event()
         self._thread: threading.Thread | None = None
 
-    def start(self, job: Job) -> str:
-        """Starts a job. Returns why that is not possible, or an empty text."""
+    def start(self, job: Job) -> str | None:
+        """Starts a job. Returns why that is not possible, or None."""
         busy = self.running
         if busy is not None:
             return f"{busy.job.name} already in progress"
@@ -53,7 +53,7 @@ class Jobs:
             self._state = None
             return f"{job.name} could not start: {error}"
         self._thread = thread
-        return ""
+        return None
 
     @property
     def running(self) -> JobState | None:

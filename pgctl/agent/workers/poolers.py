@@ -84,7 +84,7 @@ class PoolerWorker:
         last = ""
         while not given_up.is_set():
             problem = self._server.resume_pooler(pooler)
-            if not problem:
+            if problem is None:
                 return
             if problem != last:
                 log.warning("pooler %s cannot be resumed, and is asked again until it answers: %s", pooler, problem)

@@ -16,7 +16,7 @@ def recover(executor: CommandExecutor, command: Command, view: View) -> Reply | 
     to = str(command.body["to"])
     if "candidate" in command.body:
         return _hand_over(executor, command, to)
-    if busy := executor.busy(view):
+    if (busy := executor.busy(view)) is not None:
         return Reply(503, busy)
     request = RecoverRequest(executor.next_id, datetime.fromisoformat(to), by=command.requested_by)
     return executor.await_job(command, request, _recovering)
@@ -32,14 +32,14 @@ def _recovering(job: JobState) -> Reply | None:
 def _hand_over(executor: CommandExecutor, command: Command, to: str) -> Reply | None:
     """Switches over to a member that has recovered to `to`. The cluster loses all later writes; this host keeps its data."""
     cluster, name = executor.store.read(budget=executor.budget()), str(command.body["candidate"])
-    if why := objection(cluster, executor.name):
+    if (why := objection(cluster, executor.name)) is not None:
         return Reply(409, why)
     executor.check_set_aside()
     if command.body.get("dry_run"):
         return Reply(200, "nothing is in the way")
     member = cluster.member(name)
     (candidate,) = executor.client.status([(name, (member and member.api_url) or "")], budget=executor.budget(2.0))
-    if why := unready(candidate, to):
+    if (why := unready(candidate, to)) is not None:
         return Reply(409, why)
     request = FailoverRequest(None, name, by=command.requested_by, restored_to=to)
     written = executor.write_request(cluster, request)
@@ -48,19 +48,19 @@ def _hand_over(executor: CommandExecutor, command: Command, to: str) -> Reply | 
     return executor.await_new_leader(command, request, executor.name)
 
 
-def objection(cluster: Cluster, me: str) -> str:
-    """Why the lead cannot be handed over now, to any member; empty if it can. `cluster` is a fresh reading."""
+def objection(cluster: Cluster, me: str) -> str | None:
+    """Why the lead cannot be handed over now, to any member; None if it can. `cluster` is a fresh reading."""
     if cluster.leader_name != me:
         return f"only the leader hands over, and {cluster.leader_name or 'no member'} leads"
     if cluster.settings.pause:
         return "no member is promoted in maintenance mode"
     if cluster.settings.standby_cluster is not None:
         return "a standby cluster has the data of its remote primary"
-    return ""
+    return None
 
 
-def unready(candidate: PeerStatus, to: str) -> str:
-    """Why the candidate cannot take over yet, judged by its own status; empty if it can."""
+def unready(candidate: PeerStatus, to: str) -> str | None:
+    """Why the candidate cannot take over yet, judged by its own status; None if it can."""
     if not candidate.reachable:
         return f"{candidate.name} does not answer: {candidate.problem}"
-    return "" if candidate.restored_to == to else f"{candidate.name} does not have the data of {to}"
+    return None if candidate.restored_to == to else f"{candidate.name} does not have the data of {to}"

@@ -30,23 +30,23 @@ def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
     The last two need a query to the running server, and pass if that fails.
     """
     done = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
-    text = "" if done.ok else "\n".join(done.lines)
-    if text := text or _file_faults(instance, deadline):
+    said = "" if done.ok else "\n".join(done.lines)
+    if (text := said or _file_faults(instance, deadline)) is not None:
         raise start_errors.explain(text, port=instance.section.port, data_dir=instance.section.data_dir, failure=_FAILURE)
 
 
-def check_and_log(instance: Instance, conf: ServerConfig, deadline: Instant) -> str:
+def check_and_log(instance: Instance, conf: ServerConfig, deadline: Instant) -> str | None:
     """Checks after a change, and logs a fault while there is time to correct it. Returns the fault."""
     try:
         check(instance, conf, deadline)
     except ServerError as error:
         log.error("%s", error.with_hint)
-        return str(error) if error.message.startswith(_FAILURE) else ""
-    return ""
+        return str(error) if error.message.startswith(_FAILURE) else None
+    return None
 
 
-def _file_faults(instance: Instance, deadline: Instant) -> str:
-    """What is wrong with pg_hba.conf and the certificate, as the server would log it at its start; empty if nothing."""
+def _file_faults(instance: Instance, deadline: Instant) -> str | None:
+    """What is wrong with pg_hba.conf and the certificate, as the server would log it at its start; None if nothing."""
     sql = "SELECT line_number, error FROM pg_catalog.pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number"
     try:
         with connection.local(instance, "rehearsal", deadline) as conn:
@@ -54,15 +54,15 @@ def _file_faults(instance: Instance, deadline: Instant) -> str:
             tls = conn.row(_TLS, None, deadline)
     except ServerError as error:
         log.debug("could not check pg_hba.conf: %s", error)
-        return ""
+        return None
     faults = [f"LOG:  line {number} is invalid: {error}" for number, error in rows]
     return "\n".join([*faults, "FATAL:  could not load pg_hba.conf"]) if faults else _tls_fault(instance.data_dir, *tls)
 
 
-def _tls_fault(data_dir: Path, tls: str, cert: str, key: str, authorities: str, passphrase: str) -> str:
+def _tls_fault(data_dir: Path, tls: str, cert: str, key: str, authorities: str, passphrase: str) -> str | None:
     """Tries to load the certificate. A running server keeps its old one, and reports a failure only in its own log."""
     if tls != "on" or passphrase:
-        return ""
+        return None
     try:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(data_dir / cert, data_dir / key, lambda: "")
@@ -70,4 +70,4 @@ def _tls_fault(data_dir: Path, tls: str, cert: str, key: str, authorities: str, 
             context.load_verify_locations(data_dir / authorities)
     except (OSError, ValueError) as error:
         return f"FATAL:  could not load server certificate: {error}"
-    return ""
+    return None

@@ -35,7 +35,9 @@ class Configuration:
         self._accepted = (Options(), Options())
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
-        self._start_fault: str | None = None  # None: not checked yet
+        self._start_fault: str | None = None
+        self._checked = False
+        """Whether `_start_fault` is the result for the files as they are now."""
         self._tried = ""
         """The content of the files at the last dry run, without the upstream."""
 
@@ -115,18 +117,20 @@ class Configuration:
         """
         instance = self.instance(conf)
         if (written := config_files.apart_from_upstream(instance)) != self._tried:
-            self._tried, self._start_fault = written, None
-        if self._start_fault == "":
+            self._tried, self._start_fault, self._checked = written, None, False
+        if self._checked and self._start_fault is None:
             return
         self._start_fault = dry_run.check_and_log(instance, conf, instance.after(_PATIENCE))
-        if not self._start_fault:
+        self._checked = True
+        if self._start_fault is None:
             config_files.keep_hba(instance)
 
-    def started(self, conf: ServerConfig, fault: str = "") -> None:
+    def started(self, conf: ServerConfig, fault: str | None = None) -> None:
         """Notes that the server has started. `fault` says why it had to use other files than the current ones."""
         instance = self.instance(conf)
         self._tried, self._start_fault = config_files.apart_from_upstream(instance), fault
-        if not fault:
+        self._checked = True
+        if fault is None:
             config_files.keep_hba(instance)
 
     def check_restart(self, conf: ServerConfig) -> None:

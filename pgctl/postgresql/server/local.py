@@ -309,8 +309,8 @@ class Server:
         """Pauses the poolers, and waits up to `longest` for their transactions. Returns a summary for the event history."""
         return poolers.pause_and_report(self.configured(), paused, longest)
 
-    def resume_pooler(self, pooler: Pooler) -> str:
-        """Resumes the pooler. Returns why that failed, or an empty text. Any thread may call it."""
+    def resume_pooler(self, pooler: Pooler) -> str | None:
+        """Resumes the pooler. Returns why that failed, or None. Any thread may call it."""
         return poolers.resume(self._instance, pooler)
 
     def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:

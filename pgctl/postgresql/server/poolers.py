@@ -70,17 +70,17 @@ def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tu
     return problems, busy
 
 
-def resume(instance: Instance, pooler: Pooler) -> str:
-    """Resumes the pooler. Returns why that failed; empty if it succeeded, or if the pooler was not paused."""
+def resume(instance: Instance, pooler: Pooler) -> str | None:
+    """Resumes the pooler. Returns why that failed; None if it succeeded, or if the pooler was not paused."""
     try:
         with _connect(instance, pooler) as console:
             console.rows(_command("RESUME", pooler), None, _soon(instance))
         log.info("clients of pooler %s go on", pooler)
     except QueryFailed as error:
-        return "" if "not paused" in error.message else _reason(error)
+        return None if "not paused" in error.message else _reason(error)
     except ServerError as error:
         return _reason(error)
-    return ""
+    return None
 
 
 def _connect(instance: Instance, pooler: Pooler) -> Connection:

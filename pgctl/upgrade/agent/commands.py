@@ -63,7 +63,7 @@ def _request(
     if body.get("way") == BACK:
         return _roll_back(where, cluster, view, json_values.texts(body.get("copies")), by, budget)
     to = json_values.integer(body.get("to")) or 0
-    if why := _objection(cluster, view, to):
+    if (why := _objection(cluster, view, to)) is not None:
         return Reply(409, why)
     former = (view.server.version or 0) // 10000
     plan = UpgradePlan(
@@ -99,7 +99,7 @@ def _roll_back(where: ClusterStore, cluster: Cluster, view: View, roomy: tuple[s
 def _former_version(cluster: Cluster, view: View) -> Upstream | str:
     """The server that the cluster can go back to now, or why it cannot."""
     found = cluster.upgrade
-    if why := _not_now(cluster, view):
+    if (why := _not_now(cluster, view)) is not None:
         return why
     if not found.keeper:
         return "no member keeps a former version that follows"
@@ -122,18 +122,18 @@ def _end_rollback(where: ClusterStore, view: View, by: str, budget: Seconds) -> 
     return answer if found.keeper else None
 
 
-def _objection(cluster: Cluster, view: View, to: int) -> str:
+def _objection(cluster: Cluster, view: View, to: int) -> str | None:
     running = (view.server.version or 0) // 10000
-    if why := _not_now(cluster, view):
+    if (why := _not_now(cluster, view)) is not None:
         return why
     if cluster.upgrade.keeper:
         return f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
-    return f"the server runs PostgreSQL {running} already" if to <= running else ""
+    return f"the server runs PostgreSQL {running} already" if to <= running else None
 
 
-def _not_now(cluster: Cluster, view: View) -> str:
+def _not_now(cluster: Cluster, view: View) -> str | None:
     if cluster.leader_name != view.me or view.server.phase is not Phase.PRIMARY:
         return "only a leader whose server runs as a primary can upgrade the cluster"
     if cluster.upgrade.open:
         return f"an upgrade to PostgreSQL {cluster.upgrade.to} is under way: {cluster.upgrade.step}"
-    return "the cluster is in maintenance mode" if cluster.settings.pause else ""
+    return "the cluster is in maintenance mode" if cluster.settings.pause else None

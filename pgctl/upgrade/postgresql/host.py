@@ -32,7 +32,7 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
         wanted = major or running // 10000
         room, data_dir = files.disk_room(instance.data_dir), instance.data_dir
         kept, fixed = tuple(map(str, place.kept(data_dir))), place.why_fixed(data_dir, major)
-        here = HostReport(free=room.free if room else 0, kept=kept, fixed=fixed, size=size)
+        here = HostReport(free=room.free if room else 0, kept=kept, fixed=fixed or "", size=size)
         if wanted == running // 10000:
             restart = _of_restart(old, running, pid, here, until)
             return replace(restart, rejected=_plugins(old, conn, until)) if restart.restart_changes else restart

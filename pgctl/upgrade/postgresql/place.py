@@ -65,13 +65,13 @@ def _marked(data_dir: Path, name: str) -> str:
 
 def check(data_dir: Path, major: int) -> None:
     """Raises NotBegun if the new version's data could not replace the present ones."""
-    if why := why_fixed(data_dir, major):
+    if (why := why_fixed(data_dir, major)) is not None:
         hint = "Use the other way, a live upgrade; or change this while the server is down."
         raise NotBegun(f'the data in "{data_dir}" cannot be upgraded in place', detail=why, hint=hint)
 
 
-def why_fixed(data_dir: Path, major: int | None) -> str:
-    """Why data of version `major` (None: of any version) could not replace the current data; empty if they could."""
+def why_fixed(data_dir: Path, major: int | None) -> str | None:
+    """Why data of version `major` (None: of any version) could not replace the current data; None if they could."""
     place = data_dir.resolve()
     wal = place / "pg_wal"
     for path in dict.fromkeys((place, wal, wal.resolve())):
@@ -86,7 +86,7 @@ def why_fixed(data_dir: Path, major: int | None) -> str:
             return "it has tablespaces"  # any version may have left files there
         if found := sorted(path.glob(f"PG_{major}_*")):
             return f'there are files of PostgreSQL {major} already: "{found[0]}"'
-    return ""
+    return None
 
 
 def tablespaces(place: Path) -> list[Path]:

@@ -100,8 +100,8 @@ class FakeWatchdogDevice:
         self.broken = False
         self.takes: int | None = None
 
-    def usable(self) -> str:
-        return self.fault
+    def usable(self) -> str | None:
+        return self.fault or None
 
     def open(self) -> None:
         self._tell("open")
@@ -226,12 +226,12 @@ class FakeServer(Server):
         self._do("pause poolers")
         return "all paused"
 
-    def resume_pooler(self, pooler: Pooler) -> str:
+    def resume_pooler(self, pooler: Pooler) -> str | None:
         try:
             self._do(f"resume {pooler}")
         except ServerError as error:
             return str(error)
-        return ""
+        return None
 
     def callback_ended(self, longest: Seconds) -> bool:
         return True

@@ -11,6 +11,7 @@ import pytest
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands import results, scheduled_restart
 from pgctl.agent.commands.execute import CommandExecutor
+from pgctl.agent.commands.scheduled_restart import Dropped, Turn
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.wiring import FEATURES
 from pgctl.config.sections import CtlSection
@@ -538,7 +539,7 @@ PENDING = ServerState(Phase.PRIMARY, version=150004, pending_restart=(PendingPar
     ],
 )
 def test_conditions(wanted: ScheduledRestart, seen: View, met: bool) -> None:
-    assert (scheduled_restart.unmet(wanted, seen) == "") is met
+    assert (scheduled_restart.unmet(wanted, seen) is None) is met
 
 
 PAUSED = view(cluster=Cluster("prod", settings=Settings(pause=True)))
@@ -548,16 +549,16 @@ REPLACED = view(server=ServerState(Phase.PRIMARY, Postmaster(8, 2.0, "2026-01-02
 @pytest.mark.parametrize(
     ("late", "seen", "why"),
     [
-        (-1, view(), None),
-        (1, view(), ""),
-        (16, view(), "it was missed by 16 s"),
-        (1, PAUSED, None),
-        (16, PAUSED, "it was missed by 16 s"),
-        (-1, REPLACED, "the server was restarted meanwhile"),
+        (-1, view(), Turn.WAITS),
+        (1, view(), Turn.DUE),
+        (16, view(), Dropped("it was missed by 16 s")),
+        (1, PAUSED, Turn.WAITS),
+        (16, PAUSED, Dropped("it was missed by 16 s")),
+        (-1, REPLACED, Dropped("the server was restarted meanwhile")),
     ],
 )
-def test_when_a_scheduled_restart_begins(late: float, seen: View, why: str | None) -> None:
-    assert scheduled_restart.objection(planned(), seen, type(seen.wall)(FakeClock().wall() + late)) == why
+def test_when_a_scheduled_restart_begins(late: float, seen: View, why: Turn | Dropped) -> None:
+    assert scheduled_restart.verdict(planned(), seen, type(seen.wall)(FakeClock().wall() + late)) == why
 
 
 def test_versions_as_numbers() -> None:

@@ -27,23 +27,23 @@ def cell(record: failsafe_promise.PromiseFile | None = None) -> SharedPromise:
     return made
 
 
-def accept(cell: SharedPromise, seconds: float = 30.0, now: Instant = NOW) -> str:
+def accept(cell: SharedPromise, seconds: float = 30.0, now: Instant = NOW) -> str | None:
     return cell.accept(PING, Instant(now + seconds), lambda: now)
 
 
 def test_a_promise_keeps_the_key_from_being_asked_for_until_it_ends() -> None:
     own = cell()
-    assert accept(own) == ""
+    assert accept(own) is None
     assert own.begin_attempt(NOW) == "promised to a for 30.0s more"
-    assert own.begin_attempt(Instant(NOW + 30)) == ""
+    assert own.begin_attempt(Instant(NOW + 30)) is None
 
 
 def test_nothing_is_promised_while_the_key_is_asked_for() -> None:
     own = cell()
-    assert own.begin_attempt(NOW) == ""
+    assert own.begin_attempt(NOW) is None
     assert accept(own) == LEADS
     own.end_attempt()
-    assert accept(own) == ""
+    assert accept(own) is None
 
 
 def test_a_member_that_leads_promises_nothing() -> None:
@@ -51,7 +51,7 @@ def test_a_member_that_leads_promises_nothing() -> None:
     own = SharedPromise(lease, FakePromiseFile(), lambda: False)
     lease.hold(Instant(NOW + 10))
     assert accept(own) == LEADS
-    assert accept(own, now=Instant(NOW + 10)) == ""
+    assert accept(own, now=Instant(NOW + 10)) is None
 
 
 def test_a_server_that_an_earlier_life_left_writable_keeps_from_promising() -> None:
@@ -61,14 +61,14 @@ def test_a_server_that_an_earlier_life_left_writable_keeps_from_promising() -> N
     assert accept(own) == LEADS
     armed.clear()
     armed.append(False)
-    assert accept(own) == ""
+    assert accept(own) is None
 
 
 def test_a_longer_promise_stays() -> None:
     own = cell()
     accept(own, 30)
     accept(own, 5)
-    assert own.begin_attempt(Instant(NOW + 6)) != ""
+    assert own.begin_attempt(Instant(NOW + 6)) is not None
 
 
 def test_what_cannot_be_kept_is_not_promised() -> None:
@@ -76,7 +76,7 @@ def test_what_cannot_be_kept_is_not_promised() -> None:
     own = cell(record)
     record.full = True
     assert "No space left" in accept(own)
-    assert own.begin_attempt(NOW) == ""
+    assert own.begin_attempt(NOW) is None
 
 
 def test_either_a_promise_or_an_attempt_but_never_both() -> None:
@@ -113,7 +113,7 @@ def test_after_a_boot_or_a_torn_write_nothing_is_known(tmp_path: Path, change: b
     path.write_bytes(data[:8] + change + data[8 + len(change) :] if change else b"")
     own = cell(record)
     assert own.read() == Promise(NOW)
-    assert own.begin_attempt(NOW) == ""
+    assert own.begin_attempt(NOW) is None
     assert Promise(NOW).end(Settings(failsafe_mode=True, ttl=20)) == NOW + 20
     assert Promise(NOW).end(Settings()) == 0
     again = cell(record).read()

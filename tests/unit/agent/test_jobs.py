@@ -48,7 +48,7 @@ class JobRunner:
 
     def outcome(self, job: Job) -> JobState:
         jobs = self.jobs()
-        assert jobs.start(job) == ""
+        assert jobs.start(job) is None
         assert jobs.wait(PATIENCE)
         found = jobs.latest()
         assert found is not None and found.ended
@@ -105,7 +105,7 @@ def test_removing_data_names_the_rule_that_allows_it(runner: JobRunner) -> None:
 def test_one_job_runs_at_a_time_and_its_end_wakes_the_loop(runner: JobRunner) -> None:
     runner.server.holds["clone"] = threading.Event()
     jobs = runner.jobs()
-    assert jobs.start(Clone(source=SOURCE)) == ""
+    assert jobs.start(Clone(source=SOURCE)) is None
     assert jobs.start(Stop()) == "clone already in progress"
     running = jobs.running
     assert running is not None and running.job == Clone(source=SOURCE)
@@ -280,7 +280,7 @@ def test_a_checkpoint_takes_nothing_of_the_time_to_stop(runner: JobRunner, job: 
 def test_what_a_bootstrap_is_at_is_told_at_once(runner):
     runner.server.holds["bootstrap"] = threading.Event()
     jobs = runner.jobs()
-    assert jobs.start(Bootstrap()) == ""
+    assert jobs.start(Bootstrap()) is None
     assert eventually(lambda: bool(wakes(runner.wakeup)))
     running = jobs.running
     assert running is not None and running.state is State.RUNNING_CUSTOM_BOOTSTRAP
@@ -319,4 +319,4 @@ def test_a_job_that_gets_no_thread_blocks_no_later_one(runner: JobRunner, monkey
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", no_thread)
         assert "can't start new thread" in jobs.start(Stop())
-    assert jobs.latest() is None and jobs.start(Stop()) == "" and jobs.wait(PATIENCE)
+    assert jobs.latest() is None and jobs.start(Stop()) is None and jobs.wait(PATIENCE)

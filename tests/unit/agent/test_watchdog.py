@@ -30,7 +30,7 @@ def leader(tmp_path: Path) -> WatchedLeader:
 
 
 def test_it_is_opened_once_and_the_mark_names_it(leader: WatchedLeader) -> None:
-    assert leader.watchdog.arm(TTL) == "" and leader.watchdog.arm(TTL) == ""
+    assert leader.watchdog.arm(TTL) is None and leader.watchdog.arm(TTL) is None
     assert leader.device.told == ["open", "timeout 25"]
     assert leader.mark.read_text() == "/dev/noted"
     assert leader.watchdog.lead_duration(TTL) == 22
@@ -69,7 +69,7 @@ def test_the_time_out(tmp_path: Path, mode: str, margin: int, ttl: float, second
 
 def test_off_opens_nothing(tmp_path: Path) -> None:
     leader = WatchedLeader(tmp_path, "off")
-    assert leader.watchdog.arm(TTL) == "" and not leader.watchdog.missing and leader.watchdog.fault(TTL) == ""
+    assert leader.watchdog.arm(TTL) is None and not leader.watchdog.missing and leader.watchdog.fault(TTL) is None
     assert leader.extend(30) == 30 and leader.watchdog.lead_duration(TTL) == TTL
     leader.watchdog.close()
     assert leader.device.told == []
@@ -82,8 +82,8 @@ def test_one_that_cannot_be_used(tmp_path: Path, mode: str, fault: str, ttl: flo
     leader = WatchedLeader(tmp_path, mode)
     leader.device.fault = fault
     required = mode == "required"
-    assert (word in leader.watchdog.arm(ttl)) is required
-    assert (word in leader.watchdog.fault(ttl)) is required
+    assert (word in (leader.watchdog.arm(ttl) or "")) is required
+    assert (word in (leader.watchdog.fault(ttl) or "")) is required
     assert leader.watchdog.missing is required and not leader.watchdog.open
     assert leader.device.told == []
 
@@ -99,7 +99,7 @@ def test_a_device_that_takes_another_time_out_is_closed_again(tmp_path: Path, ta
 
 def test_a_device_that_takes_a_little_less_will_do(leader: WatchedLeader) -> None:
     leader.device.takes = 20
-    assert leader.watchdog.arm(TTL) == "" and leader.watchdog.lead_duration(TTL) == 17
+    assert leader.watchdog.arm(TTL) is None and leader.watchdog.lead_duration(TTL) == 17
 
 
 def test_a_ping_that_fails_is_no_ping(tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ def test_a_ping_that_fails_is_no_ping(tmp_path: Path) -> None:
     assert leader.extend(30) == 25 - 8 - 3
     assert leader.watchdog.missing and leader.device.told[-1] == "abandon"
     leader.device.broken = False
-    assert leader.watchdog.arm(TTL) == "" and not leader.watchdog.missing
+    assert leader.watchdog.arm(TTL) is None and not leader.watchdog.missing
 
 
 def test_closing_takes_the_mark_away_also_of_an_earlier_life(leader: WatchedLeader, tmp_path: Path) -> None:
@@ -126,7 +126,7 @@ def test_a_reload_closes_what_is_off(leader: WatchedLeader) -> None:
     leader.watchdog.arm(TTL)
     leader.watchdog.reconfigure(WatchdogSection("off", "/dev/noted"))
     assert leader.device.told[-1] == "close"
-    assert leader.watchdog.arm(TTL) == "" and not leader.watchdog.open
+    assert leader.watchdog.arm(TTL) is None and not leader.watchdog.open
 
 
 def test_the_testing_driver_notes_what_a_device_would_be_told(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ def test_the_testing_driver_notes_what_a_device_would_be_told(tmp_path: Path) ->
     assert "does not exist" in Watchdog(section, str(tmp_path), clock).arm(TTL)
     path.touch()
     own = Watchdog(section, str(tmp_path), clock)
-    assert own.arm(TTL) == ""
+    assert own.arm(TTL) is None
     own.extend(Instant(clock.now() + 30), TTL)
     own.close()
     assert path.read_text() == "open\ntimeout 25\nping\nV"

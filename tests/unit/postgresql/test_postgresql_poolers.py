@@ -58,10 +58,10 @@ def pause_and_resume(instance: Instance, role: Credentials, pooler: Pooler) -> t
 
 def test_a_database_or_all_of_them(instance: Instance, port: int) -> None:
     for database in ("a-b", ""):
-        assert pause_and_resume(instance, ADMIN, Pooler("127.0.0.1", port, database)) == ("", "")
+        assert pause_and_resume(instance, ADMIN, Pooler("127.0.0.1", port, database)) == ("", None)
     assert (
         poolers.resume(replace(instance, section=replace(instance.section, superuser=ADMIN)), Pooler("127.0.0.1", port))
-        == ""
+        is None
     )
 
 
@@ -82,7 +82,7 @@ def test_one_that_is_down_keeps_no_other_from_being_paused(instance: Instance, p
         taken.bind(("127.0.0.1", 0))
         down, up = Pooler("127.0.0.1", taken.getsockname()[1]), Pooler("127.0.0.1", port)
         assert poolers.pause(asking, [down, up], Seconds(5.0)) == ({down: "Connection refused", up: ""}, False)
-    assert poolers.resume(asking, up) == ""
+    assert poolers.resume(asking, up) is None
 
 
 def test_one_of_several_processes_on_a_port_is_not_paused(instance: Instance, tmp_path: Path) -> None:

@@ -56,11 +56,11 @@ def test_a_leader_hands_over_only_to_a_member_that_has_the_data_of_that_moment(c
 
 def test_what_keeps_a_cluster_from_going_back() -> None:
     led = Cluster("prod", leader=Leader(ME, Revision(1)))
-    assert commands.objection(led, "a") == ""
+    assert commands.objection(led, "a") is None
     assert "maintenance" in commands.objection(led._replace(settings=Settings(pause=True)), "a")
     assert "standby cluster" in commands.objection(led._replace(settings=Settings(standby_cluster=StandbyCluster("h"))), "a")
     there = PeerStatus("b", True, restored_to="T", body={"state": "restored"})
-    assert commands.unready(there, "T") == "" and "does not have" in commands.unready(there, "U")
+    assert commands.unready(there, "T") is None and "does not have" in commands.unready(there, "U")
     assert "gone" in commands.unready(PeerStatus("b", False, problem="gone"), "T")
 
 
