@@ -2,12 +2,12 @@
 
 The driver never chooses, retries or skips a request.
 
-Law: a request that can make the server writable is refused unless a live fence is armed and more than the margin of
-the lease is left (`may_write`). Taking the lead arms the fence first. A write that gets no reply is answered `unknown`; the
-next read of the store shows its outcome.
+Invariant: a request that can make the server writable is refused unless a live fence is armed and more than the margin of
+the lease is left (`may_write`). Acquiring the leader lock arms the fence first. A write that gets no reply is answered
+`unknown`; the next read of the DCS shows its outcome.
 
-Law: no request takes longer than its budget. All requests of a cycle share a third of the TTL, and a call that could
-hang runs in its own thread (`workers.timed_calls`). So a leader keeps the lead when its disk or name server hangs. A call
+Invariant: no request takes longer than its budget. All requests of a cycle share a third of the TTL, and a call that could
+hang runs in its own thread (`workers.timed_calls`). So a leader keeps the lock when its disk or name server hangs. A call
 that timed out keeps running, and no other call in its lane starts before it ends.
 """
 
@@ -81,7 +81,7 @@ _AT_ONCE = (
     RefuseRequest,
 )
 """Requests that do not block, or that manage their own threads. Every other request runs in one of the lanes below."""
-_STORE, _SERVER, _QUESTIONS = "the store", "the server", "the question to a server"
+_STORE, _SERVER, _QUESTIONS = "the DCS", "the server", "the question to a server"
 CONFIGURATION, FENCE = "the work on the server's configuration", "the start of the fence process"
 _LANES: Mapping[type[Request[Any]], str] = {
     **dict.fromkeys((WriteConf, NudgeStandbys, SetSlots, RunCallback), CONFIGURATION),
@@ -95,7 +95,7 @@ class Driver:
     def __init__(self, services: Services, settings: Settings, calls: TimedCalls | None = None) -> None:
         self._services = services
         self.settings = settings
-        """The settings from the last read of the store."""
+        """The settings from the last read of the DCS."""
         self._calls = calls or TimedCalls()
         self._server, self._server_read_at = ServerState(Phase.HUNG), Instant(0)
         """The server as last read, and when."""
@@ -104,7 +104,7 @@ class Driver:
         self._last_notes: tuple[str, ...] = ()
         self.quitting = ""
         self.writes_conf = False
-        """The last write of the configuration timed out. The cycle went on, so the next one must request it again."""
+        """The last write of the configuration timed out. The cycle continued, so the next one must request it again."""
 
     def begin(self) -> None:
         """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
@@ -138,7 +138,7 @@ class Driver:
         try:
             return self._in_time(lane, work, Seconds(self.settings.ttl / 3), same)
         except StillRunning as error:
-            raise ServerError(str(error), hint="Try again later, and look at the load of this host.") from error
+            raise ServerError(str(error), hint="Try again later, and check the load of this host.") from error
 
     def forget_configuration(self) -> None:
         """Discards the result of a write that timed out, so that the configuration is written again."""
@@ -272,15 +272,15 @@ class Driver:
             return replace(self._server, phase=Phase.HUNG, problem="its state cannot be read: the disk may hang")
 
     def _reading(self) -> Seconds:
-        """The budget for reading the store. In failsafe mode a leader keeps half of the cycle's time to ask the members."""
+        """The budget for reading the DCS. In failsafe mode a leader keeps half of the cycle's time to ask the members."""
         asks = self.settings.failsafe_mode and self._services.lease.read().held
         return self._budget(min(self.settings.retry_timeout, self.settings.ttl / 6) if asks else None)
 
     def _log_notes(self, notes: tuple[str, ...]) -> None:
-        """Logs what is wrong in the store, once for each change."""
+        """Logs what is wrong in the DCS, once for each change."""
         for note in notes:
             if note not in self._last_notes:
-                log.warning("in the store: %s", note)
+                log.warning("in the DCS: %s", note)
         self._last_notes = notes
 
     # --- jobs and warnings --------------------------------------------------------------------------------------------

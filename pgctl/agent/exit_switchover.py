@@ -35,7 +35,7 @@ class ExitSwitchover:
 
     def _request(self, now: Instant) -> Instant:
         """Requests the switchover, and returns the deadline for it."""
-        log.info("this agent was told to stop while its member leads: switching over first")
+        log.info("this agent was asked to stop while its member is the leader: switching over first")
         until = Instant(now + LONGEST)
         self._services.command_queue.put(
             Command(

@@ -1,8 +1,9 @@
-"""Takes, extends and gives up the lead: the lease, the promise, the fence and the watchdog change together only here.
+"""Acquires, extends and releases the leader lock: the lease, the promise, the fence and the watchdog change together only
+here.
 
-Law: taking the lead arms the fence first. If the server already accepts writes, the fence is armed even before the key
-is requested. The lead is refused without a live fence, or while a promise binds this member. A release that gets no reply
-counts as done, because another member may lead by now.
+Invariant: acquiring the lock arms the fence first. If the server already accepts writes, the fence is armed even before the
+key is requested. The lock is refused without a live fence, or while a promise binds this member. A release that gets no
+reply counts as done, because another member may be the leader by now.
 """
 
 import logging
@@ -48,7 +49,7 @@ def may_write(services: Services, settings: Settings) -> bool:
 
 
 def take(services: Services, request: HoldLease | ReclaimLease, settings: Settings, budget: Seconds) -> Answer:
-    """Asks the store for the leader key, unless this member has promised not to lead."""
+    """Asks the DCS for the leader key, unless this member has promised not to acquire it."""
     if not services.fence.alive():
         return Answer(EffectOutcome.REJECTED, "the fence process is not running")
     unwatched = services.watchdog.fault(settings.ttl) if request.arm else None
@@ -93,7 +94,7 @@ def release(services: Services, request: ReleaseLease, budget: Seconds) -> Answe
 
 
 def compare(services: Services, leader: Leader | None) -> None:
-    """After a read of the store: ends a lead whose key is gone. A failsafe lead ends only when another member leads."""
+    """After a read of the DCS: ends leadership if its key is gone; in failsafe mode, only once another member holds it."""
     lease = services.lease.read()
     promised = lease.failsafe and (leader is None or leader.name == services.name)
     if lease.held and not promised and not (leader and leader.mine):
@@ -113,7 +114,7 @@ def move_fence(services: Services, settings: Settings, *, armed: bool) -> Answer
 
 
 def arm(services: Services, settings: Settings) -> None:
-    """Arms watchdog and fence for a lead that is held. The watchdog comes first, because it shortens the lead."""
+    """Arms watchdog and fence for a lock that is held. The watchdog comes first, because it shortens the lease."""
     services.watchdog.arm(settings.ttl)
     believed = services.watchdog.extend(services.lease.read().deadline, settings.ttl)
     services.lease.limit(believed, settings_table.margin(services.watchdog.lead_duration(settings.ttl)))
@@ -143,7 +144,7 @@ def check_watchdog(services: Services, settings: Settings) -> str | None:
     return None
 
 
-# --- without the store ------------------------------------------------------------------------------------------------
+# --- without the DCS --------------------------------------------------------------------------------------------------
 
 
 def ask_members(services: Services, request: AskMembers, budget: Seconds) -> FailsafeAnswers:
@@ -169,6 +170,6 @@ def extend_without_store(services: Services, request: ExtendLease, settings: Set
     if lease is None:
         return Answer(EffectOutcome.REJECTED, "the members agreed too late: the lease has nearly expired")
     if not last_lease.failsafe:
-        log.warning("the store cannot be reached: this member stays the leader, for every other member has agreed")
+        log.warning("the DCS cannot be reached: this member stays the leader, because every other member has agreed")
     services.fence.move(lease.deadline, Seconds(margin))
     return APPLIED

@@ -4,7 +4,7 @@ A cycle runs when the loop is woken (a key changed, a command arrived, a job end
 exits, when a probe of the server shows a change, and at the time that the last decision set. All wakeups during a cycle
 cause one more cycle. At most twenty cycles run in a second.
 
-Law: only a completed cycle counts as progress, and the lease is renewed only while there is progress. So if an
+Invariant: only a completed cycle counts as progress, and the lease is renewed only while there is progress. So if an
 unexpected error persists, a leader loses its lease and the fence stops the server.
 """
 
@@ -91,7 +91,7 @@ class Loop:
         self._reload_requested = False
 
     def stop(self) -> None:
-        """The loop ends before the next cycle, or once another member leads."""
+        """The loop ends before the next cycle, or once another member is the leader."""
         self._stopping = True
         self._wakeup.set()
 
@@ -150,7 +150,7 @@ class Loop:
             self._driver.begin()
             return reconcile.unchanged(self._watched_view, self._driver.perform(ReadServer()))
         except Exception as error:  # noqa: BLE001 - the next cycle gets the same error, and logs it
-            log.debug("a look at the server failed: %r", error)
+            log.debug("a probe of the server failed: %r", error)
             return False
 
     def _ensure_fence(self) -> None:

@@ -56,7 +56,7 @@ def arguments(words: Sequence[str]) -> Arguments:
     )
     parser.add_argument("file", nargs="?", metavar="FILE", help="configuration file or directory; default: environment")
     parser.add_argument("--version", action="version", version=f"pgctl-agent {__version__}")
-    parser.add_argument("--validate-config", action="store_true", help="print every fault of the configuration, and exit")
+    parser.add_argument("--validate-config", action="store_true", help="print every error in the configuration, and exit")
     parser.add_argument(
         "--generate-sample-config",
         action="store_true",
@@ -118,7 +118,7 @@ def print_error(error: PgctlError) -> None:
 
 
 def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool) -> int:
-    """Prints every fault of the configuration to standard error. Warnings alone do not fail. Raises ConfigError."""
+    """Prints every error in the configuration to standard error. Warnings alone do not fail. Raises ConfigError."""
     document, _, known = load.document(path, environment)
     faults: list[Problem] = []
     try:  # first, because root may become the agent's user here
@@ -144,7 +144,7 @@ def _read(path: str | None, environment: Mapping[str, str]) -> Configuration:
 
 
 def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
-    """The faults that show only when the log, the store and the server try the configuration.
+    """The errors that show only when the log, the DCS and the server try the configuration.
 
     Only a wrong setting is an error. The rest are warnings, because what the file names may be created later. Raises
     PgctlError if the server cannot be asked.

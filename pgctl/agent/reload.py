@@ -10,7 +10,7 @@ from pgctl.config.sections import Configuration, StoreSection
 CREDENTIALS = frozenset(
     {"username", "password", "token", "cacert", "cert", "key", "key_password", "auth_data", "sasl_options", "set_acls"}
 )
-"""Options of a store that say how to log in, not where it is."""
+"""Options of a DCS that say how to log in, not where it is."""
 
 RESTART_AGENT = "restart the agent for it, which on the leader is a switchover"
 
@@ -25,7 +25,7 @@ def takeable(fresh: Configuration, last: Configuration) -> tuple[Configuration, 
 
 
 def same_store(fresh: StoreSection, last: StoreSection) -> bool:
-    """Whether both sections name the same store, ignoring credentials.
+    """Whether both sections name the same DCS, ignoring credentials.
 
     For etcd one common host is enough, because hosts come and go.
     """

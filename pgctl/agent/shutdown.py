@@ -1,14 +1,14 @@
-"""Shuts an agent down in order: stops the server, runs on_stop, publishes the end of its WAL, releases the leader key, and
+"""Shuts an agent down cleanly: stops the server, runs on_stop, publishes the end of its WAL, releases the leader key, and
 publishes the member as stopped.
 
 A synchronous standby first asks the leader to release it, so that no commit waits for a stopped server. The change of the
 member key wakes the leader, which answers at once. The agent waits two loops at most and then stops the server anyway, as it
-must when the store is unreachable.
+must when the DCS is unreachable.
 
-Law: the leader key is released only after the server is proven stopped; the fence then has nothing left to guard.
-Without that proof key and fence stay, and the fence stops the server. A member that still leads here found no successor
-(`exit_switchover`). Its key is left to expire, which gives a returning member time to save WAL that the others lack. In a
-paused cluster the server and the key are left alone.
+Invariant: the leader key is released only after the server is proven stopped; the fence then has nothing left to guard.
+Without that proof key and fence stay, and the fence stops the server. A member that is still the leader here found no
+candidate (`exit_switchover`). Its key is left to expire, which gives a returning member time to save WAL that the others
+lack. In a paused cluster the server and the key are left alone.
 """
 
 import logging
@@ -35,11 +35,11 @@ _STOP_WITHIN = 60.0
 _BUDGET = Seconds(3.0)
 _RELEASE_BUDGET = Seconds(2.0)
 _LOOK = Seconds(0.5)
-"""The longest time between two reads of the store, in case the watch misses `/sync`, and between two signs of progress."""
+"""The longest time between two reads of the DCS, in case the watch misses `/sync`, and between two signs of progress."""
 
 
 def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:
-    """Runs all steps in order. Raises no PgctlError, because an agent that was told to stop must end."""
+    """Runs all steps in order. Raises no PgctlError, because an agent that was asked to stop must end."""
 
     def wait_for_job(longest: float) -> None:
         until = Instant(services.clock.now() + longest)
@@ -47,7 +47,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
             show_progress()
 
     def wait_for_change() -> None:
-        """Waits briefly. The store watcher still runs, so a change in the store ends the wait."""
+        """Waits briefly. The DCS watcher still runs, so a change in the DCS ends the wait."""
         services.wakeup.wait(_LOOK)
         services.wakeup.clear()
         show_progress()
@@ -75,13 +75,13 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
         services.fence.disarm()
         _publish(services, driver, stopped)
     except PgctlError as error:
-        log.warning("the store was not told that this agent stops: %s", error)
+        log.warning("the DCS was not notified that this agent stops: %s", error)
 
 
 def request_sync_release(services: Services, driver: Driver, pause: Callable[[], object]) -> None:
     """Returns once no commit waits for this server, or after long enough. Raises no PgctlError.
 
-    `pause` waits for a change of the store, for a moment at most.
+    `pause` waits for a change of the DCS, for a moment at most.
     """
     settings, begun = driver.settings, services.clock.now()
     until = Instant(begun + sync_release.release_timeout(settings))
@@ -128,7 +128,7 @@ def _run_on_stop(services: Services, driver: Driver) -> None:
 
 
 def _hand_back(services: Services, stopped: ServerState) -> None:
-    """Writes the status and releases the key, if this member leads and the end of its WAL is known."""
+    """Writes the status and releases the key, if this member is the leader and the end of its WAL is known."""
     if not services.lease.read().held:
         return
     cluster = services.store.read(budget=_BUDGET)

@@ -1,6 +1,6 @@
-"""Performs a cycle's writes to the store, except those of the leader key, and answers applied, rejected or unknown.
+"""Performs a cycle's writes to the DCS, except those of the leader key, and answers applied, rejected or unknown.
 
-Law: a write without a reply is `unknown`, whether or not it was sent. The next read of the store shows its outcome.
+Invariant: a write without a reply is `unknown`, whether or not it was sent. The next read of the DCS shows its outcome.
 Nothing here repeats a write.
 """
 
@@ -37,7 +37,7 @@ from pgctl.primitives.units import Instant, Seconds
 log = logging.getLogger(__name__)
 
 JOURNAL_WITHIN = 1.0
-"""Seconds that the event journal may cost a cycle."""
+"""Seconds that the event history may cost a cycle."""
 
 
 def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Seconds) -> Answer:
@@ -98,16 +98,16 @@ def _write_history(services: Services, request: WriteHistory, budget: Seconds) -
 
 
 def _write_journal(services: Services, request: WriteJournal, budget: Seconds) -> Answer:
-    """Writes the journal within a second. A failure is only logged, because the journal must never cut a cycle short."""
+    """Writes the event history within a second. A failure is only logged, because that must never cut a cycle short."""
     short = Seconds(min(budget, JOURNAL_WITHIN))
     answer = written(lambda: services.store.write_journal(request.journal, expect=request.revision, budget=short))
     if answer.outcome is not EffectOutcome.APPLIED:
-        log.info("the event journal could not be written, and is tried again: %s", answer.reason)
+        log.info("the event history could not be written, and is tried again: %s", answer.reason)
     return Answer(reason=answer.reason)
 
 
 def written(write: Callable[[], Applied | Rejected], applied: Callable[[Applied], object] = lambda _: None) -> Answer:
-    """Calls `write` and converts its outcome for the cycle. Calls `applied` if the store applied it."""
+    """Calls `write` and converts its outcome for the cycle. Calls `applied` if the DCS applied it."""
     try:
         outcome = write()
     except (StoreUnreachable, OutcomeUnknown) as error:

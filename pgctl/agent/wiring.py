@@ -1,7 +1,7 @@
 """Constructs the agent's parts, starts them in order, runs the loop, and stops them.
 
 The order of the start: the run directory and the fence, which guards a server that the previous agent left; that agent's
-promise; the lease renewal, which tells the fence that this agent is alive; the name check; the REST server; the store
+promise; the lease renewal, which tells the fence that this agent is alive; the name check; the REST server; the DCS
 watcher; the loop. They stop in reverse order.
 """
 
@@ -75,11 +75,11 @@ _HOST_EVERY = 30.0
 """Seconds between two checks of this host's certificate and etcd."""
 _VOTES_WITHIN = Seconds(2.0)
 _STORE_TRIAL = 2.0
-"""Seconds that the store has to accept new credentials."""
+"""Seconds that the DCS has to accept new credentials."""
 
 
 class Agent:
-    """One member's agent. `run` returns the reason if the agent ended by itself, and "" if it was told to stop."""
+    """One member's agent. `run` returns the reason if the agent ended by itself, and "" if it was asked to stop."""
 
     def __init__(
         self,
@@ -188,7 +188,7 @@ class Agent:
     def reload(self) -> tuple[str, ...]:
         """Reads the configuration again, and applies all that a running agent can apply.
 
-        Returns a sentence for each setting that was not applied, with its remedy, and for each that has no effect.
+        Returns a sentence for each setting that was not applied, with its fix, and for each that has no effect.
 
         Raises ConfigError; then everything stays as it was.
         """
@@ -248,10 +248,10 @@ class Agent:
         return etcd_program.restart(own, self.services.clock, dry_run=bool(body["dry_run"]))._asdict()
 
     def _look_after_host(self) -> None:
-        """Reads etcd's votes and renews the certificate, on a host that `pgctl setup` made. Runs in its own thread."""
+        """Reads etcd's members and renews the certificate, on a host that `pgctl setup` made. Runs in its own thread."""
         own, clock = self._configuration, self.services.clock
         if own.store.options.get("cacert") == own.rest.cafile:
-            with suppress(StoreUnreachable, OutcomeUnknown):  # the last votes stay published
+            with suppress(StoreUnreachable, OutcomeUnknown):  # the last list stays published
                 self.services.published_state.votes = etcd_members.read_voting_members(
                     own.store.options, clock, _VOTES_WITHIN
                 )
@@ -265,7 +265,7 @@ class Agent:
             self._host_fault = str(error)
 
     def _log_in_again(self, fresh: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
-        """Tries the new credentials, then switches to them. Returns the store section in use, and why it is the old one."""
+        """Tries the new credentials, then switches to them. Returns the DCS section in use, and why it is the old one."""
         last, kind = self._configuration.store, fresh.store.kind
         if not reload.same_store(fresh.store, last):
             return last, (f"{kind}: {reload.RESTART_AGENT}",)
@@ -276,15 +276,15 @@ class Agent:
             if self.services.store.log_in_with(section) or fresh.store == last:
                 return fresh.store, ()
         except (StoreUnreachable, ConfigError) as error:
-            return last, (f"{kind}: the store cannot be read with it ({error}); correct that, and reload again",)
+            return last, (f"{kind}: the DCS cannot be read with it ({error}); correct that, and reload again",)
         return last, (f"{kind}: {reload.RESTART_AGENT}",)
 
     def _refuse_duplicate_name(self) -> None:
         """Raises ConfigError if an agent of this name runs already, or if PostgreSQL would confuse the name with another
-        member's. An unreadable store is no error.
+        member's. An unreadable DCS is no error.
 
         The check is skipped while the previous agent's promise stands. The name then belongs to this host, and a leader that
-        cannot reach the store needs this member's answer before its lease ends.
+        cannot reach the DCS needs this member's answer before its lease ends.
         """
         name, promise = self._configuration.agent.name, self.services.promise.read()
         if promise is not None and promise.ping is not None and self.services.clock.now() < promise.until:
@@ -322,7 +322,7 @@ class Agent:
 
 
 def first_settings(configuration: Configuration) -> Settings:
-    """The settings until the store is read: the copy in the data directory, else those of a new cluster."""
+    """The settings until the DCS is read: the copy in the data directory, else those of a new cluster."""
     kept, bootstrap = settings_copy.read(Path(configuration.postgres.data_dir)), configuration.bootstrap
     return settings_table.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]
 

@@ -66,7 +66,7 @@ def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
 
 
 def target_session(upstream: Upstream) -> dict[str, str]:
-    """Chooses the host that takes writes among several. Source: PostgreSQL 15, 34.1.2, target_session_attrs."""
+    """Chooses the host that accepts writes among several. Source: PostgreSQL 15, 34.1.2, target_session_attrs."""
     return {"target_session_attrs": "read-write"} if upstream.remote and "," in upstream.host else {}
 
 

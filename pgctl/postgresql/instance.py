@@ -1,4 +1,4 @@
-"""`Instance` holds the paths, programs, clock and environment of the local server."""
+"""`Instance` holds the paths, binaries, clock and environment of the local server."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -22,7 +22,7 @@ def script_environment(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
-    """The environment of the server and PostgreSQL's programs, also without the variables that Kubernetes sets.
+    """The environment of the server and PostgreSQL's binaries, also without the variables that Kubernetes sets.
 
     PG_MALLOC_ARENA_MAX becomes MALLOC_ARENA_MAX.
     """
@@ -35,7 +35,7 @@ def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
 class Instance:
     """One server on this host. `name` is the member's; `environment` is the agent's own, as it was at start.
 
-    `find_programs` returns the directory of the programs for the data's version; the default is the section's `bin_dir`.
+    `find_programs` returns the directory of the binaries for the data's version; the default is the section's `bin_dir`.
     """
 
     section: PostgresSection
@@ -45,7 +45,7 @@ class Instance:
     environment: Mapping[str, str]
     find_programs: "Callable[[Instance], str] | None" = None
     options: Options = Options()
-    """The `postgresql` section in force."""
+    """The `postgresql` section in effect."""
     progress: Progress = run.ignore
     cancelled: Cancelled = run.never
     """`progress` receives the progress of the running operation, and `cancelled` can end it."""
@@ -84,7 +84,7 @@ class Instance:
 
     @property
     def bin_dir(self) -> str:
-        """The directory of PostgreSQL's programs; empty if they are in the search path."""
+        """The directory of PostgreSQL's binaries; empty if they are in the search path."""
         return self.section.bin_dir if self.find_programs is None else self.find_programs(self)
 
     def program(self, name: str) -> str:
@@ -93,7 +93,7 @@ class Instance:
         return str(Path(directory) / called) if directory else called
 
     def with_programs(self, bin_dir: str) -> "Instance":
-        """The same instance with the programs of this directory, also if its data have another version."""
+        """The same instance with the binaries of this directory, also if its data have another version."""
         return replace(self, section=replace(self.section, bin_dir=bin_dir), find_programs=None)
 
     def at(self, data_dir: Path | str) -> "Instance":
@@ -128,7 +128,7 @@ class Instance:
         cwd: Path | None = None,
         own_locale: bool = False,
     ) -> Finished:
-        """Runs one of PostgreSQL's programs, by its name, or another one by its path; see `run.run`. Raises ServerError.
+        """Runs one of PostgreSQL's binaries, by its name, or another one by its path; see `run.run`. Raises ServerError.
 
         `variables` are added to its environment. It runs in the C locale, so that its output can be parsed, unless
         `own_locale` is set.

@@ -53,7 +53,7 @@ class Options:
 
 
 def merge(local: Mapping[str, object], dynamic: Mapping[str, object]) -> Options:
-    """The section in force: the host's own over the cluster's."""
+    """The section in effect: the host's own over the cluster's."""
     effective = {key: value for key, value in dynamic.items() if key not in IGNORED_IN_STORE}
     for key, value in local.items():
         known = KEYS.get(key)

@@ -1,9 +1,9 @@
-"""Finds PostgreSQL's programs of a major version on this host, and their exact version.
+"""Finds PostgreSQL's binaries of a major version on this host, and their exact version.
 
-The data decide which programs are used (`of_data`). A server is started, rewound, copied and read with the programs of its
+The data decide which binaries are used (`of_data`). A server is started, rewound, cloned and read with the binaries of its
 own version, even if `bin_dir` was not changed after an upgrade.
 
-A request cannot name a directory. The programs are searched beside the configured directory, and where packages install
+A request cannot name a directory. The binaries are searched beside the configured directory, and where packages install
 them. They and their directory must belong to root or to the agent's user.
 """
 
@@ -30,11 +30,11 @@ _LIMIT = 5.0
 
 
 _found: dict[tuple[str, tuple[int, int], int], str] = {}
-"""The directory of the programs, by the configured directory, the `stamp` of its postgres, and the major version."""
+"""The directory of the binaries, by the configured directory, the `stamp` of its postgres, and the major version."""
 
 
 def of_data(instance: Instance) -> str:
-    """For `Instance.find_programs`: the directory of the programs of the data's version, or the configured one."""
+    """For `Instance.find_programs`: the directory of the binaries of the data's version, or the configured one."""
     with suppress(ServerError):
         if major := files.known_major(instance.data_dir):
             return with_major(instance, major).section.bin_dir
@@ -42,9 +42,9 @@ def of_data(instance: Instance) -> str:
 
 
 def with_major(instance: Instance, major: int) -> Instance:
-    """The instance with programs of this major version, or with the configured ones while there are none.
+    """The instance with binaries of this major version, or with the configured ones while there are none.
 
-    Once found they are looked for again only when the configured programs are replaced.
+    Once found they are looked for again only when the configured binaries are replaced.
     """
     place = instance.section.bin_dir
     configured = instance.with_programs(place)
@@ -57,19 +57,19 @@ def with_major(instance: Instance, major: int) -> Instance:
         elif found := find(configured, places(place, running or _major_in(place), major), major, until):
             _found[key] = found[0].section.bin_dir
             log.info(
-                'the programs of PostgreSQL %d are taken from "%s", as those in %s are of %s',
+                'the binaries of PostgreSQL %d are taken from "%s", as those in %s are of %s',
                 major, _found[key], f'"{place}"' if place else "the search path", running or "no known version",
             )  # fmt: skip
     return instance.with_programs(_found.get(key, place))
 
 
 def of_server(instance: Instance, major: int) -> Instance:
-    """The instance with programs for a copy of a server of this major version. Raises NotBegun if there are none."""
+    """The instance with binaries for a clone of a server of this major version. Raises NotBegun if there are none."""
     found = with_major(instance, major)
     version = version_of(found, instance.after(_LIMIT)) // 10000
     if version not in (0, major):  # 0: a script that does not say
         raise NotBegun(
-            f"there are no programs of PostgreSQL {major} on this host, which the server to copy runs",
+            f"there are no binaries of PostgreSQL {major} on this host, which the server to clone runs",
             detail=f"those in {found.section.bin_dir or 'the search path'} are of {version}",
             hint=f"Install PostgreSQL {major}; the next try finds it.",
         )
@@ -86,25 +86,25 @@ def stamp(program: str) -> tuple[int, int]:
 
 
 def _major_in(place: str) -> int:
-    """The version in the name of a directory whose programs are gone; 0 without one."""
+    """The version in the name of a directory whose binaries are gone; 0 without one."""
     numbers = re.findall(r"(?<!\d)[12]\d(?!\d)", place)
     return int(numbers[-1]) if numbers else 0
 
 
 def directory(instance: Instance) -> str:
-    """The directory of the programs for this server; empty if there are none."""
+    """The directory of the binaries for this server; empty if there are none."""
     found = shutil.which(instance.program("postgres"), path=instance.environment.get("PATH"))
     return str(Path(found).parent) if found else ""
 
 
 def places(bin_dir: str, running: int, wanted: int) -> tuple[str, ...]:
-    """Where the programs of the major version `wanted` may be: `/opt/pg15/bin` has /opt/pg17/bin beside it."""
+    """Where the binaries of the major version `wanted` may be: `/opt/pg15/bin` has /opt/pg17/bin beside it."""
     beside = re.sub(rf"(?<!\d){running}(?!\d)", str(wanted), bin_dir)
     return tuple(dict.fromkeys(filter(None, (beside, *(place.format(wanted) for place in _PACKAGES)))))
 
 
 def find(instance: Instance, looked_in: Sequence[str], wanted: int, until: Instant) -> tuple[Instance, int] | None:
-    """The instance with the first programs of that version, and their version as server_version_num."""
+    """The instance with the first binaries of that version, and their version as server_version_num."""
     for place in looked_in:
         other = instance.with_programs(place)
         version = version_of(other, until) if _trusted(Path(other.program("postgres"))) else 0

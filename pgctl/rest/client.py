@@ -1,7 +1,8 @@
 """Calls members' REST APIs, one or many at once, under one deadline. Keeps no state between calls.
 
-Each call runs in a helper thread, and the caller waits at most until the deadline. So a silent member, a slow name lookup or
-a trickling answer delays no other call. A call that is left behind ends by its own timeout, and its result is dropped.
+Each call runs in a helper thread, and the caller waits at most until the deadline. So an unreachable member, a slow name
+lookup or a trickling answer delays no other call. A call that is left behind ends by its own timeout, and its result is
+dropped.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -70,7 +71,7 @@ class PendingCall:
         self._sending: Call[CallResult] | CallResult
         try:
             self._sending = Call(send, "member")
-        except RuntimeError as error:  # there is no room for a thread
+        except RuntimeError as error:  # no thread can be created
             self._sending = CallResult(call, problem=str(error))
 
     def answer(self, wait: Seconds) -> CallResult | None:
@@ -129,7 +130,7 @@ class MemberClient:
             raise OutcomeUnknown(
                 f"no answer from {call.name} to {call.method} {call.path or schema.STATUS}",
                 detail=answer.problem,
-                hint="Look at the cluster before you order it again.",
+                hint="Check the cluster before you request it again.",
             )
         if answer.refused:
             raise PeerError(answer.problem)
@@ -216,7 +217,7 @@ class MemberClient:
 
 
 def _fault(call: ApiCall) -> str | None:
-    """Why this URL from the store cannot be called; None if it can."""
+    """Why this URL from the DCS cannot be called; None if it can."""
     try:
         parts = urlsplit(call.url)
         usable = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0

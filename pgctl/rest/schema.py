@@ -55,7 +55,8 @@ POSITION: Final = "lsn"
 """The header of that answer with the member's position in bytes."""
 
 ASKS_NO_LOGIN: Final = "this member does not ask who sends an order"
-"""Part of a refusal. It tells a program with write access to the store to write the order there instead."""
+"""Part of a refusal. A program with write access to the DCS then writes there instead. Clients compare it: keep its words.
+"""
 
 READS: Final = ("GET", "HEAD", "OPTIONS")
 

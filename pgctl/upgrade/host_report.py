@@ -10,9 +10,9 @@ from pgctl.rest import schema
 
 @dataclass(frozen=True, slots=True)
 class HostReport:
-    """The programs of one major version on a host, and whether they accept the present data and configuration.
+    """The binaries of one major version on a host, and whether they accept the present data and configuration.
 
-    If the programs are missing, only `looked_in` and `free` are set.
+    If the binaries are missing, only `looked_in` and `free` are set.
     """
 
     bin_dir: str = ""
@@ -26,9 +26,9 @@ class HostReport:
     extensions: Mapping[str, str] = field(default_factory=dict)
     """Name → the version that CREATE EXTENSION makes."""
     rejected: tuple[RejectedParameter, ...] = ()
-    """Parameters in force now that this version cannot take."""
+    """Parameters in effect now that this version cannot take."""
     pg_upgrade: str | None = None
-    """The objections of `pg_upgrade --check`; empty if there are none. None if it was not run, as on every standby."""
+    """The errors of `pg_upgrade --check`; empty if there are none. None if it was not run, as on every standby."""
     not_run: str = ""
     """Why that check or pg_upgrade could not be run on a primary."""
     kept: tuple[str, ...] = ()
@@ -40,7 +40,7 @@ class HostReport:
     marked: tuple[str, ...] = ()
     """On a primary: the databases whose row types have a mark that this version does not know."""
     refused: tuple[str, ...] = ()
-    """On a primary: the definitions that this version does not take, each with the reason and its database."""
+    """On a primary: the DDL statements that this version rejects, each with the reason and its database."""
 
     def can_copy(self, size: int) -> bool:
         """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""

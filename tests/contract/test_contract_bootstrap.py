@@ -83,7 +83,7 @@ def test_a_recovery_pauses_at_its_target_where_that_is_asked_for(tmp_path: Path,
             wait_for(lambda: restored.done() or "pg_wal_replay_resume" in "".join(delta.progress), what="the pause")
             said = [line for line in delta.progress if "pg_wal_replay_resume" in line]
             assert said, delta.progress
-            *psql, resume = shlex.split(said[0].partition("go on: ")[2])
+            *psql, resume = shlex.split(said[0].partition("to continue: ")[2])
             assert subprocess.check_output([*psql, "SELECT n FROM t", "-At"]) == b"7\n"
             assert delta.look().phase is not Phase.PRIMARY
             subprocess.check_output([*psql, resume])

@@ -40,6 +40,6 @@ def test_digests_of_every_release_show_a_change_and_nothing_else(tmp_path, pg_bi
                 compare(text)
             alpha.sql("ALTER TABLE public.t ADD note text")
             for text in texts:
-                with pytest.raises(ServerError, match="definitions have changed") as caught:
+                with pytest.raises(ServerError, match="the schema has changed") as caught:
                     compare(text)
                 assert caught.value.detail == "table public.t in postgres"

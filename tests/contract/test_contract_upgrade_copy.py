@@ -53,7 +53,7 @@ def test_a_server_changes_over_to_a_copy_and_gets_what_was_written_since(
     assert old.look().upgraded_copy == "unfinished"  # it has no time to remove it
     on_server.live_upgrade(old.server).drop_copy()
     assert not work.exists()
-    with monkeypatch.context() as patched, pytest.raises(NotBegun, match="no room for a copy.*1 kB are left"):
+    with monkeypatch.context() as patched, pytest.raises(NotBegun, match="not enough disk space for a copy.*1 kB are left"):
         patched.setattr(files, "disk_room", lambda _: DiskRoom(1024, 10**9, 1024, 10**9))
         copy(old, new)
     assert not work.exists()

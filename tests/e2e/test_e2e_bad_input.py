@@ -231,7 +231,7 @@ def test_settings_that_no_member_can_use_leave_the_last_good_ones(cluster: Clust
     for text in UNUSABLE:
         told = len(cluster.log(leader))
         cluster.raw_put("config", json.dumps(merge.merge_patch(config, json.loads(text))[0]))
-        cluster.wait(f"{text} is named", lambda told=told: "in the store: " in cluster.log(leader)[told:])
+        cluster.wait(f"{text} is named", lambda told=told: "in the DCS: " in cluster.log(leader)[told:])
         assert cluster.pgctl("list").stderr.startswith("warning: "), text
         cluster.clock.sleep(Seconds(2 * config["loop_wait"]))
     cluster.raw_put("config", json.dumps(config))

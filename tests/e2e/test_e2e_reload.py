@@ -59,7 +59,7 @@ def test_a_reload_says_what_is_in_force_and_stops_nothing(build: Callable[..., C
     shutil.copy(new[0], cert)
     shutil.copy(new[1], key)
     done = pair.pgctl("reload", "--force")
-    assert (done.returncode, done.stdout) == (0, "".join(f"{name}: done (in force)\n" for name in pair.names)), done.stderr
+    assert (done.returncode, done.stdout) == (0, "".join(f"{name}: done (in effect)\n" for name in pair.names)), done.stderr
     assert _certificate(node.port) == Path(new[0]).read_text()
 
     shutil.copy(old[1], key)
@@ -72,7 +72,7 @@ def test_a_reload_says_what_is_in_force_and_stops_nothing(build: Callable[..., C
     address = {"listen": f"127.0.0.1:{port}", "connect_address": f"127.0.0.1:{port}"}
     edit(pair.plan, leader, lambda document: section(document, "postgresql").update(address))
     done = pair.pgctl("reload", leader, "--force")
-    assert "in force, but for port: restart the server for it" in done.stdout, done.stdout + done.stderr
+    assert "in effect, except for port: restart the server for it" in done.stdout, done.stdout + done.stderr
     member = pair.member(leader)
     assert member is not None and f":{node.port}/" in str(member.conn_url)
     assert [reason.name for reason in member.pending_restart_reason] == ["port"]

@@ -1,4 +1,5 @@
-"""Access control. An order must pass the allowlist, the client certificate and the password; the first failure is the reply.
+"""Access control. A command must pass the allowlist, the client certificate and the password; the first failure is the
+reply.
 
 Each account has a level, which includes the lower ones. Reading needs a login only if a reader is configured. A health check
 never needs one, because load balancers send no password.
@@ -29,11 +30,11 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 DENIED = Reply(403, "Access is denied")
-FOREIGN_PAGE = Reply(403, "orders are not taken from a web page of another site")
+FOREIGN_PAGE = Reply(403, "commands are not accepted from a web page of another site")
 STRANGE_NAME = Reply(
     403,
-    "orders are not taken from a web page that has another name for this member than its configuration: add the page to "
-    "Access-Control-Allow-Origin in restapi.http_extra_headers",
+    "commands are not accepted from a web page that has another name for this member than its configuration: add the page "
+    "to Access-Control-Allow-Origin in restapi.http_extra_headers",
 )
 STRANGE_NAME_READS = Reply(
     403,
@@ -47,7 +48,7 @@ _CHALLENGE = {"WWW-Authenticate": 'Basic realm="pgctl"'}
 class Level(IntEnum):
     """What an account may do."""
 
-    NOTHING = 0  # join: the order has its own token
+    NOTHING = 0  # join: the request has its own token
     READ = 1
     OPERATE = 2  # switchover, failover, restart, reinitialize, forget, reload, check an upgrade
     ADMINISTER = 3  # settings, too
@@ -74,7 +75,7 @@ class Requester:
 
     @property
     def description(self) -> str:
-        """The client for the event journal: the name that it gives, and its address."""
+        """The client for the event history: the name that it gives, and its address."""
         name = "".join(char for char in self.claimed_name if char.isascii() and char.isprintable()).strip()[:64]
         return f"{name} (from {self.address})" if name else self.address
 
@@ -226,7 +227,7 @@ def on_one_host(peer: str, own: str) -> bool:
 
 
 def member_addresses(cluster: Cluster | None) -> frozenset[str]:
-    """Addresses of the hosts in all members' API URLs; none without a reading of the store. Unknown names are skipped."""
+    """Addresses of the hosts in all members' API URLs; none without a reading of the DCS. Unknown names are skipped."""
     found: set[str] = set()
     for member in cluster.members if cluster else ():
         with suppress(OSError, ValueError):

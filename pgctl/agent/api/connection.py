@@ -113,7 +113,7 @@ class Connection(BaseHTTPRequestHandler):
     # --- called by http.server --------------------------------------------------------------------------------------------
 
     def handle_expect_100(self) -> bool:
-        """Sends nothing: `_body` tells the client to go on, after the check of its access."""
+        """Sends nothing: `_body` tells the client to continue, after the check of its access."""
         return True
 
     def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> NoReturn:

@@ -1,6 +1,6 @@
 """Answers a request: checks access, then replies from the published state, queues a command, or makes a promise.
 
-A promise to a leader that cannot reach the store is made here and not by the loop, which may be waiting for the store.
+A promise to a leader that cannot reach the DCS is made here and not by the loop, which may be waiting for the DCS.
 
 Health checks and `/patroni` are answered in the server's thread. All that may block or take long goes to a lane (`waits`),
 one for each thing that can be slow, so that neither it nor a flood of requests for it delays the others.
@@ -44,7 +44,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _HANDED_ON = Seconds(600.0)
-"""Time for another member to carry out an order: a restart waits for the checkpoint."""
+"""Time for another member to carry out a command: a restart waits for the checkpoint."""
 _HANDED_ON_AT_ONCE = 3
 _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
@@ -197,7 +197,7 @@ class RequestHandler:
         return refusal(requester) and refusal(replace(requester, authorization=""))
 
     def _hand_on(self, request: HttpRequest, requester: Requester, name: str) -> Reply:
-        """Passes an order on to another member, which checks it again."""
+        """Forwards a command to another member, which checks it again."""
         cluster = self._published_state.read().cluster
         member = cluster.member(name) if cluster is not None else None
         if member is None or not member.api_url:
@@ -236,7 +236,7 @@ class RequestHandler:
         now, view = self.clock.now(), self._published_state.read().view
         until = Instant(now + max(view.settings.ttl, ping.ttl))
         if (refusal := self._services.promise.accept(ping, until, self.clock.now)) is not None:
-            log.warning("refused %s the promise not to take the lead: %s", ping.name, refusal)
+            log.warning("refused %s the promise not to acquire the leader lock: %s", ping.name, refusal)
             return Reply(500, refusal)
         lsn = view.server.lsn
         return Reply(200, schema.ACCEPTED, headers={} if lsn is None else {schema.POSITION: str(int(lsn))})

@@ -78,7 +78,7 @@ def _results(
         primary = locked and not standby_cluster and phase is Phase.PRIMARY
         standby_leader = locked and standby_cluster and phase is Phase.STANDBY
         replica = replica and not (locked and standby_cluster)
-    leads, seen = primary or standby_leader, cluster is not None  # only the store lists the synchronous standbys
+    leads, seen = primary or standby_leader, cluster is not None  # only the DCS lists the synchronous standbys
     return {
         "leader": leader,
         "primary": primary,
@@ -95,10 +95,10 @@ def _results(
 
 
 def _diverged(snapshot: AgentSnapshot) -> bool:
-    """Whether the last decision was made on data that has diverged, or such data is being mended or replaced now."""
+    """Whether the last decision was made on data that has diverged, or such data is being repaired or replaced now."""
     job, decided = snapshot.view.job, snapshot.decided_view
-    mending = job is not None and not job.ended and isinstance(job.job, Rewind | Rebuild)
-    return mending or (decided is not None and divergence.diverged(decided) is True)
+    repairing = job is not None and not job.ended and isinstance(job.job, Rewind | Rebuild)
+    return repairing or (decided is not None and divergence.diverged(decided) is True)
 
 
 def alive(snapshot: AgentSnapshot, now: Instant) -> bool:
@@ -114,7 +114,7 @@ def alive(snapshot: AgentSnapshot, now: Instant) -> bool:
 
 
 def ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
-    """`/readiness`: leads, or replicates with a lag within the limit, by stream or from the archive."""
+    """`/readiness`: is the leader, or replicates with a lag within the limit, by stream or from the archive."""
     if snapshot.lease.left(now) > 0:
         return True
     view = snapshot.view
@@ -133,7 +133,7 @@ def ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bo
 
 
 def leader_position(snapshot: AgentSnapshot, now: Instant) -> int | None:
-    """How far the leader is known to be, in bytes: by the store or by this server's WAL receiver; None when by neither."""
+    """How far the leader is known to be, in bytes: by the DCS or by this server's WAL receiver; None when by neither."""
     cluster = api_status.known_cluster(snapshot, now)
     heard = snapshot.view.server.upstream_lsn
     return max((at for at in (cluster and cluster.status.optime, heard) if at is not None), default=None)

@@ -26,9 +26,9 @@ _WATCHED = 10.0
 
 
 class Heard(NamedTuple):
-    """`statuses`: of all members but this one, by name. `silent_since`: when those that are silent answered last, or were
-    first found silent. `listening`: a silent leader whose server still accepts connections. `refused_since`: when one
-    of them was last seen as a primary, if none is now.
+    """`statuses`: of all members but this one, by name. `silent_since`: when those that are unreachable answered last, or
+    were first found unreachable. `listening`: an unreachable leader whose server still accepts connections. `refused_since`:
+    when one of them was last seen as a primary, if none is now.
     """
 
     at: Instant = Instant(0)

@@ -1,6 +1,7 @@
-"""`GET /overview`: whether writes work, who leads, who could take over and why the others could not, and how each member is.
+"""`GET /overview`: whether writes work, who is the leader, who could take over and why the others could not, and how each
+member is.
 
-The members' current answers take precedence over the store, which lists a lost leader until its lease expires. Pure.
+The members' current answers take precedence over the DCS, which lists a lost leader until its lease expires. Pure.
 """
 
 import json
@@ -31,7 +32,7 @@ _OWN = ("name", "sentence", "reason", "since_s", "cycle_age_s", "job", "cut", "f
 
 
 class Writes(NamedTuple):
-    """Whether the cluster takes writes, with the reason if not, or with a warning."""
+    """Whether the cluster accepts writes, with the reason if not, or with a warning."""
 
     work: bool
     why: str = ""
@@ -49,7 +50,7 @@ def last_leader(snapshot: AgentSnapshot) -> str:
 
 
 def writes(snapshot: AgentSnapshot, heard: Heard, statuses: Statuses) -> Writes:
-    """Whether the cluster takes writes now, by what its servers say."""
+    """Whether the cluster accepts writes now, by what its servers say."""
     cluster, leader = snapshot.cluster, last_leader(snapshot)
     primary = next((each for each in statuses.values() if each.role == Role.PRIMARY and each.state == State.RUNNING), None)
     if primary is not None:
@@ -77,8 +78,8 @@ def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str | None:
 
 
 def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:
-    """When a primary was last seen: in the members' answers, else by a cycle. The store still lists a lost leader, so the
-    moment when it fell silent counts too.
+    """When a primary was last seen: in the members' answers, else by a cycle. The DCS still lists a lost leader, so the
+    moment when it became unreachable counts too.
     """
     leader, last = last_leader(snapshot), snapshot.writable_at
     if leader == snapshot.view.me or heard.refused_since is None:
@@ -133,7 +134,7 @@ def _mappings(value: object) -> list[Mapping[str, object]]:
 
 
 def _last_change(cluster: Cluster) -> Document | None:
-    """How the cluster got its leader, by the event journal or else by the timeline history."""
+    """How the cluster got its leader, by the event history or else by the timeline history."""
     changes = [event for event in cluster.journal.events if event.what in events.LEADER_CHANGES and not event.failed]
     if changes:
         return events.to_mapping(max(changes, key=lambda event: event.at))
@@ -157,7 +158,7 @@ def _takeover(cluster: Cluster, heard: Heard, statuses: Statuses, now: Instant) 
 def _member(
     listed: Mapping[str, object], status: PeerStatus | None, heard: Heard, end: int, now: Instant
 ) -> Mapping[str, object]:
-    """The member's row in the store, with its own answer."""
+    """The member's row in the DCS, with its own answer."""
     found, name = dict(listed), str(listed["name"])
     if status is None or not answered(status):
         why = {"problem": status.problem} if status is not None and status.problem else {}
@@ -184,7 +185,7 @@ def _member(
 def _problems(
     cluster: Cluster, heard: Heard, statuses: Statuses, reported: list[Mapping[str, object]]
 ) -> list[Mapping[str, object]]:
-    """Silent members, then the problems of the others. "Does not stream" is left out while there is no primary."""
+    """Unreachable members, then the problems of the others. "Does not stream" is left out while there is no primary."""
     lost = [name for name in heard.silent_since if name in statuses or cluster.member(name) is None]
     gone = not any(status.primary for status in statuses.values())
     others = [

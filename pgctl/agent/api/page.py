@@ -15,7 +15,7 @@ from pgctl.agent.shared.command_queue import Reply
 HTML = "text/html; charset=utf-8"
 
 
-_SCRIPTS = ("words.js", "judge.js", "show.js", "orders.js", "ask.js")
+_SCRIPTS = ("words.js", "judge.js", "show.js", "actions.js", "ask.js")
 
 
 @cache

@@ -1,7 +1,7 @@
-"""Routes a request to the function that returns its reply, or a command for the queue. Pure: no store, no SQL, no wait.
+"""Routes a request to the function that returns its reply, or a command for the queue. Pure: no DCS, no SQL, no wait.
 
-Everything that is read comes from the published state, so a slow store or a stuck server never slows a health check. For
-`/metrics`, and for `/patroni` when the lead is about to move, `handler` first renews the WAL positions.
+Everything that is read comes from the published state, so a slow DCS or a stuck server never slows a health check. For
+`/metrics`, and for `/patroni` before a switchover, `handler` first renews the WAL positions.
 HEAD and OPTIONS are answered as GET on every path, without the body.
 """
 
@@ -88,7 +88,7 @@ class HttpRequest:
 
     @cached_property
     def for_member(self) -> str:
-        """The member that is to carry out the order; empty for this one."""
+        """The member that is to carry out the command; empty for this one."""
         return self.query.get("member", "") if self.changes and self.endpoint in _HANDED_ON else ""
 
     @cached_property
@@ -142,17 +142,17 @@ def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
 
 def _unread(snapshot: AgentSnapshot) -> Reply:
     return Reply(
-        503, "the store has not been read yet" + (f": {snapshot.view.store_problem}" if snapshot.view.store_problem else "")
+        503, "the DCS has not been read yet" + (f": {snapshot.view.store_problem}" if snapshot.view.store_problem else "")
     )
 
 
 def _stored(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
-    """A document from the last reading of the store: 200 while that is current, then 503 with the same body."""
+    """A document from the last reading of the DCS: 200 while that is current, then 503 with the same body."""
     if snapshot.cluster is None:
         return _unread(snapshot)
     document = _DOCUMENTS[request.endpoint](snapshot.cluster)
     if document is None:
-        return Reply(502, "the store holds no usable configuration")
+        return Reply(502, "the DCS holds no usable configuration")
     return _json(503 if api_status.known_cluster(snapshot, now) is None else 200, document)
 
 

@@ -176,7 +176,7 @@ class RestServer:
             wire = Wire(accepted, self._context, self._clock)
             accepted = wire.socket
             self._epoll.register(accepted, 0)
-        except OSError:  # the client is gone already, or there is no room for it
+        except OSError:  # the client is gone already, or there are no resources for it
             accepted.close()
             return
         connection = Connection(wire, peer, self.handler, self._large_bodies, self._slowest, local=local)

@@ -28,7 +28,7 @@ _SENDER = ("usename", "application_name", "client_addr", "state", "sync_state", 
 
 
 def known_cluster(snapshot: AgentSnapshot, now: Instant) -> Cluster | None:
-    """The cluster as last read from the store; None when that failed or is older than the TTL."""
+    """The cluster as last read from the DCS; None when that failed or is older than the TTL."""
     cluster, read_at = snapshot.view.cluster, snapshot.cluster_read_at
     if cluster is None or read_at is None or now - read_at > snapshot.view.settings.ttl:
         return None
@@ -38,19 +38,19 @@ def known_cluster(snapshot: AgentSnapshot, now: Instant) -> Cluster | None:
 def fresh(snapshot: AgentSnapshot, now: Instant) -> bool:
     """Whether the server was observed within the last two TTLs.
 
-    The loop observes it more often, even if every reading of the store times out. An older observation means that the loop
+    The loop observes it more often, even if every reading of the DCS times out. An older observation means that the loop
     is stuck, and proves nothing.
     """
     return now - snapshot.view.now <= 2 * snapshot.view.settings.ttl
 
 
 def answering(server: ServerState) -> bool:
-    """Whether the server answered a query at the last look."""
+    """Whether the server answered a query at the last probe."""
     return server.phase in (Phase.PRIMARY, Phase.STANDBY)
 
 
 def apart(view: View) -> bool:
-    """Whether the server here only follows one of another major version, by what the store said last."""
+    """Whether the server here only follows one of another major version, by what the DCS said last."""
     cluster = view.cluster or view.memory.cluster
     return cluster is not None and cluster.upgrade.apart(view.me)
 
@@ -98,7 +98,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
     restart = member_document.write_restart(view.host.scheduled_restart)
     if restart is not None:
         body["scheduled_restart"] = {key: value for key, value in restart.items() if key != "postmaster_start_time"}
-    barred = snapshot.promise.unknown_for(view.settings, now) if snapshot.promise is not None else 0.0
+    ineligible_for = snapshot.promise.unknown_for(view.settings, now) if snapshot.promise is not None else 0.0
     body["pgctl"] = {
         "version": pgctl.__version__,
         "looked_age_s": round(max(0.0, now - snapshot.view.now), 3),
@@ -108,7 +108,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         **(schema.write_senders(own.senders) if own.primary else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),
-        **({"may_lead_in_s": round(barred, 3)} if barred else {}),
+        **({"may_lead_in_s": round(ineligible_for, 3)} if ineligible_for else {}),
         **(_detail(snapshot, now) if detailed else {}),
     }
     return body
@@ -132,7 +132,7 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
 
 
 def _restored_to(view: View) -> str:
-    """The moment to which this member's data was restored, or is being restored."""
+    """The recovery target to which this member's data was restored, or is being restored."""
     return (view.running.job.recovery_target if view.running else None) or view.server.restored_to
 
 
@@ -170,7 +170,7 @@ def _server(server: ServerState) -> dict[str, object]:
 
 
 def _cluster(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
-    """The fields that come from the store. `dcs_last_seen` is calendar time: 0 before the first reading."""
+    """The fields that come from the DCS. `dcs_last_seen` is calendar time: 0 before the first reading."""
     view, cluster = snapshot.view, known_cluster(snapshot, now)
     body: dict[str, object] = {}
     listed = cluster is not None and cluster.sync.active and cluster.sync.is_standby(view.me)
@@ -190,7 +190,7 @@ def _cluster(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
 
 
 def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
-    """Whether this member leads without the store, or has promised such a leader not to take over."""
+    """Whether this member is the leader without the DCS, or has promised such a leader not to take over."""
     promise = snapshot.promise
     promised = promise is not None and promise.ping is not None and now < promise.until
     return promised or (snapshot.lease.failsafe and snapshot.lease.left(now) > 0)

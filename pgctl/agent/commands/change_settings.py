@@ -1,4 +1,4 @@
-"""Orders to change the cluster's settings. They are stored only if the members and the server here accept them."""
+"""Requests to change the cluster's settings. They are stored only if the members and the server here accept them."""
 
 import logging
 from collections.abc import Callable, Mapping
@@ -34,7 +34,7 @@ def change(
 ) -> tuple[Reply, ConfigRequest | None]:
     """Changes the settings. Returns the reply, and what was stored, if anything.
 
-    `kept` is this member's copy of the settings. A patch applies to it if the store has lost them.
+    `kept` is this member's copy of the settings. A patch applies to it if the DCS has lost them.
     """
     cluster, body = store.read(budget=budget()), command.body
     known = kept if cluster.config is None else cluster.config
@@ -91,6 +91,6 @@ def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, o
 
 
 def _unusable(document: Mapping[str, object]) -> tuple[str, ...]:
-    """The values that no member can use, and any fault in the slot settings: members would drop slots they cannot read."""
+    """The values that no member can use, and any error in the slot settings: members would drop slots they cannot read."""
     slots = {key: value for key, value in document.items() if key in (*merge.SLOTS, "ignore_slots")}
     return (*settings.unusable(document), *settings.faults(slots))

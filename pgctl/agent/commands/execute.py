@@ -1,7 +1,7 @@
-"""Carries out commands from the REST API. A command becomes a write to the store or an order for the next cycle.
+"""Carries out commands from the REST API. A command becomes a write to the DCS or a request for the next cycle.
 
 The loop calls this between two cycles. The REST server has already checked each command against the published state; checks
-that need a fresh read of the store are repeated here. If the result shows only later, a later view answers the command
+that need a fresh read of the DCS are repeated here. If the result shows only later, a later view answers the command
 (`PendingReply`). At the command's deadline the REST server answers instead.
 """
 
@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from pgctl.agent.commands import change_settings as settings_order
+from pgctl.agent.commands import change_settings as settings_command
 from pgctl.agent.commands import gone_member, results, scheduled_restart, switchover_check
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
@@ -64,7 +64,7 @@ class CommandExecutor:
     ) -> None:
         """`begin_long` starts a long command and answers it when it is done, or returns a refusal at once.
 
-        `check_set_aside` raises ServerError if this member's data could not be kept beside a copy of another leader's.
+        `check_set_aside` raises ServerError if this member's data could not be kept beside a clone of another leader's.
         `more` has the commands of features.
         """
         self._more = more or {}
@@ -80,8 +80,8 @@ class CommandExecutor:
         self._pending: list[PendingReply] = []
         self.next_id = 1
         self.current_request: MemberRequest | None = None
-        """The order to restart, reinitialize or recover that the next cycle gets."""
-        self._order_until = Instant(0)
+        """The request to restart, reinitialize or recover that the next cycle gets."""
+        self._request_until = Instant(0)
         self._last_job: JobState | None = None
         self.scheduled: ScheduledRestart | None = None
         self._scheduled_by = ""
@@ -112,9 +112,9 @@ class CommandExecutor:
             act: Act = self._more.get(command.act) or getattr(CommandExecutor, command.act)
             answer = act(self, command, view)
         except StoreUnreachable as error:
-            answer = Reply(503, f"the store cannot be reached: {error}")
+            answer = Reply(503, f"the DCS cannot be reached: {error}")
         except OutcomeUnknown as error:
-            answer = Reply(503, f"the store did not answer, the outcome is not known: {error}")
+            answer = Reply(503, f"the DCS did not answer, the outcome is not known: {error}")
         except ConfigError as error:
             answer = Reply(400, str(error))
         except PgctlError as error:
@@ -129,12 +129,12 @@ class CommandExecutor:
 
     def change_settings(self, command: Command, view: View) -> Reply:
         kept = view.server.kept_settings
-        reply, written = settings_order.change(self.store, command, self._rejected_parameters, self.budget, kept)
+        reply, written = settings_command.change(self.store, command, self._rejected_parameters, self.budget, kept)
         self.config_request = written or self.config_request
         return reply
 
     def check_settings(self, command: Command, view: View) -> Reply:
-        return settings_order.check(command, self._rejected_parameters)
+        return settings_command.check(command, self._rejected_parameters)
 
     def pause(self, command: Command, view: View) -> Reply:
         reply = self.change_settings(replace(command, method="PATCH"), view)
@@ -179,7 +179,7 @@ class CommandExecutor:
         return self.store.write_failover_request(request, expect=cluster.revision("failover"), budget=self.budget())
 
     def await_new_leader(self, command: Command, request: FailoverRequest, former: str | None) -> Reply | None:
-        """Answers the command when another member leads, or when the request is closed."""
+        """Answers the command when another member is the leader, or when the request is closed."""
         self._close_reason = ""
         self._pending.append(
             PendingReply(command, lambda view: results.result(view, self._close_reason, request, former), members=True)
@@ -199,7 +199,7 @@ class CommandExecutor:
     def forget(self, command: Command, view: View) -> Reply | None:
         """Forgets a member. Deletes a switchover that names it; the cycles remove everything else."""
         cluster, name = self.store.read(budget=self.budget()), str(command.body["member"])
-        if (why := gone_member.objection(cluster, view, name)) is not None:
+        if (why := gone_member.blocker(cluster, view, name)) is not None:
             return Reply(409, why)
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
@@ -223,8 +223,8 @@ class CommandExecutor:
         if (why := scheduled_restart.unmet(wanted, view)) is not None:
             log.info("not restarted: %s", why)
             return Reply(503, "restart conditions are not satisfied")
-        order = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
-        return self.await_job(command, order, results.restarted)
+        request = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
+        return self.await_job(command, request, results.restarted)
 
     def unschedule_restart(self, command: Command, view: View) -> Reply:
         if self.scheduled is None:
@@ -238,34 +238,36 @@ class CommandExecutor:
             return Reply(503, why)
         if not force and (busy := self.busy(view)) is not None:
             return Reply(503, busy)
-        order = ReinitRequest(self.next_id, force, from_leader, by=command.requested_by)
-        return self.await_job(command, order, results.rebuilding)
+        request = ReinitRequest(self.next_id, force, from_leader, by=command.requested_by)
+        return self.await_job(command, request, results.rebuilding)
 
     def busy(self, view: View) -> str | None:
-        """Names the job or order in progress, if any. The last cycle's view lacks a job that this cycle started."""
+        """Names the job or request in progress, if any. The last cycle's view lacks a job that this cycle started."""
         job = self._last_job or view.job
         if job is not None and not job.ended:
             return f"{job.job.name} already in progress"
-        return "another order already in progress" if self.current_request is not None else None
+        return "another request already in progress" if self.current_request is not None else None
 
-    def await_job(self, command: Command, order: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
-        """Gives the order to the next cycle. The answer comes from its own job, or says that no job started."""
+    def await_job(self, command: Command, request: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
+        """Gives the request to the next cycle. The answer comes from its own job, or says that no job started."""
 
         def find(view: View) -> Reply | None:
             return (
-                reply(view.job) if view.job is not None and view.job.job.request_id == order.id else self._given_up(order.id)
+                reply(view.job)
+                if view.job is not None and view.job.job.request_id == request.id
+                else self._given_up(request.id)
             )
 
-        self._give_order(order, command.deadline)
+        self._give_request(request, command.deadline)
         self._pending.append(PendingReply(command, find))
         return None
 
-    def _give_order(self, order: MemberRequest, until: Instant) -> None:
+    def _give_request(self, request: MemberRequest, until: Instant) -> None:
         self.next_id += 1
-        self.current_request, self._order_until = order, until
+        self.current_request, self._request_until = request, until
 
     def _given_up(self, number: int) -> Reply | None:
-        """The answer to an order that a cycle refused, or that did not begin in time."""
+        """The answer to a request that a cycle refused, or that did not begin in time."""
         if self.current_request is None or self.current_request.id != number:
             return None
         if self._refusal is not None:
@@ -273,12 +275,12 @@ class CommandExecutor:
         return Reply(503, "the member is in no state to do this now") if self._late() else None
 
     def _late(self) -> bool:
-        return self._clock.now() > self._order_until - 0.5
+        return self._clock.now() > self._request_until - 0.5
 
     # --- after a cycle ------------------------------------------------------------------------------------------------
 
     def begin_scheduled(self, view: View) -> None:
-        """Before a cycle: turns a scheduled restart that is due into an order, and drops one that is obsolete."""
+        """Before a cycle: turns a scheduled restart that is due into a request, and drops one that is obsolete."""
         self._restore_schedule(view)
         if self.scheduled is None or self.current_request is not None:
             return
@@ -289,7 +291,7 @@ class CommandExecutor:
             log.warning("the scheduled restart is dropped: %s", verdict.why)
         else:
             until = Instant(self._clock.now() + scheduled_restart.STALE * view.settings.loop_wait)
-            self._give_order(RestartRequest(self.next_id, self.scheduled.timeout, by=self._scheduled_by), until)
+            self._give_request(RestartRequest(self.next_id, self.scheduled.timeout, by=self._scheduled_by), until)
         self.scheduled = None
 
     def _restore_schedule(self, view: View) -> None:
@@ -323,7 +325,7 @@ class CommandExecutor:
 
 
 def _only_subscribes(view: View) -> str | None:
-    """Why this member accepts no order while its server follows another major version; else None."""
+    """Why this member refuses to restart or reinitialize while its server follows another major version; else None."""
     plan = view.stored.upgrade
     if not plan.apart(view.me):
         return None

@@ -1,4 +1,4 @@
-"""Removing a member for good: whether the leader may do so, and whether it is done. Pure."""
+"""Removing a member permanently: whether the leader may do so, and whether it is done. Pure."""
 
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.slots import wanted as wanted_slots
@@ -7,16 +7,16 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 
 
-def objection(cluster: Cluster, view: View, name: str) -> str | None:
+def blocker(cluster: Cluster, view: View, name: str) -> str | None:
     """Why the member cannot be forgotten now; None if it can. `cluster` is a fresh reading."""
     if cluster.leader_name != view.me:
-        return f"only the leader forgets members, and {cluster.leader_name or 'no member'} leads"
+        return f"only the leader forgets members, and {cluster.leader_name or 'no member'} is the leader"
     if name == view.me:
         return f"{name} is the leader"
     if cluster.settings.pause:
         return "no slot is dropped in maintenance mode"
     if cluster.member(name) is not None:
-        return f"the agent of {name} runs, or did a moment ago: its key is in the store"
+        return f"the agent of {name} runs, or did a moment ago: its key is in the DCS"
     if any(slot.active and slot.name == slot_name(name) for slot in view.server.slots):
         return f"the server of {name} runs: it streams from {view.me}"
     return None

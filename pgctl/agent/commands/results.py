@@ -40,14 +40,14 @@ def restarted(job: JobState) -> Reply | None:
 
 
 def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
-    """The reply to a reload: the settings that are not in force, and what to do. `left`: those the agent did not apply."""
+    """The reply to a reload: the settings that are not in effect, and what to do. `left`: those the agent did not apply."""
     settled = view.memory.conf is not None or not view.server.running or view.now > since + _RELOAD_WITHIN
     if view.now <= since or not settled:
         return None
     waiting = ", ".join(parameter.name for parameter in view.server.pending_restart)
     refused = tuple(f"the server cannot take {each}" for each in view.server.rejected_parameters)
     sentences = (*left, *refused, *((f"{waiting}: restart the server for it",) if waiting else ()))
-    return Reply(202, f"in force, but for {'; '.join(sentences)}" if sentences else "in force")
+    return Reply(202, f"in effect, except for {'; '.join(sentences)}" if sentences else "in effect")
 
 
 def rebuilding(_job: JobState) -> Reply:

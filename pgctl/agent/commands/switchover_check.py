@@ -38,7 +38,7 @@ def refusal(
     *,
     failover: bool,
 ) -> Reply | None:
-    """The refusal of the request, or None. A scheduled request has no `statuses` and is checked against the store alone."""
+    """The refusal of the request, or None. A scheduled request has no `statuses` and is checked against the DCS alone."""
     problems = objections(cluster, request, now=now, statuses=statuses, failover=failover)
     if not problems:
         return None

@@ -1,13 +1,13 @@
 """The agent's side of the fence: keeps the fence process running and tells it when the lease ends.
 
-Law: nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
+Invariant: nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
 
 `guard` describes what the fence does. This module only writes the record that the fence reads. Two threads write it, so each
 write is one pwrite under one lock: the cycle calls `arm` and `disarm`, the lease renewal calls `move` and `tick`. `move`
 never arms the fence, because the reply to a renewal may arrive after the fence was disarmed.
 
 A restarted agent finds the previous agent's fence, armed for the old lease, and adopts it: the record keeps its deadline and
-gets the new agent's pid. The agent neither extends nor disarms the fence before it has read the store. So a restart does not
+gets the new agent's pid. The agent neither extends nor disarms the fence before it has read the DCS. So a restart does not
 interrupt the server, and an agent that fails earlier changes nothing. An expired lease applies only to the server that ran
 under it; a server that was started in another way is left alone.
 
@@ -50,7 +50,7 @@ class Fence:
     def adopt(self) -> None:
         """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError."""
         path = f"{self._run_dir}/{RECORD}"
-        hint = "The run directory must be writable and have room for one block."
+        hint = "The run directory must be writable and have disk space for one block."
         with self._lock, explained(f"could not prepare the fence's record {path}", hint=hint):
             if self._file < 0:
                 self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -127,7 +127,7 @@ class Fence:
             self._tick()
 
     def tick(self) -> None:
-        """Tells an armed fence that the agent is alive."""
+        """Notifies an armed fence that the agent is alive."""
         if self._record.armed:
             with self._lock:
                 self._tick()
@@ -182,7 +182,7 @@ class Fence:
             raise ServerError(
                 "the fence process did not come up",
                 detail=f"see {log}",
-                hint="Without it this member must not lead. Its log says why.",
+                hint="Without it this member must not be the leader. Its log says why.",
             )
 
     def _reap(self) -> None:

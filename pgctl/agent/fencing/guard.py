@@ -1,17 +1,19 @@
 """The fence: a small process that outlives its agent and stops the server before the lease runs out.
 
-Law: at the lease's deadline no process of the server can commit any more, whatever has happened to the agent.
+Invariant: at the lease's deadline no process of the server can commit any more, whatever has happened to the agent.
 
-Other members may lead once a lease has ended, so its holder must stop writing before then, by its own clock. The agent
-cannot promise that: it may be stuck in a call, frozen, or dead. So a separate process keeps the promise. It has almost
-nothing to get stuck in: no thread, no network, no growing allocation, no disk write that it waits for. A record in a file
-tells it whether it is armed, and until when. The agent writes the record whenever the lease is extended. The fence reads it
-again before it acts, and at least once a second. A disarmed fence sleeps longer, and SIGCONT wakes it when it is armed.
+Other members may become the leader once a lease has ended, so its holder must stop writing before then, by its own clock.
+The agent cannot promise that: it may be stuck in a call, frozen, or dead. So a separate process keeps the promise. It has
+almost nothing to get stuck in: no thread, no network, no growing allocation, no disk write that it waits for. A record in a
+file tells it whether it is armed, and until when. The agent writes the record whenever the lease is extended. The fence
+reads it again before it acts, and at least once a second. A disarmed fence sleeps longer, and SIGCONT wakes it when it is
+armed.
 
     deadline - margin      the server is asked to stop: SIGINT, "fast": it rolls back, writes a checkpoint.
     deadline - margin / 3  processes that are left are killed: SIGQUIT to the postmaster, then SIGKILL to the whole tree.
     deadline               an agent that did not tick since deadline - margin is killed too: it is frozen or stuck, and
-                           must not wake up believing that it leads. An agent that ticks knows that its lease is over.
+                           must not wake up believing that it is the leader. An agent that ticks knows that its lease is
+                           over.
 
 * The clock is CLOCK_BOOTTIME, which keeps counting while the machine is suspended. poll() does not, so the fence checks once
   a second, and acts within a second after a resume. Only the kernel's watchdog protects against a frozen machine. An agent
@@ -66,7 +68,7 @@ from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.primitives import linux
 
 LONGEST_LOOK, LONGEST_REST = SECOND, 10 * SECOND
-"""The longest wait between two checks, armed and disarmed. `record` says when a silent fence counts as dead."""
+"""The longest wait between two checks, armed and disarmed. `record` says when an unresponsive fence counts as dead."""
 NOTHING, ASK, KILL, END = range(4)
 
 
@@ -168,7 +170,7 @@ class ServerStopper:
         left = postmaster(self.data_dir) or family(self.data_dir, server, self.program)
         self.clean = not left
         if killed:
-            say(f"killed PostgreSQL: {killed} processes of {self.data_dir}, before another member may lead")
+            say(f"killed PostgreSQL: {killed} processes of {self.data_dir}, before another member may become the leader")
 
     def end_agent(self, record: FenceRecord) -> None:
         if frozen(record) and record.agent_pid and started(record.agent_pid) == record.agent_started:

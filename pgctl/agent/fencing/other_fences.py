@@ -44,7 +44,7 @@ def taken_over(run_dir: str, data_dir: str) -> Iterator[None]:
 
 def _copy_records(source: str, target: str) -> None:
     what = f"could not copy the fence's records from {source} to {target}"
-    hint = "The run directory must be writable and have room for a few blocks."
+    hint = "The run directory must be writable and have disk space for a few blocks."
     for name in (RECORD, PROMISE, WATCHDOG):
         with explained(what, hint=hint), suppress(FileNotFoundError):
             shutil.copyfile(f"{source}/{name}", f"{target}/{name}")

@@ -1,6 +1,6 @@
 """The file that agent and fence share: first the agent's record, then the fence's mark.
 
-Law: each side writes its own part with one pwrite of fixed size into an allocated block, so a full disk cannot stop
+Invariant: each side writes its own part with one pwrite of fixed size into an allocated block, so a full disk cannot stop
 it. A part that is torn, blank or from another boot fails its checksum or its boot id, and is ignored.
 
 The fence process imports this module, so it imports little. `guard` describes what the fence guarantees.
@@ -19,7 +19,7 @@ RECORD, LOCK, WATCHDOG = "fence", "fence.lock", "watchdog"
 MARK_AT, SIZE = 512, 1024
 
 _STUCK, _STUCK_AT_REST = 5 * SECOND, 25 * SECOND
-"""A fence that is silent for this long is stuck, armed and disarmed. Each is over twice its longest wait (`guard`)."""
+"""A fence that is unresponsive for this long is stuck, armed and disarmed. Each is over twice its longest wait (`guard`)."""
 MAGIC = b"pgfence1"
 _RECORD = struct.Struct("<8s16sQ?qqqqQ")
 _MARK = struct.Struct("<8sqQI")

@@ -1,6 +1,6 @@
 """Identifies processes, signals them safely, and writes the fence's log.
 
-Law: a signal reaches the intended process or none. Pids are reused, so it goes through a pidfd, and a known start time
+Invariant: a signal reaches the intended process or none. Pids are reused, so it goes through a pidfd, and a known start time
 is compared after the pidfd was opened.
 
 The fence process imports this module, so it imports little.

@@ -1,23 +1,24 @@
 """The kernel's watchdog on a leader: it resets the machine if neither agent nor fence can stop the server.
 
-Law: while the device is open, the machine is reset before the lease ends, unless the lease was extended in time. The
+Invariant: while the device is open, the machine is reset before the lease ends, unless the lease was extended in time. The
 device is closed only when the local server cannot confirm a commit, or in maintenance mode.
 
-Three guards back each other up. The agent steps down in order. The fence stops the server if the agent does not. The
-watchdog covers a frozen machine, or a dead fence. Each must act before the next, and all before another member may lead.
+Three guards back each other up. The agent steps down cleanly. The fence stops the server if the agent does not. The
+watchdog covers a frozen machine, or a dead fence. Each must act before the next, and all before another member may become
+the leader.
 
-* The device is pinged when the store or the members have extended the lease, and only if the reset after this ping would
+* The device is pinged when the DCS or the members have extended the lease, and only if the reset after this ping would
   still come before the lease ends. The lease counts from before the request was sent. A late reply causes no ping, so the
   previous ping still counts.
-* Agent and fence must act before the kernel does, so the lead ends `slack` before the reset. `extend` returns that deadline,
-  and the shared lease and the fence use it. The timeout (ttl - safety_margin) replaces the ttl in the leader's renewal
-  interval and margins (`lead_duration`). Patroni renews once in each loop, so it needs a timeout of at least loop_wait. Here
-  the minimum is the shortest ttl, 5 s.
+* Agent and fence must act before the kernel does, so leadership ends `slack` before the reset. `extend` returns that
+  deadline, and the shared lease and the fence use it. The timeout (ttl - safety_margin) replaces the ttl in the leader's
+  renewal interval and margins (`lead_duration`). Patroni renews once in each loop, so it needs a timeout of at least
+  loop_wait. Here the minimum is the shortest ttl, 5 s.
 * The agent holds the device, because it knows of the renewals. If it dies, the device is closed without the magic character
   and its timer keeps running. The fence stops the server and, once the server is proven gone, closes the device; a mark in
-  the run directory names it. A new agent that finds the mark also closes the device, or opens it again to lead.
-* In mode `required` a member without an open device does not take the lead, and a leader steps down (fact
-  `watchdog_failed`). In mode `automatic` it leads without one, and logs that once.
+  the run directory names it. A new agent that finds the mark also closes the device, or opens it again as the leader.
+* In mode `required` a member without an open device does not acquire the leader lock, and a leader steps down (fact
+  `watchdog_failed`). In mode `automatic` it is the leader without one, and logs that once.
 """
 
 import logging
@@ -48,7 +49,7 @@ class Watchdog:
         self._clock = clock
         self._wanted = self._timeout = 0
         self._ends = Instant(0)
-        """When the lead ends, by the last ping."""
+        """When leadership ends, by the last ping."""
         self._last_problem: str | None = None
 
     @property
@@ -69,7 +70,7 @@ class Watchdog:
         return self._why_not(ttl) if self.missing else None
 
     def lead_duration(self, ttl: float) -> float:
-        """Seconds that a lead lasts after it was prolonged."""
+        """Seconds that leadership lasts after it was prolonged."""
         return min(ttl, self._timeout - slack(self._timeout)) if self.open else ttl
 
     def arm(self, ttl: float) -> str | None:
@@ -84,7 +85,7 @@ class Watchdog:
             return why if self.required else None
 
     def extend(self, deadline: Instant, ttl: float) -> Instant:
-        """Pings the device, if that is safe, after the lease was extended to `deadline`. Returns when the lead ends."""
+        """Pings the device, if that is safe, after the lease was extended to `deadline`. Returns when leadership ends."""
         with self._lock:
             if not self.open:
                 return deadline

@@ -29,7 +29,7 @@ class Balancers:
         self._changed = threading.Condition()
 
     def note(self, address: str, now: Instant, *, leads: bool) -> None:
-        """Records that `address` was just told whether this member leads."""
+        """Records that `address` was just told whether this member is the leader."""
         with self._changed:
             last = self._asked.pop(address, None) or _Asked(Instant(now - OFTEN - 1), 0, leads, 0)
             self._asked = {other: asked for other, asked in self._asked.items() if now - asked.at <= OFTEN}

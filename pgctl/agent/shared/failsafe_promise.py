@@ -1,12 +1,12 @@
-"""This member's promise to a leader that cannot reach the store. It is kept in memory and in a file that outlives the agent.
+"""This member's promise to a leader that cannot reach the DCS. It is kept in memory and in a file that outlives the agent.
 
-Law: while a promise stands, the agent does not create or take over the leader key.
+Invariant: while a promise stands, the agent does not create or take over the leader key.
 
 `pgctl.ha.failover.failsafe` says what depends on this. The REST server makes promises and the loop takes the key; one lock
 keeps them apart. An attempt to take the key begins (`begin_attempt`) before the request is sent, and ends (`end_attempt`)
-when the shared lease has the result. No promise is made during an attempt or while the lead is held. None is made while the
-fence is armed either, because the server may then accept writes under a previous agent's lease. No attempt begins while a
-promise stands.
+when the shared lease has the result. No promise is made during an attempt or while the leader lock is held. None is made
+while the fence is armed either, because the server may then accept writes under a previous agent's lease. No attempt begins
+while a promise stands.
 
 A promise is written to the file before it is made, so an agent that is killed and restarted finds it. There is no fsync,
 because a file's pages outlive a process. They do not outlive a reboot. So a missing record, or one from another boot, means
@@ -80,7 +80,7 @@ class SharedPromise:
         """Takes over the previous agent's promise when this one starts. Raises ServerError."""
         with explained(
             "could not prepare the file of promises in the run directory",
-            hint="The run directory must be writable and have room for one block.",
+            hint="The run directory must be writable and have disk space for one block.",
         ):
             recorded = self._record.load()
             self._promise = recorded or Promise(now)
@@ -94,7 +94,7 @@ class SharedPromise:
         """Makes a promise, and never shortens one that stands. Returns why it cannot, else None."""
         with self._lock:
             if self._attempting or self._lease.read().left(now()) > 0 or self._armed():
-                return "this member leads, or is about to, or its server may still take writes"
+                return "this member is the leader, or is about to be, or its server may still accept writes"
             before = self._promise
             longest = max(until, before.until) if before is not None and before.ping is not None else until
             promise = Promise(longest, ping)
@@ -115,6 +115,6 @@ class SharedPromise:
             return None
 
     def end_attempt(self) -> None:
-        """Call when the shared lease has the store's answer, or when no answer came."""
+        """Call when the shared lease has the DCS's answer, or when no answer came."""
         with self._lock:
             self._attempting = False

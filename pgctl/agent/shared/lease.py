@@ -1,17 +1,17 @@
 """The lease as this agent believes it to be: one value, shared by the loop and the thread that renews the lease.
 
-One lease serves two purposes. All keys of this process are attached to the store's lease, including the member key, so it is
-renewed in every role; `session` is its deadline. If the leader key is attached too, the agent leads until that deadline.
-That is the `Lease` which views and guards see. Both deadlines count from before the request was sent.
+One lease serves two purposes. All keys of this process are attached to the DCS's lease, including the member key, so it is
+renewed in every role; `session` is its deadline. If the leader key is attached too, the agent is the leader until that
+deadline. That is the `Lease` which views and guards see. Both deadlines count from before the request was sent.
 
-Law: a reply that was in flight while the cycle took or gave up the lead must not undo that. So the renewing thread
-takes a token before it sends, and the reply counts only if the token is still valid. Only one thread renews, so replies
-arrive in order. The last one counts even if it is shorter, because the TTL may have been lowered. A renewal never revives a
-lead whose deadline has passed: it may have renewed a new lease, which carries only the member key. Only the store knows, so
-the key must first be read and taken over.
+Invariant: a reply that was in flight while the cycle acquired or released the leader lock must not undo that. So the
+renewing thread takes a token before it sends, and the reply counts only if the token is still valid. Only one thread renews,
+so replies arrive in order. The last one counts even if it is shorter, because the TTL may have been lowered. A renewal never
+revives a lock whose deadline has passed: it may have renewed a new lease, which carries only the member key. Only the DCS
+knows, so the key must first be read and taken over.
 
-A lead that rests on the members' promises (`prolong`) ignores both renewals and their refusal for the same reason: the store
-may have dropped the lease by now. `session` follows them, but the lead does not until the key is taken again.
+Leadership that rests on the members' promises (`prolong`) ignores both renewals and their refusal for the same reason: the
+DCS may have dropped the lease by now. `session` follows them, but leadership does not until the key is taken again.
 """
 
 import threading
@@ -37,7 +37,7 @@ class SharedLease:
 
     @property
     def session(self) -> Instant:
-        """Until when the store keeps this member's keys, by its last answer; 0 without one."""
+        """Until when the DCS keeps this member's keys, by its last answer; 0 without one."""
         return self._session
 
     def token(self) -> int:
@@ -58,9 +58,9 @@ class SharedLease:
             return self._lease
 
     def limit(self, deadline: Instant, margin: float | None = None) -> Lease | None:
-        """Shortens the lead to `deadline` before a renewal is sent. Returns the lease if it changed, else None.
+        """Shortens leadership to `deadline` before a renewal is sent. Returns the lease if it changed, else None.
 
-        The store may apply the renewal and its reply may be lost, so a lowered TTL counts before it is requested.
+        The DCS may apply the renewal and its reply may be lost, so a lowered TTL counts before it is requested.
         """
         with self._lock:
             if not self._lease.held or deadline >= self._lease.deadline:
@@ -84,7 +84,9 @@ class SharedLease:
             return self._lease
 
     def lose(self, token: int) -> bool:
-        """Notes that the store has dropped the lease. Returns False if the cycle took or gave up the lead meanwhile."""
+        """Notes that the DCS has dropped the lease. Returns False if the cycle acquired or released the leader lock
+        meanwhile.
+        """
         with self._lock:
             if token != self._token:
                 return False
@@ -94,7 +96,7 @@ class SharedLease:
             return True
 
     def prolong(self, deadline: Instant, now: Instant, margin: float) -> Lease | None:
-        """Extends the lead to `deadline`, which all members have promised. None if the fence has already begun to act."""
+        """Extends leadership to `deadline`, which all members have promised. None if the fence has already begun to act."""
         with self._lock:
             last = self._lease
             if last.left(now) < (margin if last.margin is None else last.margin):

@@ -30,7 +30,7 @@ class AgentSnapshot:
     """The published state at one moment. Before the first cycle `view` is a blank one and `decision` is None.
 
     The server in `view` was probed when the view began; only its positions may be newer. `cluster` is the last successful
-    read of the store, which may be older than the view; `cluster_read_at` and `cluster_read_wall` give its time. `decision`
+    read of the DCS, which may be older than the view; `cluster_read_at` and `cluster_read_wall` give its time. `decision`
     was made on `decided_view`, and that cycle ended at `cycle_done_at`. Its rule has held since `rule_since`. `lag` returns
     a standby's recent lag, oldest first. `writable_at` is the last cycle that found a working primary. `votes` are etcd's,
     if it runs on the cluster's own hosts.
@@ -53,7 +53,8 @@ class AgentSnapshot:
 
 
 class PublishedState:
-    """The loop sets view and decision, the host's maintenance thread sets votes, and the REST server sets positions.
+    """The loop sets view and decision, the host's maintenance thread sets etcd's members, and the REST server sets
+    positions.
 
     Lease and promise are read from their sources, so they are newer than any view.
     """
@@ -137,12 +138,12 @@ class PublishedState:
 
 
 def _takes_writes(view: View) -> bool:
-    """Whether a primary runs: this server or, according to the store, the leader's."""
+    """Whether a primary runs: this server or, according to the DCS, the leader's."""
     return view.server.phase is Phase.PRIMARY or (view.cluster is not None and is_leading(view.cluster.leader_member))
 
 
 def _with_view(last: AgentSnapshot, view: View, **changes: Any) -> AgentSnapshot:
-    """The snapshot with a newer view and `changes`. A view without the store keeps the last reading."""
+    """The snapshot with a newer view and `changes`. A view without the DCS keeps the last reading."""
     if view.cluster is not None:
         changes |= {"cluster": view.cluster, "cluster_read_at": view.now, "cluster_read_wall": view.wall}
     return replace(last, view=view, **changes)

@@ -1,4 +1,4 @@
-"""Tells systemd when the agent is ready, reloads and stops. See sd_notify(3)."""
+"""Notifies systemd when the agent is ready, reloads and stops. See sd_notify(3)."""
 
 import socket
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
 """Runs the one long job, such as a clone or a promotion, in a thread. It reads no view and decides nothing.
 
-Law: a job that makes the server writable checks the lease again right before its point of no return (`may_write`),
+Invariant: a job that makes the server writable checks the lease again right before its point of no return (`may_write`),
 because the driver's check at the start may be long ago. A job that is refused there has changed nothing, except that it may
 have stopped the server. The end of a job always wakes the loop.
 """
@@ -49,7 +49,7 @@ class Jobs:
         thread = threading.Thread(target=self._run, args=(job, self._cancelled), name="job", daemon=True)
         try:
             thread.start()
-        except RuntimeError as error:  # there is no room for a thread; a later cycle tries again
+        except RuntimeError as error:  # no thread can be created; a later cycle tries again
             self._state = None
             return f"{job.name} could not start: {error}"
         self._thread = thread

@@ -2,8 +2,8 @@
 
 `pgctl.ha.lease_renewal` decides when.
 
-Law: only a renewal that the store confirmed moves the fence forward, and each does so while the lead rests on the
-store (`SharedLease`). A renewal with a lowered TTL moves the fence back before it is sent, because the store may apply it
+Invariant: only a renewal that the DCS confirmed moves the fence forward, and each does so while leadership rests on the
+DCS (`SharedLease`). A renewal with a lowered TTL moves the fence back before it is sent, because the DCS may apply it
 and the reply may be lost. The agent tells the fence that it is alive whether or not renewals work, but only while the loop
 runs: an agent with a stuck loop counts as frozen.
 """
@@ -62,7 +62,7 @@ class LeaseRenewer(threading.Thread):
         """Notes the loop's progress. A changed TTL is requested at once, because a lower one cannot wait for the old
         interval.
 
-        When a stuck loop runs again the fence is told at once, because it may be about to kill the agent.
+        When a stuck loop runs again the fence is notified at once, because it may be about to kill the agent.
         """
         before, self._progress = self._progress, progress
         ended = progress.last_cycle != before.last_cycle
@@ -132,7 +132,7 @@ class LeaseRenewer(threading.Thread):
         return APPLIED
 
     def _ping_watchdog(self, deadline: Instant, ttl: float) -> Instant:
-        """Pings the watchdog if the lead rests on the store. Returns when the lead ends."""
+        """Pings the watchdog if leadership rests on the DCS. Returns when leadership ends."""
         lease, before = self._lease.read(), self._watchdog.open
         if not lease.held or lease.failsafe or not before:
             return deadline
@@ -147,7 +147,7 @@ class LeaseRenewer(threading.Thread):
             self._fence.move(lease.deadline, Seconds(margin))
 
     def _lost(self, token: int, reason: str) -> None:
-        """Handles a lease that the store does not know. Wakes the loop only if there was one: a new agent has none."""
+        """Handles a lease that the DCS does not know. Wakes the loop only if there was one: a new agent has none."""
         before, held = self._lease.session, self._lease.read().held
         if self._lease.lose(token):
             if held and not self._lease.read().held:

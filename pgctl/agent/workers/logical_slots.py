@@ -35,7 +35,7 @@ class LogicalSlotWorker:
             try:
                 thread.start()
                 self._thread = thread
-            except RuntimeError as error:  # there is no room for a thread, and the cycle must continue
+            except RuntimeError as error:  # no thread can be created, and the cycle must continue
                 log.warning("logical slots are not maintained in this cycle: %s", error)
 
     def result(self) -> LogicalResult:

@@ -1,4 +1,4 @@
-"""Runs long commands and periodic work in their own threads, while the cycles go on."""
+"""Runs long commands and periodic work in their own threads, while the cycles continue."""
 
 import logging
 import threading
@@ -18,7 +18,7 @@ Answer = Callable[["LongCommands", Command], Document | str]
 """Does the work of a long command. Raises PgctlError. Paths with the same function run one after the other."""
 
 _MOST = 5
-"""How many commands of one kind may run or wait. It is more than one so that an order repeated after Ctrl-C is accepted."""
+"""How many commands of one kind may run or wait. It is more than one so that a command repeated after Ctrl-C is accepted."""
 
 
 class LongCommands:
@@ -40,7 +40,7 @@ class LongCommands:
             return Reply(503, "too many of these commands are under way")
         try:
             self._start(command.path, lambda: self._run(command))
-        except RuntimeError as error:  # there is no room for a thread
+        except RuntimeError as error:  # no thread can be created
             return Reply(503, f"the command could not start: {error}")
         return None
 

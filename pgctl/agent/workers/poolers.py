@@ -1,12 +1,12 @@
 """Pauses the PgBouncers in `postgresql.poolers` while the primary moves, and resumes them afterwards.
 
-Law: no pooler stays paused because an agent, a host or a command dies. An agent pauses the poolers right before an
+Invariant: no pooler stays paused because an agent, a host or a command dies. An agent pauses the poolers right before an
 orderly stop of its primary. The agent of the next primary, which may be the same, resumes them. So does an agent that starts
 and finds its server a primary. Nothing has to be remembered: a pooler waits for the next primary, as its clients would have
 to.
 
 A resume is repeated until the pooler answers. The agent that paused the poolers also resumes them once it follows another
-primary, because it may reach a pooler that its successor cannot. A delayed agent could pause after its successor has
+primary, because it may reach a pooler that the next primary cannot. A delayed agent could pause after the next primary has
 resumed, so it checks its lease after the pause.
 """
 
@@ -21,7 +21,7 @@ from pgctl.primitives.units import Seconds
 log = logging.getLogger(__name__)
 
 TRANSACTIONS_WITHIN = Seconds(5.0)
-"""Time for running transactions to end. Longer ones are cut off, because all other clients wait meanwhile."""
+"""Time for running transactions to end. Longer ones are terminated, because all other clients wait meanwhile."""
 _CALLBACK_WITHIN = Seconds(3.0)
 """Time for a callback that moves an address, to which clients then connect."""
 BALANCERS_WITHIN = Seconds(0.5)
@@ -32,7 +32,7 @@ class PoolerWorker:
     """Pauses in the calling job's thread. Resumes in one thread for each pooler, until that pooler answers."""
 
     def __init__(self, server: Server, balancers_know: Callable[[bool], object] = lambda leads: None) -> None:
-        """`balancers_know` waits briefly until the load balancers know whether this member leads."""
+        """`balancers_know` waits briefly until the load balancers know whether this member is the leader."""
         self._server = server
         self._balancers_know = balancers_know
         self._paused: tuple[Pooler, ...] = ()

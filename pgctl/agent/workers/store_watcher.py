@@ -1,4 +1,4 @@
-"""The thread that watches the store and wakes the loop for keys that matter to this member.
+"""The thread that watches the DCS and wakes the loop for keys that matter to this member.
 
 This thread decides nothing: a needless wakeup costs one cycle, and the next cycle sees every key anyway. Members write their
 keys all the time, so those matter only while a cycle or a client waits for them, or if the member is new. A watch starts at
@@ -28,7 +28,7 @@ QUIET = frozenset({keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILSAFE, keys.E
 
 _WATCH = Seconds(300.0)
 _TRIAL = Seconds(0.2)
-"""The first watch after a failure is short. If it ends without an error, the store is back."""
+"""The first watch after a failure is short. If it ends without an error, the DCS is back."""
 _PAUSES = (0.1, 0.2, 0.5, 1.0)
 
 
@@ -75,7 +75,7 @@ def matters(changed: frozenset[str], awaited: AwaitedChanges) -> bool:
 
 
 class StoreWatcher(threading.Thread):
-    """Watches the store in its own thread. The loop sets `awaited`."""
+    """Watches the DCS in its own thread. The loop sets `awaited`."""
 
     def __init__(self, store: ClusterStore, wakeup: Wakeup) -> None:
         super().__init__(name="watcher", daemon=True)
@@ -85,7 +85,7 @@ class StoreWatcher(threading.Thread):
         self._stopped = threading.Event()
 
     def stop(self, longest: Seconds) -> None:
-        """Call it after the store is closed, which ends the watch."""
+        """Call it after the DCS is closed, which ends the watch."""
         self._stopped.set()
         self.join(longest)
 
@@ -95,17 +95,17 @@ class StoreWatcher(threading.Thread):
             try:
                 self._store.watch(self.awaited.since, self._changed, budget=_TRIAL if failures else _WATCH)
                 if failures:
-                    log.info("the store can be watched again")
+                    log.info("the DCS can be watched again")
                     self._wakeup.set()
                 failures = 0
             except StoreUnreachable as error:
                 if self._stopped.is_set():
                     return
-                log.log(logging.DEBUG if failures else logging.WARNING, "the store cannot be watched: %s", error)
+                log.log(logging.DEBUG if failures else logging.WARNING, "the DCS cannot be watched: %s", error)
                 self._stopped.wait(_PAUSES[min(failures, len(_PAUSES) - 1)])
                 failures += 1
             except Exception:
-                log.exception("an unexpected error ended the watch of the store; it starts again")
+                log.exception("an unexpected error ended the watch of the DCS; it starts again")
                 self._stopped.wait(_PAUSES[-1])
 
     def _changed(self, changed: frozenset[str]) -> None:

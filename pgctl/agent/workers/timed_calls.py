@@ -1,6 +1,6 @@
 """Runs calls that may take longer than their caller can wait, each in a helper thread (`threads`).
 
-Law: `call` returns in time, even if a disk hangs, a name does not resolve or a program does not end. Work that timed
+Invariant: `call` returns in time, even if a disk hangs, a name does not resolve or a program does not end. Work that timed
 out keeps running. Nothing else starts in its lane until it ends, so related calls keep their order. A caller that then asks
 for the same work gets its result.
 """

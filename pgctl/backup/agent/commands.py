@@ -32,7 +32,7 @@ def _recovering(job: JobState) -> Reply | None:
 def _hand_over(executor: CommandExecutor, command: Command, to: str) -> Reply | None:
     """Switches over to a member that has recovered to `to`. The cluster loses all later writes; this host keeps its data."""
     cluster, name = executor.store.read(budget=executor.budget()), str(command.body["candidate"])
-    if (why := objection(cluster, executor.name)) is not None:
+    if (why := blocker(cluster, executor.name)) is not None:
         return Reply(409, why)
     executor.check_set_aside()
     if command.body.get("dry_run"):
@@ -48,10 +48,10 @@ def _hand_over(executor: CommandExecutor, command: Command, to: str) -> Reply | 
     return executor.await_new_leader(command, request, executor.name)
 
 
-def objection(cluster: Cluster, me: str) -> str | None:
-    """Why the lead cannot be handed over now, to any member; None if it can. `cluster` is a fresh reading."""
+def blocker(cluster: Cluster, me: str) -> str | None:
+    """Why the leader lock cannot be handed over now, to any member; None if it can. `cluster` is a fresh reading."""
     if cluster.leader_name != me:
-        return f"only the leader hands over, and {cluster.leader_name or 'no member'} leads"
+        return f"only the leader hands over, and {cluster.leader_name or 'no member'} is the leader"
     if cluster.settings.pause:
         return "no member is promoted in maintenance mode"
     if cluster.settings.standby_cluster is not None:

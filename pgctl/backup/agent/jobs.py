@@ -41,9 +41,9 @@ def beside(steps: Steps, job: RecoverBeside) -> str:
     steps.tell_state(State.RESTARTING)
     with steps.clients_waiting():
         steps.shut_down(60.0)
-    kept = _change_over(server, f"{job.rule}: the cluster goes back to {job.to.isoformat()}")
+    kept = _change_over(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
-    return f"today's data is in {kept}"
+    return f"the data from before the recovery is in {kept}"
 
 
 def _choose_backup(server: Server, job: Recover | RecoverBeside, line: TimelineHistory) -> Restore:
@@ -61,7 +61,7 @@ def _restore(steps: Steps, job: Recover, line: TimelineHistory) -> None:
         raise ServerError("the recovery was cancelled")
     server.require(Operation.REMOVE)
     server.end_orphans()
-    recover.restore(server.configured(), wanted, f"{job.rule}: it is to be that of {job.to.isoformat()}")
+    recover.restore(server.configured(), wanted, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     server.forget_problem()
 
 

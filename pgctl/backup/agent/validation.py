@@ -20,16 +20,16 @@ RECOVERY_BEGUN_WITHIN = 150.0
 
 
 def recover(change: ChangeRequest) -> AcceptedCommand:
-    """Orders a member to restore the moment `to`, or the leader to hand over to a `candidate` that has restored it.
+    """Requests a member to recover to the target `to`, or the leader to hand over to a `candidate` that has done so.
 
     The member looks for a suitable backup before it changes anything.
     """
     body = body_of(change, required=True)
     to, fault = json_values.timestamp(body.get("to"))
     if to is None:
-        raise Refused(400, f"to should be a moment in ISO 8601, with its time zone{f': {fault}' if fault else ''}")
+        raise Refused(400, f"to should be a timestamp in ISO 8601, with its time zone{f': {fault}' if fault else ''}")
     if to > datetime.fromtimestamp(change.wall, UTC):
-        raise Refused(422, "that moment has not come yet")
+        raise Refused(422, "the recovery target is in the future")
     moment = to.astimezone(UTC).isoformat()
     if candidate := json_values.name(body.get("candidate")):
         limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
@@ -37,7 +37,7 @@ def recover(change: ChangeRequest) -> AcceptedCommand:
         return accepted(change, {"to": moment, "candidate": candidate, "dry_run": flag(body, "dry_run")}, limit, late)
     cluster = cluster_of(change)
     if cluster.leader_name == change.snapshot.view.me and len(cluster.members) > 1:
-        raise Refused(503, "I am the leader: an earlier moment is restored on another member")
+        raise Refused(503, "I am the leader: point-in-time recovery runs on another member")
     text = f"it has not begun after {RECOVERY_BEGUN_WITHIN:.0f} seconds, and may still"
     return accepted(change, {"to": moment}, RECOVERY_BEGUN_WITHIN, text)
 

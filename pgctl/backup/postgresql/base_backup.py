@@ -35,7 +35,7 @@ FROM pg_stat_archiver
 
 
 class Restore(NamedTuple):
-    """What to restore, and up to which moment. `line` is the timeline history that leads there."""
+    """What to restore, and up to which recovery target. `line` is the timeline history that leads there."""
 
     source: Source
     backup: Backup
@@ -89,11 +89,13 @@ def _what_there_is(found: list[Backup], line: TimelineHistory) -> str:
     first = backup_lists.oldest(found, line)
     if first is None:
         return "there is none of this cluster's data"
-    return f"the oldest moment to be had is {datetime.fromtimestamp(first.ended, UTC).isoformat(timespec='seconds')}"
+    return (
+        f"the earliest possible recovery target is {datetime.fromtimestamp(first.ended, UTC).isoformat(timespec='seconds')}"
+    )
 
 
 def _check_room(data_dir: Path, backup: Backup) -> None:
-    """Raises if there is too little room. The present data may be removed."""
+    """Raises if there is too little disk space. The present data may be removed."""
     room = files.disk_room(data_dir)
     if room is not None and backup.size > room.free and backup.size > room.free + files.size_of(data_dir):
         raise ServerError(
@@ -121,7 +123,7 @@ def _have_archived(instance: Instance, leader: Upstream, to: datetime) -> None:
             instance.clock.sleep(_AGAIN)
     if last is None or last < to:
         raise ServerError(
-            f"{leader.name} does not archive its WAL up to that moment",
+            f"{leader.name} does not archive its WAL up to the recovery target",
             detail=f"it has archived the last segment at {last}" if last else "it has archived none",
             hint="Read its server's log: archive_command says there why it fails.",
         )

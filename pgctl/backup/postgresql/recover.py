@@ -1,4 +1,4 @@
-"""Point-in-time recovery: replaces the data with the last base backup before a moment, and replays archived WAL up to it.
+"""Point-in-time recovery: replaces the data with the last base backup before the target, and replays archived WAL up to it.
 
 Recovery runs to its end while clients cannot connect (`restored`); then the server starts as a standby. If it paused at its
 target instead, it would hold the locks of the transactions open at that moment. The lock of a DROP TABLE to be undone would
@@ -77,7 +77,7 @@ def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
 
 
 def _remove_former(staged: Path, reason: str) -> None:
-    """Removes the data that the copy replaces, if it is still there. Raises ServerError."""
+    """Removes the data that the backup replaces, if it is still there. Raises ServerError."""
     if {path.name for path in staged.parent.iterdir()} - {staged.name, data_removal.WAL_LINK, *data_removal.KEPT}:
         tablespaces.remove(staged.parent)
         data_removal.remove(staged.parent, reason, keep=staged.name)

@@ -33,8 +33,8 @@ def check(data_dir: Path) -> None:
     """
     if any((data_dir / "pg_tblspc").glob("*")):
         raise NotBegun(
-            "the server has tablespaces, and no earlier moment can be restored beside it",
-            hint="Add a member on another host: then the moment is restored there.",
+            "the server has tablespaces, and point-in-time recovery cannot run beside it",
+            hint="Add a member on another host: then the recovery runs there.",
         )
 
 
@@ -62,7 +62,7 @@ def settle(instance: Instance) -> None:
     replaced = [path for path in set_aside.kept(data_dir) if (path / _REPLACED).exists()]
     if replaced and not (data_dir / "global" / "pg_control").exists():
         set_aside.take_back(data_dir, replaced[-1])
-        log.warning("the restore of an earlier moment was interrupted: the server keeps its current data")
+        log.warning("point-in-time recovery was interrupted: the server keeps its current data")
     unmark_replaced(data_dir)
     if (data_dir / "global" / "pg_control").exists():
         with files.writing(data_dir):

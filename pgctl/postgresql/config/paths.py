@@ -57,7 +57,7 @@ def is_operators(instance: Instance, kind: str) -> bool:
 def _used(instance: Instance) -> Path | None:
     """The main file of this server's last start, by postmaster.opts, if the agent may replace it.
 
-    postmaster.opts may have come with a copy of another server's data: it then names that one's directory.
+    postmaster.opts may have come with a clone of another server's data: it then names that one's directory.
     """
     words = listening.last_command(instance)
     directory = next((after for word, after in zip(words, words[1:], strict=False) if word == "-D"), "")

@@ -1,7 +1,7 @@
-"""The file `recovery.target`, which marks data that were restored to an earlier moment.
+"""The file `recovery.target`, which marks data that come from a point-in-time recovery.
 
-While it exists, a standby is configured without any source of WAL. So it stays at that moment after every restart of the
-server, the agent or the host. A promotion removes the file.
+While it exists, a standby is configured without any source of WAL. So it stays at the recovery target after every restart of
+the server, the agent or the host. A promotion removes the file.
 """
 
 from collections.abc import Mapping
@@ -23,18 +23,18 @@ ALONE = {
 
 
 def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
-    """Writes the mark, with the settings by which the server reaches the moment. Raises ServerError."""
+    """Writes the mark, with the settings by which the server reaches the target. Raises ServerError."""
     text = file_versions.dumps({"to": to.isoformat(), "recovery": dict(recovery)})
     files.write(_mark(data_dir), text)
 
 
 def moment(data_dir: Path) -> str:
-    """The moment in ISO 8601; empty if the data are not marked. Raises ServerError."""
+    """The recovery target in ISO 8601; empty if the data are not marked. Raises ServerError."""
     return json_values.text(_read(data_dir).get("to")) or ""
 
 
 def recovery(data_dir: Path) -> dict[str, str]:
-    """The settings by which the server reaches the moment. Raises ServerError."""
+    """The settings by which the server reaches the target. Raises ServerError."""
     found = json_values.fields(_read(data_dir).get("recovery"))
     return {name: str(value) for name, value in found.items()}
 

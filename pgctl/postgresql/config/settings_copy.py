@@ -1,4 +1,4 @@
-"""A copy of the cluster's settings (`/config`) in the data directory, in case the store loses them.
+"""A copy of the cluster's settings (`/config`) in the data directory, in case the DCS loses them.
 
 Patroni keeps the same file, so either program can take over from the other. Cloned or restored data contain the file of
 their source, which may be another cluster, so it is removed from them.
@@ -46,7 +46,7 @@ def written_at(data_dir: Path) -> float | None:
 def write(data_dir: Path, settings: Mapping[str, object]) -> None:
     """Replaces the file if it differs. A failed write is only logged.
 
-    An invalid value is replaced by the previous one, so that this stays in force for the next agent too.
+    An invalid value is replaced by the previous one, so that this stays in effect for the next agent too.
     """
     settings = settings_table.usable(settings, read(data_dir) or {})
     text = cluster_documents.write_config(settings)

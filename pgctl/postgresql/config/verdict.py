@@ -29,7 +29,7 @@ _LIKENESS = 0.8
 
 
 def misread(section: Mapping[str, object], *, managed: bool) -> tuple[RejectedParameter, ...]:
-    """Faults found without PostgreSQL: nested values, invalid names, and managed parameters below a cluster's minimum."""
+    """Errors found without PostgreSQL: nested values, invalid names, and managed parameters below a cluster's minimum."""
     apart = [
         RejectedParameter(name, _flow(value), "YAML took it apart: write the value in quotes")
         for name, value in section.items()

@@ -1,4 +1,4 @@
-"""Fills an empty data directory with a copy of another server: pg_basebackup, or the operator's methods in turn.
+"""Fills an empty data directory with a clone of another server: pg_basebackup, or the operator's methods in turn.
 
 The directory must be empty, or its data are to be replaced. After a failure only the new files are removed.
 
@@ -37,7 +37,7 @@ _NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
 
 
 def check_source(instance: Instance, source: Upstream | None, own: str) -> None:
-    """Raises NotBegun if the source cannot be cloned now, or if the copy could not stream from it.
+    """Raises NotBegun if the source cannot be cloned now, or if the clone could not stream from it.
 
     `own`: see `timeline_history.identify`.
     """
@@ -93,7 +93,7 @@ def clone(
 
 
 def _with_programs_of(instance: Instance, source: Upstream | None) -> Instance:
-    """The instance with the programs of the source's version. Raises NotBegun if they are not installed.
+    """The instance with the binaries of the source's version. Raises NotBegun if they are not installed.
 
     The local data may have another version, or not exist yet.
     """
@@ -122,7 +122,7 @@ def _attempt(instance: Instance, method: str, section: object, source: Upstream 
                 f"the method {method} made no data directory",
                 detail=f'there is no global/pg_control in "{instance.data_dir}"',
             )
-        # Without the signal a copy that an operator starts would open as a second primary.
+        # Without the signal a clone that an operator starts would open as a second primary.
         config_files.signals(instance, standby=True)
         files.remove_if_there(instance.start_log)
         settings_copy.remove(instance.data_dir)

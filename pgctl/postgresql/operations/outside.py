@@ -1,8 +1,8 @@
 """Cleans up the tablespaces and the external pg_wal of a data directory that is gone.
 
 Only the data directory's links show who owns these files, and a new copy needs the directories empty. So their locations are
-recorded beside the data directory, and the files are moved away before a copy. They are not deleted, as an operator may have
-moved the data directory by hand.
+recorded beside the data directory, and the files are moved away before a clone. They are not deleted, as an operator may
+have moved the data directory by hand.
 
 Files that may belong to another server are left alone. A tablespace's version directory belongs to one server, so it must
 still have the recorded inode. WAL must have the recorded system identifier. No running server may link to either.

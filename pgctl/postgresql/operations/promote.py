@@ -69,7 +69,7 @@ def _wait(instance: Instance, startup: list[int], deadline: Instant) -> None:
         if instance.clock.now() >= deadline:
             raise ServerError(
                 "the server did not leave recovery before the deadline",
-                detail="the order to promote was given: it may still be promoted",
+                detail="the promotion was requested: it may still be promoted",
                 hint="Read the server log: replay of much WAL, or a restore_command, can take long.",
             )
         instance.clock.sleep(_NUDGE)

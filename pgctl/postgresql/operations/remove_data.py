@@ -34,7 +34,7 @@ def own_tablespace_files(data_dir: Path, path: Path) -> list[Path]:
     """The files of this server in a tablespace's directory; another major version's may lie beside them."""
     major = files.major_version(data_dir)
     found = sorted(path.glob(f"PG_{major or '*'}_*"))
-    return found if major or len(found) == 1 else []  # a copy that was cut short may not say of what version it is
+    return found if major or len(found) == 1 else []  # a clone that was cut short may not say of what version it is
 
 
 def remove(data_dir: Path, reason: str, keep: str = "") -> None:

@@ -100,9 +100,9 @@ def _await_end(instance: Instance, host: str) -> None:
         until = instance.after(_ASK_WITHIN)
         with suppress(ServerError), connection.local(instance, "bootstrap", until, host=host) as conn:
             paused = conn.row("SELECT pg_is_wal_replay_paused()", None, until)[0]
-            instance.progress(f"recovery pauses at its target; to go on: {how}" if paused else _replaying(instance))
+            instance.progress(f"recovery pauses at its target; to continue: {how}" if paused else _replaying(instance))
             if paused and not told:
-                log.warning("recovery pauses at its target, as configured: look at the data, then go on with: %s", how)
+                log.warning("recovery pauses at its target, as configured: inspect the data, then continue with: %s", how)
                 told = True
         instance.clock.sleep(_LOOK_AGAIN)
 

@@ -2,8 +2,8 @@
 
 recovery.signal marks such a backup. Its target is in the configuration: pgBackRest writes postgresql.auto.conf, other tools
 write the main file. Recovery runs to its end while clients cannot connect (`restored`). It begins a new timeline, whose
-number the caller has claimed. That timeline is archived at once, as the caller holds the lead. Source: PostgreSQL 15, 26.3.4
-Recovering Using a Continuous Archive Backup.
+number the caller has claimed. That timeline is archived at once, as the caller holds the leader lock. Source: PostgreSQL 15,
+26.3.4 Recovering Using a Continuous Archive Backup.
 """
 
 from pathlib import Path
@@ -49,7 +49,7 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
 
 
 def _settings(instance: Instance) -> dict[str, str]:
-    """The recovery settings that are in force, without empty ones. The last file counts."""
+    """The recovery settings that are in effect, without empty ones. The last file counts."""
     found = own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
     found["restore_command"] = cluster_timelines.unguarded(found.get("restore_command", ""))
     names = {*parameters.RECOVERY} - {"primary_conninfo", "primary_slot_name"}

@@ -29,7 +29,7 @@ def mark(data_dir: Path) -> Path:
     """The file that makes diverged data be set aside instead of rewound.
 
     A leader writes it before it hands over to a member with earlier data. If the handover fails, the file stays until this
-    member leads again. Should the member diverge before that, it is cloned instead of rewound.
+    member is the leader again. Should the member diverge before that, it is cloned instead of rewound.
     """
     return data_dir / "keep.diverged"
 

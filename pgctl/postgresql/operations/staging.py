@@ -96,7 +96,7 @@ def emptied(data_dir: Path) -> Iterator[None]:
 
 
 def put_wal(copy: Path, place: Path | None, data_dir: Path) -> None:
-    """Moves the WAL of a new copy to `place`, and leaves a link in the copy. Raises OSError."""
+    """Moves the WAL of a new clone to `place`, and leaves a link in the clone. Raises OSError."""
     wal = copy / "pg_wal"
     if place is None or wal.is_symlink() or place == wal:
         return

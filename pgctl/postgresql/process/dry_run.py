@@ -25,7 +25,7 @@ _FAILURE = "the server could not start again"
 
 
 def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
-    """Checks postgresql.conf, pg_hba.conf and the certificate. Raises ServerError for a fault.
+    """Checks postgresql.conf, pg_hba.conf and the certificate. Raises ServerError for an error in them.
 
     The last two need a query to the running server, and pass if that fails.
     """
@@ -36,7 +36,7 @@ def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
 
 
 def check_and_log(instance: Instance, conf: ServerConfig, deadline: Instant) -> str | None:
-    """Checks after a change, and logs a fault while there is time to correct it. Returns the fault."""
+    """Checks after a change, and logs an error while there is time to fix it. Returns that error, or None."""
     try:
         check(instance, conf, deadline)
     except ServerError as error:

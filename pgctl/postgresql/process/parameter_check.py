@@ -1,7 +1,7 @@
 """Asks PostgreSQL which parameters it would reject, before it starts with them.
 
 One bad value prevents a start, and makes a running server reject the whole reload, with its primary_conninfo. `postgres -C`
-reads a configuration as a start would, names each fault, needs no data directory, and takes 20 ms. Source: PostgreSQL 15,
+reads a configuration as a start would, names each error, needs no data directory, and takes 20 ms. Source: PostgreSQL 15,
 postgres, option -C.
 
 A misspelt name in the operator's own file prevents a start as well. That file is never changed: it is included while the
@@ -35,7 +35,7 @@ _PLAIN_MESSAGES = (
     "--lc_messages=C", "--log_destination=stderr", "--log_min_messages=info", "--log_line_prefix=",
     "--log_error_verbosity=default",
 )  # fmt: skip
-"""Keeps the parameters in question from changing how faults are reported."""
+"""Keeps the parameters in question from changing how errors are reported."""
 _taken: deque[int] = deque(maxlen=8)
 """Hashes of the accepted texts. A text is checked again after the program was replaced, or a start has failed."""
 
@@ -62,7 +62,7 @@ def missing_libraries(instance: Instance, until: Instant) -> tuple[RejectedParam
         return ()
     library_dir = _printed(instance, until, "pg_config", "--pkglibdir")
     configured = str(instance.options.parameters.get("dynamic_library_path") or "$libdir")
-    # A relocated server finds libraries beside its programs, while an old pg_config reports the former directory.
+    # A relocated server finds libraries beside its binaries, while an old pg_config reports the former directory.
     beside = {str(Path(instance.bin_dir).parent / "lib")} if instance.bin_dir else set()
     near = {*configured.split(":"), *beside}
     if not library_dir or not requirements.missing_libraries(instance.options, near, library_dir):
@@ -83,7 +83,7 @@ def _printed(instance: Instance, until: Instant, program: str, *arguments: str) 
 
 
 def in_force(instance: Instance, name: str, until: Instant) -> str | None:
-    """The value that these programs would use for a parameter on the data here; None if they do not know it."""
+    """The value that these binaries would use for a parameter on the data here; None if they do not know it."""
     if (configured := instance.options.parameters.get(name)) is not None:
         return str(configured) if name in _names(instance, until) else None
     path = f"--config-file={paths.main(instance)}"

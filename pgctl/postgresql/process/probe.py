@@ -92,7 +92,8 @@ class Probe:
             return ServerState(Phase.UNREADABLE, problem=str(error))
 
     def without_data(self, instance: Instance) -> Postmaster | None:
-        """The postmaster, if it still runs after its data directory was removed, moved or damaged. It may still take writes.
+        """The postmaster, if it still runs after its data directory was removed, moved or damaged. It may still accept
+        writes.
 
         Any thread may call this.
         """

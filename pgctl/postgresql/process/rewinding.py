@@ -42,7 +42,7 @@ def check(data_dir: Path) -> None:
         raise ServerError(
             "a rewind of the data was cut short, and they are not whole",
             detail=f'"{_path(data_dir)}" says so',
-            hint="They are rewound again, or replaced by a copy, once there is a leader. `pgctl reinit` orders a copy.",
+            hint="They are rewound again, or replaced by a clone, once there is a leader. `pgctl reinit` requests a clone.",
         )
 
 

@@ -45,7 +45,7 @@ START_FAILURES = (
     StartFailure(
         r"database files are incompatible with server",
         "the data directory was made by another version of PostgreSQL",
-        "Point postgresql.bin_dir to the programs of that version, or run pg_upgrade.",
+        "Point postgresql.bin_dir to the binaries of that version, or run pg_upgrade.",
     ),
     StartFailure(
         r"could not create (?:lock file|Unix socket for address) \"\S*/\.s\.PGSQL\.\S*: (?:Permission denied|No such)"
@@ -76,7 +76,7 @@ START_FAILURES = (
     StartFailure(
         r"could not locate a valid checkpoint record|could not locate required checkpoint record",
         "the WAL that recovery begins with is missing",
-        "If another member leads, run `pgctl reinit` for this one; else restore its data directory from a backup.",
+        "If another member is the leader, run `pgctl reinit` for this one; else restore its data directory from a backup.",
     ),
     StartFailure(
         r"requested timeline \d+ is not a child of this server's history",

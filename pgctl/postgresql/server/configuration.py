@@ -1,4 +1,4 @@
-"""`Configuration` holds the options in force, writes the server's files, and remembers what the server rejects.
+"""`Configuration` holds the options in effect, writes the server's files, and remembers what the server rejects.
 
 Before the agent stops a running server, it checks that the server could start again with the new files.
 """
@@ -31,7 +31,7 @@ class Configuration:
         self.bare = instance
         """The instance without options."""
         self.dynamic: Mapping[str, object] = nothing()
-        """The cluster's `postgresql` section that is now in force."""
+        """The cluster's `postgresql` section that is now in effect."""
         self._accepted = (Options(), Options())
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
@@ -88,7 +88,7 @@ class Configuration:
     def check_parameters(self, conf: ServerConfig, *, again: bool) -> None:
         """Asks PostgreSQL which parameters of `conf` it rejects, and logs each once.
 
-        Accepted parameters are checked again only with `again`, which a start needs: programs, libraries and slots may have
+        Accepted parameters are checked again only with `again`, which a start needs: binaries, libraries and slots may have
         changed.
         """
         configured = pg_options.merge(self.bare.section.local, conf.postgresql)

@@ -125,9 +125,9 @@ class Server:
     # --- small changes: cycle thread, or within a job -------------------------------------------------------------------
 
     def set_dynamic_section(self, document: Mapping[str, object]) -> None:
-        """Uses the dynamic `postgresql` section now in force; methods with a `ServerConfig` take it from there as well.
+        """Uses the dynamic `postgresql` section now in effect; methods with a `ServerConfig` take it from there as well.
 
-        Call this after every reading of the store: a server that is down has no other source for use_pg_rewind.
+        Call this after every reading of the DCS: a server that is down has no other source for use_pg_rewind.
         """
         self._configuration.dynamic = document
 
@@ -180,8 +180,8 @@ class Server:
     def positions(self, budget: Seconds) -> Positions:
         """The server's WAL positions. Any thread may call it: it uses the cycle's session, or else a temporary one.
 
-        A silent server may take longer than `budget`, so that a short budget does not close the cycle's session. Raises
-        ServerError.
+        An unresponsive server may take longer than `budget`, so that a short budget does not close the cycle's session.
+        Raises ServerError.
         """
         session = self._state.probe.session
         if session is not None:
@@ -262,7 +262,7 @@ class Server:
                 raise
             log.error("%s; the server starts with the last pg_hba.conf that it took", error)
             start.start(instance, conf, deadline)
-            fault = f"the last pg_hba.conf is in force, as the current one has an error: {error.detail}"
+            fault = f"the last pg_hba.conf is in effect, as the current one has an error: {error.detail}"
             self._configuration.started(conf, fault)
 
     def checkpoint(self, *, deadline: Instant) -> None:
@@ -424,7 +424,7 @@ class Server:
         return True
 
     def keep_data(self) -> None:
-        """Marks the data to be set aside when another member's replace them, unless this member leads again. Raises
+        """Marks the data to be set aside when another member's replace them, unless this member is the leader again. Raises
         ServerError.
         """
         files.write(set_aside.mark(self._instance.data_dir), "")

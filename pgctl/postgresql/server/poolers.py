@@ -75,7 +75,7 @@ def resume(instance: Instance, pooler: Pooler) -> str | None:
     try:
         with _connect(instance, pooler) as console:
             console.rows(_command("RESUME", pooler), None, _soon(instance))
-        log.info("clients of pooler %s go on", pooler)
+        log.info("clients of pooler %s continue", pooler)
     except QueryFailed as error:
         return None if "not paused" in error.message else _reason(error)
     except ServerError as error:

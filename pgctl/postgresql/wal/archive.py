@@ -83,7 +83,7 @@ def with_names(command: str, *, path: str, name: str, **others: str) -> str:
 
 
 def archive_own_timeline(instance: Instance, control: ControlData | None, *, goes_on: bool = False) -> None:
-    """Marks the WAL of the recovery's own timeline for archiving, now that this member leads. Raises ServerError.
+    """Marks the WAL of the recovery's own timeline for archiving, now that this member is the leader. Raises ServerError.
 
     With `goes_on` the server stays on this timeline, and archives the last segment itself when it is full.
     """

@@ -1,9 +1,9 @@
-"""Makes a standby follow only the timelines that the store names or its upstream sends, never those of the archive.
+"""Makes a standby follow only the timelines that the DCS names or its upstream sends, never those of the archive.
 
 With `recovery_target_timeline = latest` PostgreSQL follows every history file in the archive. That includes the file of a
 restored backup which archives to the same place by mistake. A fixed number instead of `latest` would need a restart at each
 failover. So restore_command returns no history file (`guarded`). A streaming standby gets history files from its upstream,
-before their WAL. For one that starts, or follows only through the archive, `bring` writes those that the store knows into
+before their WAL. For one that starts, or follows only through the archive, `bring` writes those that the DCS knows into
 pg_wal.
 
 Source: PostgreSQL 15, timeline.c; xlogrecovery.c (rescanLatestTimeLine); walreceiver.c (WalRcvFetchTimeLineHistoryFiles).

@@ -5,7 +5,7 @@ both had the same WAL, the first records after the switch differ, as they contai
 timeline is compared with the record at the same position on the other server. Its header is enough, as that has a checksum
 of the content.
 
-A primary that was put back to an earlier copy may also go on with its timeline. A standby that has replayed more of that
+A primary that was restored to stale data may also continue its timeline. A standby that has replayed more of that
 timeline than the primary has written then has WAL that the primary lost.
 
 Source: PostgreSQL 15, xlogrecord.h, pg_rewind.c (findCommonAncestorTimeline).

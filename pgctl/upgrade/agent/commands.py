@@ -1,4 +1,4 @@
-"""Orders for an upgrade to another major version: checks them and writes them into the store."""
+"""Requests for an upgrade to another major version: checks them and writes them into the DCS."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -50,7 +50,7 @@ def ask_host(runner: LongCommands, command: Command) -> Document | str:
     former = command.body.get("former")
     if isinstance(former, Upstream):
         on_server.live_upgrade(server).check_rollback(former, command.deadline)
-        return "the cluster could go back"
+        return "the cluster could roll back"
     budget = Seconds(command.deadline - runner.clock.now())
     major = json_values.integer(command.body.get("to"))
     return write_host_report(on_server.report(server, major, budget, runner.stopped))
@@ -59,11 +59,11 @@ def ask_host(runner: LongCommands, command: Command) -> Document | str:
 def _request(
     where: ClusterStore, cluster: Cluster, view: View, body: Mapping[str, object], by: str, budget: Seconds
 ) -> Reply:
-    """Writes the order. The leader's cycles carry it out, or give it up, for example if a standby lags."""
+    """Writes the plan. The leader's cycles carry it out, or give it up, for example if a standby lags."""
     if body.get("way") == BACK:
         return _roll_back(where, cluster, view, json_values.texts(body.get("copies")), by, budget)
     to = json_values.integer(body.get("to")) or 0
-    if (why := _objection(cluster, view, to)) is not None:
+    if (why := _blocker(cluster, view, to)) is not None:
         return Reply(409, why)
     former = (view.server.version or 0) // 10000
     plan = UpgradePlan(
@@ -73,31 +73,31 @@ def _request(
         wanted, roomy = json_values.text(body.get("first")), json_values.texts(body.get("copies"))
         first, copies = parts.assign(cluster, view.me, roomy, [wanted] if wanted else None)
         if first is None:
-            return Reply(409, f"{wanted} does not stream, or may not lead afterwards" if wanted else _NO_STANDBY)
+            return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
         back = view.me if body.get("way_back") is True else ""
         plan = plan._replace(first=first, copies=copies, back=back)
-    return _write(where, cluster, plan, budget, f"upgrade to PostgreSQL {to} ordered")
+    return _write(where, cluster, plan, budget, f"upgrade to PostgreSQL {to} requested")
 
 
 def _write(where: ClusterStore, cluster: Cluster, plan: UpgradePlan, budget: Seconds, done: str) -> Reply:
     written = where.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=budget)
     if isinstance(written, Rejected):
-        return Reply(409, f"another upgrade was ordered meanwhile: {written.reason}")
+        return Reply(409, f"another upgrade was requested meanwhile: {written.reason}")
     return Reply(202, done)
 
 
 def _roll_back(where: ClusterStore, cluster: Cluster, view: View, roomy: tuple[str, ...], by: str, budget: Seconds) -> Reply:
-    """Orders the return to the former version, whose server has received all writes since the upgrade."""
+    """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
     former = _former_version(cluster, view)
     if isinstance(former, str):
         return Reply(409, former)
     copies = parts.able_to_copy(cluster, (view.me, cluster.upgrade.keeper), roomy)
     plan = cluster.upgrade.turned(Step.FOLLOWING)._replace(by=by, copies=copies)
-    return _write(where, cluster, plan, budget, f"the way back to PostgreSQL {plan.to} ordered")
+    return _write(where, cluster, plan, budget, f"rollback to PostgreSQL {plan.to} requested")
 
 
 def _former_version(cluster: Cluster, view: View) -> Upstream | str:
-    """The server that the cluster can go back to now, or why it cannot."""
+    """The server that the cluster can roll back to now, or why it cannot."""
     found = cluster.upgrade
     if (why := _not_now(cluster, view)) is not None:
         return why
@@ -111,7 +111,7 @@ def _former_version(cluster: Cluster, view: View) -> Upstream | str:
 
 
 def _end_rollback(where: ClusterStore, view: View, by: str, budget: Seconds) -> Reply | None:
-    """Ends the way back: its keeper becomes a standby of the new version. None if no member keeps a former version."""
+    """Gives up the rollback: its keeper becomes a standby of the new version. None if no member keeps a former version."""
     cluster, found = view.stored, view.stored.upgrade
     if cluster.leader_name != view.me or found.step != Step.DONE:
         return None
@@ -122,7 +122,7 @@ def _end_rollback(where: ClusterStore, view: View, by: str, budget: Seconds) -> 
     return answer if found.keeper else None
 
 
-def _objection(cluster: Cluster, view: View, to: int) -> str | None:
+def _blocker(cluster: Cluster, view: View, to: int) -> str | None:
     running = (view.server.version or 0) // 10000
     if (why := _not_now(cluster, view)) is not None:
         return why

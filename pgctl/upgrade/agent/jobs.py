@@ -24,7 +24,7 @@ _PREPARE_WITHIN = 600.0
 _CLEAR_UP_WITHIN = 60.0
 _BUILD_WITHIN = 86400.0
 _HAND_OVER_WITHIN = 5.0
-"""Seconds for which clients wait at most for a new major version to get all; then the old one goes on."""
+"""Seconds for which clients wait at most for a new major version to receive all changes; then the old one continues."""
 
 
 def prepare(steps: Steps, job: PrepareUpgrade) -> str:

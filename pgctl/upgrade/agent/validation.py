@@ -1,4 +1,4 @@
-"""Checks the orders of upgrades. Whether this member may upgrade now is checked later, with a fresh reading. Pure."""
+"""Checks the requests of upgrades. Whether this member may upgrade now is checked later, with a fresh reading. Pure."""
 
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of, cluster_of
 from pgctl.model.upgrade import BACK, IN_PLACE, LIVE
@@ -9,7 +9,7 @@ UPGRADE_CHECK_WITHIN = 300.0
 
 
 def check(change: ChangeRequest) -> AcceptedCommand:
-    """The order names a version and no directory: only this host decides which programs may run."""
+    """The request names a version and no directory: only this host decides which binaries may run."""
     to = body_of(change, required=False).get("to")
     if to is not None and (not isinstance(to, int) or isinstance(to, bool) or not 0 < to < 100):
         raise Refused(400, "to should be the number of a major version, such as 17")

@@ -54,7 +54,7 @@ def remember_beginning(instance: Instance, begins: Published, former: str) -> No
 
 
 def remember_definitions(instance: Instance, found: dict[str, Definitions]) -> None:
-    """Writes down the definitions of the followed server, to find later changes. Raises ServerError."""
+    """Records the schema of the followed server, to find later changes. Raises ServerError."""
     files.write(instance.data_dir / DEFINITIONS, definitions.dumps(found), 0o600)
 
 
@@ -68,7 +68,7 @@ def beginning(instance: Instance) -> Published:
 
 
 def known_definitions(instance: Instance) -> Recorded:
-    """The definitions with which the new version here was made. Raises ServerError."""
+    """The schema with which the new version here was made. Raises ServerError."""
     path = instance.data_dir / DEFINITIONS
     return definitions.loads(path, files.read_text(path) or "{}")
 

@@ -1,7 +1,7 @@
 """Copies what logical replication does not: passwords, transaction ids, sequences, and the content of materialized views.
 
-It serves both the upgrade and the way back. `serving` holds a session for each database of the serving server, and `first`
-the same for the subscriber that will lead.
+It serves both the upgrade and the rollback. `serving` holds a session for each database of the serving server, and `first`
+the same for the subscriber that will be the primary.
 """
 
 from collections.abc import Mapping
@@ -54,7 +54,7 @@ _PASSWORDS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname !~ '^pg_'
 
 
 def _carry_passwords(serving: Sessions, first: Sessions, until: Instant) -> None:
-    """Copies the stored hashes. Other changes of roles are changes of definitions."""
+    """Copies the stored hashes. Other changes of roles are schema changes."""
     (one, *_), (other, *_) = serving.values(), first.values()
     known: dict[str, str | None] = dict(other.rows(_PASSWORDS, None, until))
     changed = {name: stored for name, stored in one.rows(_PASSWORDS, None, until) if known.get(name, stored) != stored}

@@ -25,14 +25,14 @@ WHERE {_MARKED}"""
 
 
 def known_to(new: Instance) -> bool:
-    """Whether these programs know the option, judged by its name in the postgres binary. Raises ServerError."""
+    """Whether these binaries know the option, judged by its name in the postgres binary. Raises ServerError."""
     path = Path(programs.directory(new), new.program("postgres"))
     with explained(f'could not read "{path}"'):
         return _MARK.encode() in path.read_bytes()
 
 
 def unknown_to(new: Instance, open_: Open, until: Instant) -> tuple[str, ...]:
-    """The databases with marks that the programs of `new` do not know. Raises ServerError."""
+    """The databases with marks that the binaries of `new` do not know. Raises ServerError."""
     if known_to(new):
         return ()
     return tuple(name for name, conn in sessions.each(open_, until) if conn.row(_HAS, None, until)[0])

@@ -22,7 +22,7 @@ from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql.publisher import PUBLICATION
 
 _NAMED = 5
-ORDER_AGAIN = "Order the upgrade again, and change none meanwhile."
+REQUEST_AGAIN = "Request the upgrade again, and run no DDL meanwhile."
 _FIRST_OF_USERS = 16384
 """The first OID of user objects."""
 
@@ -35,7 +35,7 @@ _COVERED_BY = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
 
 
 class Recorded(NamedTuple):
-    """The definitions in a file, and the versions that their digests may have."""
+    """The schema in a file, and the versions that their digests may have."""
 
     databases: dict[str, Definitions]
     versions: tuple[int, ...]
@@ -144,17 +144,17 @@ _STAMP = "SELECT " + ", ".join(
 
 
 def of_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
-    """The definitions of a database. Raises ServerError."""
+    """The schema of a database. Raises ServerError."""
     return dict(conn.rows(_query(_OF_DATABASE, version), None, until))
 
 
 def of_cluster(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
-    """The definitions of roles, databases and tablespaces. Raises ServerError."""
+    """The schema of roles, databases and tablespaces. Raises ServerError."""
     return dict(conn.rows(_query(_OF_CLUSTER, version), None, until))
 
 
 def of_all(among: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
-    """The definitions of each database, and under "" those of the whole cluster. Raises ServerError."""
+    """The schema of each database, and under "" that of the whole cluster. Raises ServerError."""
     found: dict[str, Definitions] = {}
     for name, conn in among:
         found[name] = of_database(conn, until, version)
@@ -164,12 +164,12 @@ def of_all(among: Iterable[tuple[str, Connection]], until: Instant, version: int
 
 
 def dumps(databases: Mapping[str, Definitions]) -> str:
-    """The text of a file with these definitions."""
+    """The text of a file with this schema."""
     return file_versions.dumps(databases, VERSION)
 
 
 def loads(path: object, text: str) -> Recorded:
-    """The definitions in the text of a file. Raises ServerError if a later release wrote it."""
+    """The schema in the text of a file. Raises ServerError if a later release wrote it."""
     file_versions.check_text(path, text, VERSION)
     databases: dict[str, Definitions] = json.loads(text)
     named = tuple(version for version in _COVERED_BY if databases.pop(file_versions.key(version), None) is not None)
@@ -190,7 +190,7 @@ def changed(before: Definitions, now: Definitions) -> tuple[str, ...]:
 
 
 def require_same(
-    known: Recorded, among: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = ORDER_AGAIN
+    known: Recorded, among: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = REQUEST_AGAIN
 ) -> None:
     """Raises ServerError with the objects whose definitions in the databases of `among` differ from the recorded ones."""
     differences = []
@@ -201,7 +201,7 @@ def require_same(
     named = min(differences, key=len)  # by the wrong version every table and role differs
     more = f", and {len(named) - _NAMED} more" if len(named) > _NAMED else ""
     raise ServerError(
-        "definitions have changed, and the other version does not have them",
+        "the schema has changed, and the other version does not have the changes",
         detail=", ".join(named[:_NAMED]) + more,
         hint=hint,
     )

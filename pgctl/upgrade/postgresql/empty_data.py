@@ -23,7 +23,7 @@ _CHECKSUMS_BY_DEFAULT = _COUNTS_ORIGINS = 18
 def make(
     new: Instance, major: int, settings: Mapping[str, str], conn: Connection, until: Instant, more: Sequence[str] = ()
 ) -> str:
-    """Creates the data directory of `new`, with its programs. Returns the bootstrap superuser. Raises ServerError.
+    """Creates the data directory of `new`, with its binaries. Returns the bootstrap superuser. Raises ServerError.
 
     `conn` is a session on the current server. `settings` are those that the new server needs for the data, such as
     libraries. `more` are options of initdb.

@@ -1,6 +1,6 @@
 """Compares the serving server with the other version's, and hands the cluster over to that.
 
-The long steps run while clients write: comparing the definitions of all databases and the rows of all tables. Once writes
+The long steps run while clients write: comparing the schema of all databases and the rows of all tables. Once writes
 have stopped, it waits for the last change, and `carried` copies the rest. Only the tables that kept differing are then
 compared again.
 """
@@ -29,7 +29,7 @@ _SHORT = 60
 """Seconds for which a prepared transaction may be open while clients write."""
 _COUNTS = 3
 """Attempts to count a table's rows. A transaction that empties the table spoils one attempt."""
-_TAKE_BACK = "Take that back, and order it again; or stay with the version that runs."
+_TAKE_BACK = "Undo that, and request the rollback again; or stay with the version that runs."
 _END = "SELECT pg_current_wal_insert_lsn(), (SELECT system_identifier::text FROM pg_control_system())"
 
 
@@ -41,7 +41,7 @@ class Handover:
     serving: Mapping[str, Connection]
     first: Mapping[str, Connection]
     returns: bool = False
-    """Whether this is the way back to the former version."""
+    """Whether this is the rollback to the former version."""
     cancelled: Cancelled = never
     _loaded: object = None
     """When the serving server last read its configuration."""
@@ -52,7 +52,7 @@ class Handover:
     """Tables that have differed every time, by database: clients write to them all the time."""
 
     def compare(self, until: Instant) -> None:
-        """Compares while clients write. Raises ServerError for definitions that differ."""
+        """Compares while clients write. Raises ServerError if the schemas differ."""
         self._stamps = self._read_stamps(until)
         self.check_objects(until)
         subscriber.confirm_at_once(self.first.values(), until)
@@ -79,7 +79,7 @@ class Handover:
         self._compare_definitions(until)
 
     def complete(self, until: Instant) -> None:
-        """Waits until the other version has all changes. The serving server must have been told to refuse writes.
+        """Waits until the other version has all changes. The serving server must have been configured to refuse writes.
 
         Writes of a session that overrides this arrive when the server shuts down. Raises ServerError.
         """
@@ -113,7 +113,7 @@ class Handover:
     def _compare_definitions(self, until: Instant) -> None:
         (first, *_) = self.first.values()
         known = definitions.loads(build.DEFINITIONS, first.row("SELECT pg_read_file(%s)", [build.DEFINITIONS], until)[0])
-        hint = _TAKE_BACK if self.returns else definitions.ORDER_AGAIN
+        hint = _TAKE_BACK if self.returns else definitions.REQUEST_AGAIN
         definitions.require_same(known, self.serving.items, until, hint)
 
     def _require_same_numbers(self, until: Instant) -> None:

@@ -1,4 +1,4 @@
-"""Reports whether this host is ready for a major upgrade, or for a restart with the installed programs. Changes nothing."""
+"""Reports whether this host is ready for a major upgrade, or for a restart with the installed binaries. Changes nothing."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -53,7 +53,7 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
 
 
 def _of_restart(instance: Instance, running: int, pid: int, here: HostReport, until: Instant) -> HostReport:
-    """The report on the programs that a restart would use."""
+    """The report on the binaries that a restart would use."""
     bin_dir, version = instance.section.bin_dir, programs.version_of(instance, until)
     if version // 10000 != running // 10000:
         return replace(here, looked_in=(bin_dir,) if bin_dir else ())
@@ -68,7 +68,7 @@ def _rejected(new: Instance, settings: Mapping[str, str], until: Instant) -> tup
 
 
 def _plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
-    """Rejects the plugin setting if these programs would not load a local slot's plugin. The reason lists those plugins."""
+    """Rejects the plugin setting if these binaries would not load a local slot's plugin. The reason lists those plugins."""
     used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS, None, until)]
     trusted = parameter_check.in_force(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
     missing = [plugin for plugin in used if trusted is not None and plugin not in re.split(r'[\s,"]+', trusted)]

@@ -1,7 +1,7 @@
 """Upgrades the data of the server on this host by pg_upgrade, with hard links in place of copies.
 
 Call `prepare` while the server runs. Then shut it down cleanly, call `upgrade`, and start it; `Instance.program` finds the
-new version's programs. This module knows nothing of other members. `place` describes what a crash leaves.
+new version's binaries. This module knows nothing of other members. `place` describes what a crash leaves.
 
 Source: PostgreSQL 17, pg_upgrade and pg_resetwal.
 """
@@ -59,7 +59,7 @@ class DataUpgrade:
         place.check(instance.data_dir, major)
         new = programs.with_major(instance, major).at(place.new_data(instance.data_dir))
         if programs.version_of(new, until) // 10000 != major:
-            raise NotBegun(f"the programs of PostgreSQL {major} are not on this host", hint="Install them.")
+            raise NotBegun(f"the binaries of PostgreSQL {major} are not on this host", hint="Install them.")
         try:
             with files.writing(instance.data_dir):
                 place.settle(instance)
@@ -88,7 +88,7 @@ class DataUpgrade:
         try:
             trial.require_socket(old)
         except ServerError as error:
-            log.warning("pg_upgrade could not look at the running server: %s", error)
+            log.warning("pg_upgrade could not check the running server: %s", error)
         else:
             if found := trial.check(old, new, owner, until):
                 raise NotBegun("pg_upgrade objects", detail=found.replace("\n", "; "))
@@ -109,7 +109,7 @@ class DataUpgrade:
             raise NotBegun("no upgrade of the data has been prepared")
         control = controldata.read(instance)
         if control is None or control.state != "shut down" or postmasters.find(instance) is not None:
-            raise NotBegun("only the data of a primary that was shut down in order can be upgraded")
+            raise NotBegun("only the data of a primary that was shut down cleanly can be upgraded")
         try:
             with files.writing(instance.data_dir):
                 begun = instance.clock.now()

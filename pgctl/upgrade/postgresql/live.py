@@ -1,7 +1,7 @@
 """`LiveUpgrade` has the steps of a live upgrade, which the agents call as jobs. Each step can be repeated.
 
 The serving server publishes its changes, and later hands over. One standby becomes the first server of the new version, and
-subscribes. The other standbys copy that one, and switch to their copies.
+subscribes. The other standbys clone that one, and switch to their copies.
 """
 
 from collections.abc import Iterator
@@ -56,13 +56,13 @@ class LiveUpgrade:
                 conn.rows("ANALYZE", None, until)
 
     def prepare_rollback(self, first: Upstream, until: Instant) -> None:
-        """Publishes the new version's changes, and records its definitions locally. Raises ServerError."""
+        """Publishes the new version's changes, and records its schema locally. Raises ServerError."""
         there = self._there(first, until)
         publisher.publish(there, until)
         build.remember_definitions(self.instance, definitions.of_all(sessions.each(there, until), until))
 
     def begin_rollback(self, handover: Handover, until: Instant) -> None:
-        """Records where the way back begins. Raises ServerError.
+        """Records where the rollback begins. Raises ServerError.
 
         Call it once the new version has all changes, and before it accepts writes.
         """
@@ -78,7 +78,7 @@ class LiveUpgrade:
         self._wait_for_workers(len(begins.databases), until)
 
     def check_rollback(self, former: Upstream, until: Instant) -> None:
-        """Checks that the former version follows, and has all definitions. Changes nothing. Raises ServerError."""
+        """Checks that the former version follows, and has the same schema. Changes nothing. Raises ServerError."""
         with self.handover(former, until, returns=True) as handover:
             handover.check(until)
 
@@ -90,7 +90,7 @@ class LiveUpgrade:
             serving = {name: stack.enter_context(here(name)) for name in sessions.databases(here, until)}
             published = [name for name, session in serving.items() if publisher.is_published(session, name, until)]
             if not published:
-                raise ServerError("the slots for the other version are gone", hint="Order the upgrade again.")
+                raise ServerError("the slots for the other version are gone", hint="Request the upgrade again.")
             following = {name: stack.enter_context(there(name)) for name in published}
             yield Handover(self.instance.clock, serving, following, returns, self.instance.cancelled)
 
@@ -99,9 +99,9 @@ class LiveUpgrade:
     def copy(self, source: Upstream, major: int, until: Instant) -> str:
         """Clones the new version's server beside the local data, while the local server runs. Returns the system identifier.
 
-        This gives the new version a standby as soon as it leads. The slot exists from the beginning, so later changes arrive
-        by streaming. Raises ServerError, and then leaves nothing. After a cancellation the files stay for `drop_copy`, as
-        this server may have to lead at once.
+        This gives the new version a standby as soon as it is the primary. The slot exists from the beginning, so later
+        changes arrive by streaming. Raises ServerError, and then leaves nothing. After a cancellation the files stay for
+        `drop_copy`, as this server may have to become the primary at once.
         """
         instance, place_of = self.instance, self.instance.data_dir
         place.check(place_of, major)
@@ -110,7 +110,7 @@ class LiveUpgrade:
             needed, room = int(conn.row(_SIZE, None, until)[0]), files.disk_room(place_of)
         if room is not None and room.free < needed:  # a full disk would stop the running server
             detail = f"the copy takes {show_bytes(needed)}, and {show_bytes(room.free)} are left"
-            raise NotBegun("there is no room for a copy of the new version's data", detail=detail)
+            raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
         new = programs.with_major(instance, major).at(place.new_data(place_of))
         try:
             with files.writing(place_of):

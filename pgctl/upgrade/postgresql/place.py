@@ -1,6 +1,7 @@
 """The directories of an upgrade, and their repair after a crash.
 
-LAW. At every instant the data directory, or what `settle` makes of it, holds all of the old version or all of the new one.
+Invariant: at every instant the data directory, or what `settle` makes of it, holds all of the old version or all of the new
+one.
 
 Proof. The new data are made in `<data_dir>.upgrade`, on the same file system. pg_upgrade renames the old pg_control and
 links the old files. No server writes to those files before the new version accepts connections, which happens only after it

@@ -1,6 +1,6 @@
 """Tests an upgrade while the primary serves: runs `pg_upgrade --check`, and restores the schema into the new version.
 
-The second test finds definitions at which pg_upgrade would fail halfway. Both only read from the running server. The schema
+The second test finds DDL at which pg_upgrade would fail halfway. Both only read from the running server. The schema
 is dumped and restored as pg_upgrade does it, except for tablespaces and passwords. The target is an empty server on a socket
 that other users cannot reach. Source: PostgreSQL 18, pg_upgrade (dump.c, server.c).
 """
@@ -31,7 +31,7 @@ _REST = 15.0
 """Seconds reserved for the rest of the report."""
 _KEPT_ERRORS = 3
 _KEPT = 20
-"""The most lines shown of each list that pg_upgrade writes, and the most refused definitions."""
+"""The most lines shown of each list that pg_upgrade writes, and the most refused DDL statements."""
 _OPTIONS = "-b -c fsync=off -c listen_addresses='' -c unix_socket_directories='{0}' -c unix_socket_permissions=0700"
 _TOLD = 600
 """Characters of the server log that an error shows."""
@@ -73,7 +73,7 @@ def require_socket(old: Instance) -> None:
 
 
 def check(old: Instance, empty: Instance, owner: str, until: Instant) -> str:
-    """Runs `pg_upgrade --check`, and returns its objections. `empty`, a cluster of the new version, stays empty."""
+    """Runs `pg_upgrade --check`, and returns its errors. `empty`, a cluster of the new version, stays empty."""
     port = listening.read(old).port
     with login.files_for([("*", port)], old.section.superuser) as environment:
         done = pg_upgrade(old, empty, owner, ["--check", f"--old-port={port}"], until, environment)
@@ -174,7 +174,7 @@ class _Restoring:
 
 
 def refused(old: Instance, empty: Instance, owner: str, conn: Connection, until: Instant) -> tuple[str, ...]:
-    """The definitions that `empty`, which has an empty data directory, does not take, each with its database and the reason.
+    """The DDL statements that `empty`, which has an empty data directory, rejects, each with its database and the reason.
 
     `conn`: a session on the running server. Raises ServerError when they could not be tried.
     """

@@ -162,7 +162,7 @@ def test_cancelling_is_an_order_without_body() -> None:
     [
         (None, LEADERLESS, 503, "Cluster has no leader, can not reinitialize"),
         (None, LEADER, 503, "I am the leader, can not reinitialize"),
-        (None, BLIND, 503, "the store cannot be read: connection refused"),
+        (None, BLIND, 503, "the DCS cannot be read: connection refused"),
         ({"force": "perhaps"}, REPLICA, 400, "force should be true or false"),
     ],
 )
@@ -186,7 +186,7 @@ SWITCH = {"leader": "b", "candidate": "c"}
 
 
 def test_a_switchover_needs_a_reading_of_the_store() -> None:
-    assert refusal("POST", "/switchover", SWITCH, BLIND) == (503, "the store cannot be read: connection refused")
+    assert refusal("POST", "/switchover", SWITCH, BLIND) == (503, "the DCS cannot be read: connection refused")
 
 
 @pytest.mark.parametrize(
@@ -207,12 +207,12 @@ def test_switchovers_accepted(path: str, body: dict[str, object], checked: dict[
 def test_a_leader_whose_agent_was_just_started_takes_the_order_and_looks_first() -> None:
     blank = snapshots.blank().read()
     assert order("POST", "/switchover", SWITCH, blank).body == SWITCH
-    assert refusal("POST", "/reinitialize", None, blank) == (503, "the store cannot be read: no reading yet")
+    assert refusal("POST", "/reinitialize", None, blank) == (503, "the DCS cannot be read: no reading yet")
 
 
 def test_a_reading_that_is_too_old_is_said_to_be() -> None:
     old = replace(REPLICA, cluster_read_at=Instant(NOW - 60))
-    assert refusal("POST", "/switchover", SWITCH, old) == (503, "the store cannot be read: the last reading is 60s old")
+    assert refusal("POST", "/switchover", SWITCH, old) == (503, "the DCS cannot be read: the last reading is 60s old")
 
 
 def test_who_waits_for_a_switchover_in_vain_is_told_that_it_may_still_happen() -> None:
@@ -233,7 +233,7 @@ PING = {"name": "b", "conn_url": "postgres://10.0.0.2:5432/postgres", "api_url":
     [
         (REPLICA, 502, "failsafe_mode is disabled"),
         (snapshot(primary(), cluster("a", FAILSAFE), leads=True), 500, "Running as a leader"),
-        (snapshot(standby(), cluster("c", FAILSAFE)), 500, "the store says that c leads"),
+        (snapshot(standby(), cluster("c", FAILSAFE)), 500, "the DCS says that c is the leader"),
     ],
 )
 def test_a_leader_without_the_store_is_refused(found: AgentSnapshot, status: int, text: str) -> None:

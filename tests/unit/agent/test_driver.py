@@ -244,7 +244,7 @@ def test_what_is_wrong_in_the_store_is_told_once(agent: FakeAgent, caplog: pytes
     agent.write("history", "{bad")
     for _ in range(2):
         agent.driver.perform(ReadCluster())
-    told = [record.message for record in caplog.records if record.message.startswith("in the store: ")]
+    told = [record.message for record in caplog.records if record.message.startswith("in the DCS: ")]
     assert len(told) == 2 and "maximum_lag_on_failover" in told[0] and '"history"' in told[1]
 
 

@@ -262,12 +262,12 @@ def test_reload_is_answered_once_the_server_has_its_files(client: CommandClient)
     assert client.order("POST", "/reload") is None
     later = Instant(client.clock.now() + 0.3)
     assert client.finish_cycle(view(now=later)) is None
-    assert client.finish_cycle(view(now=later, memory=configured)) == Reply(202, "in force")
+    assert client.finish_cycle(view(now=later, memory=configured)) == Reply(202, "in effect")
     client.left = ("etcd3: restart the agent for it",)
     client.order("POST", "/reload")
     server = replace(view().server, pending_restart=(PendingParameter("port", "5432", "5433"),))
     reply = client.finish_cycle(view(now=later, memory=configured, server=server))
-    assert reply == Reply(202, "in force, but for etcd3: restart the agent for it; port: restart the server for it")
+    assert reply == Reply(202, "in effect, except for etcd3: restart the agent for it; port: restart the server for it")
     client.fault = ConfigError("the configuration is wrong", detail="scope is missing")
     assert client.order("POST", "/reload") == Reply(400, "the configuration is wrong: scope is missing")
     assert client.reloads == 3
@@ -429,12 +429,12 @@ def test_who_is_not_forgotten(client: CommandClient) -> None:
         assert answer is not None and answer.status == 409
         return answer.body
 
-    assert "no member leads" in refusal("b", leading())
+    assert "no member is the leader" in refusal("b", leading())
     client.write("leader", "a")
     assert "a is the leader" in refusal("a", leading())
     assert "streams from a" in refusal("b", leading(slot("b", active=True)))
     client.write("members/b", '{"state": "running"}')
-    assert "its key is in the store" in refusal("b", leading())
+    assert "its key is in the DCS" in refusal("b", leading())
     client.write("config", '{"pause": true}')
     assert "maintenance mode" in refusal("c", leading())
 
@@ -478,7 +478,7 @@ def test_one_order_at_a_time(client: CommandClient) -> None:
     for path, body in (("/restart", {}), ("/reinitialize", {})):
         assert client.order("POST", path, body, seen=busy) == Reply(503, "clone already in progress")
     client.order("POST", "/restart", {})
-    assert client.order("POST", "/restart", {}) == Reply(503, "another order already in progress")
+    assert client.order("POST", "/restart", {}) == Reply(503, "another request already in progress")
 
 
 def test_a_restart_that_no_rule_takes_up_is_answered_and_dropped(client: CommandClient) -> None:

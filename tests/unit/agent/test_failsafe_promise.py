@@ -18,7 +18,7 @@ from tests.unit.agent.fakes import FakePromiseFile
 NOW = Instant(1000.0)
 PING = Ping("a", "postgres://10.0.0.1:5432/postgres", "http://10.0.0.1:8008/patroni", {"a": 5}, 30.0)
 
-LEADS = "this member leads, or is about to, or its server may still take writes"
+LEADS = "this member is the leader, or is about to be, or its server may still accept writes"
 
 
 def cell(record: failsafe_promise.PromiseFile | None = None) -> SharedPromise:
@@ -97,7 +97,7 @@ def test_either_a_promise_or_an_attempt_but_never_both() -> None:
 
 
 def test_the_next_life_of_an_agent_keeps_the_promise(tmp_path: Path) -> None:
-    assert accept(cell(PromiseFile(str(tmp_path)))) == ""
+    assert accept(cell(PromiseFile(str(tmp_path)))) is None
     found = cell(PromiseFile(str(tmp_path))).read()
     assert found is not None and found.ping is not None
     assert (found.until, found.ping.name) == (NOW + 30, "a")

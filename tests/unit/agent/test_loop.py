@@ -148,7 +148,7 @@ def test_orders_are_taken_before_the_cycle_but_the_first(agent: LoopingAgent) ->
     agent.loop.turn()
     assert not replies
     agent.loop.turn()
-    assert replies == [Reply(202, "in force")] and agent.reloads == ["read"]
+    assert replies == [Reply(202, "in effect")] and agent.reloads == ["read"]
 
 
 def test_a_reload_asked_by_a_signal_is_done_and_its_fault_logged(

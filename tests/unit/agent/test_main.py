@@ -132,7 +132,7 @@ def test_a_reload_names_what_a_running_agent_cannot_take(file: Path) -> None:
         another_store = rest | {"sqlite": {"path": f"{file.parent}/dcs/other.sqlite"}}
         another_user = rest | {"etcd3": etcd | {"username": "u"}}
         assert "restart the agent for it" in _left(file, first, another_store)
-        assert "the store cannot" in _left(file, rest | {"etcd3": etcd}, another_user)
+        assert "the DCS cannot" in _left(file, rest | {"etcd3": etcd}, another_user)
 
 
 def test_a_reload_tells_of_tags_that_contradict_each_other(file: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -52,8 +52,8 @@ def agent(request: pytest.FixtureRequest) -> Iterator[Agent]:
 
 
 def click(page: Browser, order: str, member: str = "") -> None:
-    of_member = f"[data-order={order}][data-member='{member}']"
-    page.evaluate(f"""document.querySelector("{of_member if member else f"[data-order={order}]"}").click()""")
+    of_member = f"[data-action={order}][data-member='{member}']"
+    page.evaluate(f"""document.querySelector("{of_member if member else f"[data-action={order}]"}").click()""")
 
 
 def next_order(agent: Agent) -> Command:
@@ -83,9 +83,13 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
         (
             site.store_away,
             "Writes: no, since ",
-            ["the server of b is read-only", "a cannot read the store", "b\n10.0.0.2:5432"],
+            ["the server of b is read-only", "a cannot read the DCS", "b\n10.0.0.2:5432"],
         ),
-        (site.leaderless, "Writes: no, since ", ["b led last. No standby can take over.", "a cannot: it is 2 GB behind"]),
+        (
+            site.leaderless,
+            "Writes: no, since ",
+            ["b was the last leader. No standby can take over.", "a cannot: it is 2 GB behind"],
+        ),
         (site.paused, "Writes: yes", ["No standby takes over in maintenance mode.", "pgctl resume prod"]),
         (site.alone, "Writes: yes", ["There is no standby that could take over."]),
         (
@@ -144,7 +148,7 @@ def test_whatever_a_name_holds_is_text_and_nobody_else_is_asked(page: Browser, a
     quoted = odd.replace("'", r"'\''")
     assert f"pgctl explain prod '{quoted}'" in shown, "a shell takes the name as it is"
     page.evaluate(
-        "[...document.querySelectorAll('[data-order=switchover]')].find(each => each.dataset.member[0] === '<').click()"
+        "[...document.querySelectorAll('[data-action=switchover]')].find(each => each.dataset.member[0] === '<').click()"
     )
     page.wait_for(DIALOG, lambda text: f"{odd} will be promoted" in text)
     assert f"pgctl switchover prod --candidate '{quoted}'" in page.evaluate(DIALOG)
@@ -178,7 +182,7 @@ def test_an_order_shows_what_it_would_do_before_it_is_sent(page: Browser, agent:
     ("order", "method", "path", "said"),
     [
         ("restart", "POST", "/restart", "a is restarted, and streams again."),
-        ("reload", "POST", "/reload", "Sessions go on."),
+        ("reload", "POST", "/reload", "Sessions continue."),
         ("pause", "POST", "/pause", "no standby takes over"),
         ("resume", "DELETE", "/pause", "at once where that is due"),
     ],
@@ -187,7 +191,7 @@ def test_each_button_gives_its_order(page: Browser, agent: Agent, order: str, me
     if order == "resume":
         site.paused(agent)
     page.open(f"http://{agent.address}/ui")
-    page.wait_for(f"!!document.querySelector('[data-order={order}]')")
+    page.wait_for(f"!!document.querySelector('[data-action={order}]')")
     click(page, order, "a" if path in ("/restart", "/reload") else "")
     page.wait_for(DIALOG, lambda text: said in text)
     page.evaluate("document.querySelector('#yes').click()")

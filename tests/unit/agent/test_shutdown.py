@@ -106,7 +106,7 @@ def test_a_store_that_is_silent_does_not_keep_it_from_ending(agent: EndingAgent,
     agent.shared_store.plan = lambda member, verb: Fault(CallOutcome.REFUSED)
     shutdown.shut_down(agent.services, agent.driver, agent.lease_renewer)
     assert agent.server.calls == ["checkpoint", "stop fast", "wait for callback"]
-    assert "the store was not told" in caplog.text
+    assert "the DCS was not notified" in caplog.text
 
 
 def test_a_running_job_is_cancelled_first(agent: EndingAgent) -> None:

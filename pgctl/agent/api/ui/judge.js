@@ -8,13 +8,13 @@ function verdict() {
   if (known.failures) return unanswered()
   if (follows) {
     const text = leads ? "Standby cluster: well" : "Standby cluster: no leader"
-    const facts = [`It takes no writes, for it follows another cluster. ${leading()}`, takeover()]
+    const facts = [`It accepts no writes, because it follows another cluster. ${leading()}`, takeover()]
     return {level: leads ? worst() : "bad", text, facts}
   }
   if (writes.work) return {level: worst(), text: "Writes: yes", facts: [sentence(writes.why), leading(), takeover()]}
   const since = writes.since ? `, since ${clock(writes.since)}` : ""
   const why = writes.since ? `For ${span(ago(writes.since))}: ${writes.why}.` : sentence(writes.why)
-  const before = leader && !leads && `${leader} led last.`
+  const before = leader && !leads && `${leader} was the last leader.`
   const next = read ? command("explain", scope) : ""
   return {level: "bad", text: `Writes: no${since}`, facts: [why, [before, takeover()].filter(Boolean).join(" ")], command: next}
 }
@@ -32,7 +32,7 @@ function leading() {
   const {leader, leads, last_change: change} = known.overview
   if (!leads) return leader ? `There is no leader. The last one was ${leader}.` : "There is no leader."
   const since = change && (change.to ?? change.member) === leader && Date.parse(change.at)
-  return since ? `${leader} leads since ${clock(change.at)}, for ${span(ago(change.at))}.` : `${leader} leads.`
+  return since ? `${leader} has been the leader since ${clock(change.at)}, for ${span(ago(change.at))}.` : `${leader} is the leader.`
 }
 
 /** Who could, and why the others could not. */
@@ -43,7 +43,7 @@ function takeover() {
   const unable = found.members.filter(each => each.why).map(each => `${each.name} cannot: it ${each.why}.`)
   if (!found.members.length) return "There is no standby that could take over."
   if (pause) return "No standby takes over in maintenance mode."
-  if (!read) return "No standby takes over while the store cannot be read."
+  if (!read) return "No standby takes over while the DCS cannot be read."
   const within = found.within_s === undefined ? "" : ` within ${span(found.within_s)}`
   const who = !able.length ? "No standby can take over."
     : leads && writes.work ? `${list(able, "or")} takes over if the leader fails.`
@@ -65,11 +65,11 @@ function findings() {
     found.push({level: "bad", text: `The agent of ${name} is stuck`, facts, command: "systemctl restart pgctl-agent", on: name})
   } else if (!read) {
     const since = known.overview.store_read_at && `It was read last at ${clock(known.overview.store_read_at)}.`
-    const mode = own.failsafe && "Failsafe mode: the leader goes on while all members agree."
-    found.push({level: "bad", text: `${name} cannot read the store`, facts: [own.cut, [since, mode].filter(Boolean).join(" ")]})
+    const mode = own.failsafe && "Failsafe mode: the leader continues while all members agree."
+    found.push({level: "bad", text: `${name} cannot read the DCS`, facts: [own.cut, [since, mode].filter(Boolean).join(" ")]})
   }
   if (pause) {
-    const facts = ["Servers are started, stopped and promoted only by order."]
+    const facts = ["Servers are started, stopped and promoted only on request."]
     found.push({level: "warn", text: `${scope} is in maintenance mode`, facts, command: command("resume", scope)})
   }
   for (const {member, problem} of problems) if (member && !said(member)) found.push(trouble(member, problem))

@@ -75,9 +75,9 @@ function lastChange() {
 // --- members ---
 
 /** With its roles written out: a table that is laid out as a grid, as on a phone, would lose them. */
-function table(name, title, headings, rows, order) {
+function table(name, title, headings, rows, action) {
   const heads = headings.map(([text, kind]) => make("th", {scope: "col", role: "columnheader", class: kind}, text))
-  return make("section", {}, make("div", {class: "title"}, make("h2", {id: name}, title), order),
+  return make("section", {}, make("div", {class: "title"}, make("h2", {id: name}, title), action),
     make("table", {class: name, role: "table", "aria-labelledby": name},
       make("thead", {role: "rowgroup"}, make("tr", {role: "row"}, heads)),
       make("tbody", {role: "rowgroup"}, rows)))
@@ -94,7 +94,7 @@ function memberTable() {
   if (!members.length) return null
   const most = Math.max(LEAST_TOP, ...members.flatMap(each => each.lag_record ?? []).map(([, size]) => size ?? 0))
   const headings = [["Member"], ["State"], ["Behind"], ["Last 10 min", "chart"], ["Disk free"], ["Slots hold"], ["Last backup"], [""]]
-  return table("members", "Members", headings, members.map(each => memberRow(each, most)), clusterOrder())
+  return table("members", "Members", headings, members.map(each => memberRow(each, most)), clusterAction())
 }
 
 /** Where etcd runs on the cluster's own hosts: which may fail. */
@@ -126,7 +126,7 @@ function memberRow(member, most) {
     free.length ? cell("number", "Disk free", free) : cell("number"),
     kept ? cell("number", "Slots hold", bytes(kept.size), much && make("small", {}, kept.slot)) : cell("number"),
     backup === undefined ? cell("number") : cell("number", "Last backup", backedUp),
-    cell("last", "", orderButtons(member)))
+    cell("last", "", actionButtons(member)))
 }
 
 function levelOf({name, answers, primary}) {
@@ -214,7 +214,7 @@ function who({member = "", from, to}) {
 function effects({what, from, timeline, refused_s: refused, lost_bytes: lost, failed, by, why}) {
   return [
     CHANGES.includes(what) && timeline && `timeline ${timeline}`,
-    refused !== undefined && `writes refused for ${interruption(refused)}`,
+    refused !== undefined && `${interruption(refused)} of write downtime`,
     lost && `${bytes(lost)} of WAL lost`,
     failed && `failed: ${failed}`,
     by && `by ${by}`,

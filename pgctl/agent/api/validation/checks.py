@@ -1,6 +1,6 @@
-"""Checks the other orders: they are refused, with the texts that Patroni's clients know, or accepted as a command.
+"""Checks the other commands: they are refused, with the texts that Patroni's clients know, or accepted as a command.
 
-They are judged by the published state; what needs a fresh reading of the store is judged once more when the command is
+They are judged by the published state; what needs a fresh reading of the DCS is judged once more when the command is
 carried out. Pure.
 """
 
@@ -21,7 +21,7 @@ from pgctl.model.member import Role
 from pgctl.model.values import json_values
 
 JOIN_WITHIN = 30.0
-"""Seconds: the store is asked, and a certificate is signed."""
+"""Seconds: the DCS is asked, and a certificate is signed."""
 ETCD_WITHIN = 90.0
 """Seconds: etcd reads all its data when it starts."""
 
@@ -81,7 +81,7 @@ def forget(change: ChangeRequest) -> AcceptedCommand:
 
 
 def join(change: ChangeRequest) -> AcceptedCommand:
-    """A host wants to become a member. Its token is checked later, against the store."""
+    """A host wants to become a member. Its token is checked later, against the DCS."""
     return accepted(change, body_of(change, required=True), JOIN_WITHIN)
 
 
@@ -90,26 +90,26 @@ def restart_etcd(change: ChangeRequest) -> AcceptedCommand:
 
 
 def promise(change: ChangeRequest) -> Reply | Ping:
-    """A leader that cannot reach the store asks for a promise; it is refused if it is known not to lead.
+    """A leader that cannot reach the DCS asks for a promise; it is refused if it is known not to be the leader.
 
-    A member that was started without the store does not know whether the mode is on. A promise is safe either way.
+    A member that was started without the DCS does not know whether the mode is on. A promise is safe either way.
     """
     snapshot = change.snapshot
     known = snapshot.cluster is not None
     if known and not snapshot.view.settings.failsafe_mode:
         return Reply(502, "failsafe_mode is disabled")
     if not snapshot.view.store_problem and snapshot.view.cluster is None:
-        return Reply(503, "this member has not looked at its server yet")
+        return Reply(503, "this member has not probed its server yet")
     ping = failsafe.read(body_of(change, required=True))
     if ping is None:
         raise Refused(400, "name, conn_url and api_url are required")
     if not known and not ping.ttl:
-        return Reply(502, "this member has not read the store yet, and does not know for how long to promise")
+        return Reply(502, "this member has not read the DCS yet, and does not know for how long to promise")
     if api_status.role(snapshot, change.now) in (Role.PRIMARY, Role.PROMOTED):
         return Reply(500, "Running as a leader")
     cluster = api_status.known_cluster(snapshot, change.now)
     if cluster is not None and cluster.leader_name not in (None, ping.name):
-        return Reply(500, f"the store says that {cluster.leader_name} leads")
+        return Reply(500, f"the DCS says that {cluster.leader_name} is the leader")
     return ping
 
 

@@ -92,10 +92,10 @@ def flag(body: Mapping[str, object], name: str) -> bool:
 
 
 def cluster_of(change: ChangeRequest) -> Cluster:
-    """The cluster as last read from the store. Raises Refused when that reading failed or is too old."""
+    """The cluster as last read from the DCS. Raises Refused when that reading failed or is too old."""
     cluster = api_status.known_cluster(change.snapshot, change.now)
     if cluster is None:
         read_at = change.snapshot.cluster_read_at
         old = "no reading yet" if read_at is None else f"the last reading is {show_seconds(change.now - read_at)} old"
-        raise Refused(503, "the store cannot be read: " + (change.snapshot.view.store_problem or old))
+        raise Refused(503, "the DCS cannot be read: " + (change.snapshot.view.store_problem or old))
     return cluster

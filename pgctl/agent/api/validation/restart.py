@@ -1,4 +1,4 @@
-"""Checks the order to restart this member's server, with the texts that Patroni's clients know. Pure."""
+"""Checks the request to restart this member's server, with the texts that Patroni's clients know. Pure."""
 
 import re
 from collections.abc import Callable, Mapping

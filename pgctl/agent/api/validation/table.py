@@ -1,4 +1,4 @@
-"""The table of orders: for each the right that it needs, its check, and the method that carries it out."""
+"""The table of commands: for each the right that it needs, its check, and the method that carries it out."""
 
 from pgctl.agent.api.access import Level
 from pgctl.agent.api.validation import checks, restart
@@ -33,7 +33,7 @@ ROUTES: Routes = {
 
 
 def judge(route: Route, change: ChangeRequest) -> Reply | AcceptedCommand | Ping:
-    """Checks an order. Returns an immediate reply, a command for the queue, or a leader's request for a promise."""
+    """Checks a request. Returns an immediate reply, a command for the queue, or a leader's request for a promise."""
     try:
         return route.check(change)
     except Refused as refused:

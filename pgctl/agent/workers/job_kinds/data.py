@@ -19,7 +19,7 @@ def clone(steps: Steps, job: Clone) -> str:
 
 
 def rebuild(steps: Steps, job: Rebuild) -> str:
-    """Replaces the data with a copy. Changes nothing until the source has answered and the old data can be kept."""
+    """Replaces the data with a clone. Changes nothing until the source has answered and the old data can be kept."""
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
     keep = job.own_wal and server.check_set_aside(required=not job.ordered)

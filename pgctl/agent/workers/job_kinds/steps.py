@@ -28,7 +28,7 @@ _AGAIN = Seconds(0.05)
 
 @dataclass(frozen=True, slots=True)
 class Steps:
-    """What a job works with. `wake` makes the loop look at its progress.
+    """What a job works with. `wake` makes the loop check its progress.
 
     Each job gets its own `cancelled`, and its own `change`, which updates the job's state.
     """
@@ -61,7 +61,7 @@ class Steps:
         self.wake()
 
     def cut_off(self) -> None:
-        """Notes when the server stopped taking writes."""
+        """Notes when the server stopped accepting writes."""
         self.change(lambda state: replace(state, cut_off=self.clock.now()))
         self.wake()
 

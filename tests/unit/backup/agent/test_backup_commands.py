@@ -44,7 +44,10 @@ def test_a_leader_hands_over_only_to_a_member_that_has_the_data_of_that_moment(c
         return client.order("POST", "/recover", {**body, **more})
 
     reply = refused()
-    assert reply is not None and (reply.status, reply.body) == (409, "only the leader hands over, and no member leads")
+    assert reply is not None and (reply.status, reply.body) == (
+        409,
+        "only the leader hands over, and no member is the leader",
+    )
     client.write("leader", "a")
     client.write("members/b", '{"api_url": "http://b:8008/patroni"}')
     reply = refused(dry_run=True)
@@ -56,9 +59,9 @@ def test_a_leader_hands_over_only_to_a_member_that_has_the_data_of_that_moment(c
 
 def test_what_keeps_a_cluster_from_going_back() -> None:
     led = Cluster("prod", leader=Leader(ME, Revision(1)))
-    assert commands.objection(led, "a") is None
-    assert "maintenance" in commands.objection(led._replace(settings=Settings(pause=True)), "a")
-    assert "standby cluster" in commands.objection(led._replace(settings=Settings(standby_cluster=StandbyCluster("h"))), "a")
+    assert commands.blocker(led, "a") is None
+    assert "maintenance" in commands.blocker(led._replace(settings=Settings(pause=True)), "a")
+    assert "standby cluster" in commands.blocker(led._replace(settings=Settings(standby_cluster=StandbyCluster("h"))), "a")
     there = PeerStatus("b", True, restored_to="T", body={"state": "restored"})
     assert commands.unready(there, "T") is None and "does not have" in commands.unready(there, "U")
     assert "gone" in commands.unready(PeerStatus("b", False, problem="gone"), "T")

@@ -103,11 +103,11 @@ def test_to_go_back_takes_a_former_version_that_follows(prod: FakeCluster) -> No
     refused = prod.run("upgrade", "--back", "--force")
     assert refused.exit_code == 1 and "no member keeps a former major version" in refused.stderr
     prod.put("upgrade", json.loads(write_upgrade(KEPT._replace(first="a", leader="b", back="b"))))
-    prod.agent("a").answers["POST", "/upgrade"] = (503, "definitions have changed: table t")
+    prod.agent("a").answers["POST", "/upgrade"] = (503, "the schema has changed: table t")
     for way in ("--dry-run", "--force"):
         tried = prod.run("upgrade", "--back", way)
-        assert tried.exit_code == 1 and "definitions have changed: table t" in tried.stderr, tried.output
-    prod.agent("a").answers["POST", "/upgrade"] = (200, "the cluster could go back")
+        assert tried.exit_code == 1 and "the schema has changed: table t" in tried.stderr, tried.output
+    prod.agent("a").answers["POST", "/upgrade"] = (200, "the cluster could roll back")
     tried = prod.run("upgrade", "--back", "--dry-run")
     assert tried.exit_code == 0 and "b is promoted with PostgreSQL 15 and everything written since" in tried.stdout, (
         tried.output

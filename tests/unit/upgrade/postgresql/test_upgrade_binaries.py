@@ -190,7 +190,7 @@ def test_a_server_is_not_copied_where_its_version_is_not_installed(instance: Ins
     """The copy could not be started, and the former data would be gone."""
     old = install(tmp_path / "pg15" / "bin", "15.5")
     assert programs.of_server(instance, 15).program("postgres") == str(old)
-    with pytest.raises(NotBegun, match="no programs of PostgreSQL 17"):
+    with pytest.raises(NotBegun, match="no binaries of PostgreSQL 17"):
         programs.of_server(instance, 17)
     new = install(tmp_path / "pg17" / "bin", "17.5")
     assert programs.of_server(instance, 17).program("postgres") == str(new)

@@ -1,6 +1,6 @@
-// Orders: what one would do comes before the question. Who may not give them gets the command to type.
+// Actions: what one would do comes before the question. Who may not request it gets the command to type.
 
-const ORDERS = {
+const ACTIONS = {
   switchover: {
     title: name => `Make ${name} the leader?`,
     yes: "Switch over",
@@ -18,14 +18,14 @@ const ORDERS = {
   reload: {
     title: name => `Have ${name} read its configuration again?`,
     yes: "Reload",
-    told: ["Sessions go on. What only a restart brings into force is named afterwards."],
+    told: ["Sessions continue. Settings that need a restart are listed afterwards."],
     send: name => ["POST", `reload?member=${encodeURIComponent(name)}`, {}],
     command: (scope, name) => command("reload", scope, name),
   },
   pause: {
     title: () => `Pause ${known.overview.scope}?`,
     yes: "Pause",
-    told: ["Servers are started, stopped and promoted only by order.", "If the leader fails, no standby takes over."],
+    told: ["Servers are started, stopped and promoted only on request.", "If the leader fails, no standby takes over."],
     send: () => ["POST", "pause", {}],
     command: scope => command("pause", scope),
   },
@@ -38,57 +38,57 @@ const ORDERS = {
   },
 }
 
-const button = (order, name, text) => make("button", {type: "button", "data-order": order, "data-member": name}, text)
+const button = (action, name, text) => make("button", {type: "button", "data-action": action, "data-member": name}, text)
 
-function orderButtons({name, answers}) {
+function actionButtons({name, answers}) {
   if (known.failures || !answers) return null
   const {leader, leads, takeover, members} = known.overview
   const standby = leads && name !== leader && takeover?.members.some(each => each.name === name)
-  return make("div", {class: "orders"},
+  return make("div", {class: "actions"},
     standby && members.length > 1 && button("switchover", name, "Make leader…"),
     button("restart", name, "Restart…"), button("reload", name, "Reload…"))
 }
 
-function clusterOrder() {
+function clusterAction() {
   if (known.failures || !known.overview.takeover) return null
   return known.overview.pause ? button("resume", "", "Resume…") : button("pause", "", "Pause…")
 }
 
 const dialog = document.querySelector("dialog")
 
-/** The question, with what is known of the order by now. */
+/** The question, with what is known of the action by now. */
 async function question(kind, name) {
-  const order = ORDERS[kind], {scope, may} = known.overview
+  const action = ACTIONS[kind], {scope, may} = known.overview
   const draw = (told, answer, ready) => {
     const able = ready && may === "operate"
     const typed = [make("span", {}, able ? "Or type:" : "Type this on a host of the cluster:"),
-      make("code", {tabindex: "0"}, order.command(scope, name))]
+      make("code", {tabindex: "0"}, action.command(scope, name))]
     const login = ["To do it here, ", make("a", {href: `${agent}login`}, "log in as an operator"), "."]
     renew(dialog, make("dialog", {"aria-labelledby": "question", open: dialog.open && "open"},
-      make("h2", {id: "question"}, order.title(name)), told,
+      make("h2", {id: "question"}, action.title(name)), told,
       ready && make("div", {class: "command"}, typed),
       ready && may === "log in" && make("p", {class: "answer"}, login),
       answer && make("p", {class: "answer", role: "status"}, answer),
       make("div", {class: "buttons"},
-        able && make("button", {type: "button", class: "main", id: "yes"}, order.yes),
+        able && make("button", {type: "button", class: "main", id: "yes"}, action.yes),
         make("button", {type: "button", id: "close"}, able ? "Cancel" : "Close"))))
   }
   draw(make("p", {}, "Asking the members…"))
   dialog.showModal()
-  const plain = () => [order.told.map(text => make("p", {}, text)), true]
-  const [told, possible] = order.forecast ? await foretold(order.forecast(name)) : plain()
+  const plain = () => [action.told.map(text => make("p", {}, text)), true]
+  const [told, possible] = action.forecast ? await foretold(action.forecast(name)) : plain()
   draw(told, "", possible)
   dialog.querySelector("#yes")?.addEventListener("click", async () => {
-    draw(told, "Ordered. This page goes on showing how the cluster is.")
-    draw(told, await send(...order.send(name)))
+    draw(told, "Requested. This page continues to show the state of the cluster.")
+    draw(told, await send(...action.send(name)))
   }, {once: true})
 }
 
-/** What the order would do, and whether anything stands against it. */
+/** What the action would do, and whether anything stands against it. */
 async function foretold(path) {
   try {
     const {document: found} = await ask(path)
-    if (!found) return [make("p", {}, "The store has not been read yet."), false]
+    if (!found) return [make("p", {}, "The DCS has not been read yet."), false]
     const steps = found.steps.map(text => make("p", {}, text))
     const objections = found.problems.map(text => make("p", {class: "bad"}, icon("bad"), ` ${sentence(text)}`))
     if (objections.length) return [make("div", {}, make("p", {}, "Not possible now:"), objections), false]
@@ -108,12 +108,12 @@ async function send(method, path, body) {
     const text = await answer.text()
     return answer.ok ? sentence(/^[{[]/.test(text) || !text ? "done" : text) : `Refused: ${sentence(text)}`
   } catch {
-    return "No answer came. Look at the members before you order it again."
+    return "No answer came. Check the members before you request it again."
   }
 }
 
 document.addEventListener("click", ({target}) => {
-  const {order, member} = target.closest("[data-order]")?.dataset ?? {}
-  if (order) question(order, member)
+  const {action, member} = target.closest("[data-action]")?.dataset ?? {}
+  if (action) question(action, member)
   if (target.id === "close") dialog.close()
 })
