@@ -15,13 +15,13 @@ from pgctl.ha.rules.guards import GUARDS
 from pgctl.ha.rules.job import INTERRUPTION, JOB
 from pgctl.ha.rules.lame import LAME
 from pgctl.ha.rules.lead import LEAD
+from pgctl.ha.rules.other_version import UPGRADE
 from pgctl.ha.rules.paused import PAUSED
 from pgctl.ha.rules.race import RACE
 from pgctl.ha.rules.resting import RESTING
 from pgctl.ha.rules.restored import RESTORED
 from pgctl.ha.rules.standby_lead import STANDBY_LEAD
 from pgctl.ha.rules.unrecorded import UNRECORDED
-from pgctl.ha.rules.upgrade import UPGRADE
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import Fact, Rule
 from pgctl.ha.types.view import View
