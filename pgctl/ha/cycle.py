@@ -12,7 +12,7 @@ from pgctl.ha import decide, readings, update_memory
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import foreign_timeline
-from pgctl.ha.reporting.callbacks import Told
+from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync.next_step import OwnSyncWrites
@@ -90,5 +90,5 @@ def _after_failure(view: View, decision: Decision, done: int) -> Decision:
     before, after = view.memory, decision.memory
     called = any(isinstance(effect, RunCallback) for effect in decision.effects[:done])
     topology = failsafe.after_failure(before.of(Topology), after.of(Topology))
-    memory = before.put(topology, after.of(OwnSyncWrites), (after if called else before).of(Told))
+    memory = before.put(topology, after.of(OwnSyncWrites), (after if called else before).of(Notified))
     return replace(decision, memory=memory._replace(conf=None, fence_armed=None))

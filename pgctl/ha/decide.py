@@ -28,7 +28,7 @@ from pgctl.ha.types.rule import Rule
 from pgctl.ha.types.view import Decision, Lease, MemberRequest, View
 from pgctl.primitives.units import Instant
 
-LOOK_AFTER_CONF = 0.3
+PROBE_AFTER_CONF = 0.3
 """Seconds after which the server has read its new configuration, and says what waits for a restart."""
 
 SHOW_SLOT = 0.1
@@ -46,7 +46,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
         row, plan = INTERRUPTION, replace(INTERRUPTION.then(view), reason=f"{row.id} {row.sentence}")
     wait = view.settings.loop_wait if plan.wake_in is None else min(plan.wake_in, view.settings.loop_wait)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
-        wait = min(wait, LOOK_AFTER_CONF)
+        wait = min(wait, PROBE_AFTER_CONF)
     if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):
         wait = min(wait, SHOW_SLOT)
     if any(isinstance(effect, StartJob) for effect in plan.effects):
@@ -93,11 +93,11 @@ def _wake_at(now: Instant, wait: float, lease: Lease, margin: float) -> Instant:
     return Instant(now + (min(wait, left + 0.01) if left > 0 else wait))
 
 
-def _signed(effect: Request[Answer], rule: str, order: MemberRequest | None) -> Request[Answer]:
+def _signed(effect: Request[Answer], rule: str, request: MemberRequest | None) -> Request[Answer]:
     """A job names the rule that started it, for the log, and the request that it fulfils, for whoever waits for that."""
     if not isinstance(effect, StartJob):
         return effect
-    number = order.id if order is not None and isinstance(effect.job, order.fulfilled_by) else 0
+    number = request.id if request is not None and isinstance(effect.job, request.fulfilled_by) else 0
     return replace(effect, job=replace(effect.job, rule=rule, request_id=number))
 
 

@@ -78,8 +78,8 @@ def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
 
     A new leader does not wait as long as a follower would.
     """
-    lead_begun, least = pulse.leading and not last.leading, pulse.duration * (1 / 4 if pulse.leading else 3 / 8)
-    return pulse.after_readings and (lead_begun or pulse.now - last.now >= least)
+    lock_acquired, least = pulse.leading and not last.leading, pulse.duration * (1 / 4 if pulse.leading else 3 / 8)
+    return pulse.after_readings and (lock_acquired or pulse.now - last.now >= least)
 
 
 def soon(ttl: float) -> float:

@@ -30,14 +30,14 @@ def peers(view: View) -> AskPeers | None:
         last = view.stored.member(former) if former else None
         # What says nothing, or still says that it leads, may be gone: its silence is to cost nothing. Else it may recover.
         heard = last is not None and not health.is_leading(last)
-        silent = former is not None and not heard and not vacancy.may_take_writes(view)
-        return AskPeers(candidates.electorate(view), frozenset({former} if former and silent else ()))
+        unheard = former is not None and not heard and not vacancy.may_accept_writes(view)
+        return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
     stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
     ending = where is Situation.JOB and server_facts.holds_lock(view) and server_facts.nearly_stopped(view)
     if server_facts.handing_over(view) and (stopped or ending):
         return switchover.members_to_ask(view)
-    ordered = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
-    if (where is Situation.LAME or ordered) and own_data.unverified(view):
+    restarting = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
+    if (where is Situation.LAME or restarting) and own_data.unverified(view):
         return AskPeers(candidates.electorate(view))
     request = view.stored.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
@@ -71,8 +71,10 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     stopped = where is Situation.DOWN and (elsewhere or view.recall(Retries).start_failures)
     if replaced or restarted or recovers or stopped:
         return ReadUpstreamHistory(upstream)
-    unfed = where is Situation.FOLLOW and view.server.phase is Phase.STANDBY and not _replays_stream(view, leader.timeline)
-    return ReadUpstreamHistory(upstream, view.server.replay_lsn) if unfed else None
+    no_stream = (
+        where is Situation.FOLLOW and view.server.phase is Phase.STANDBY and not _replays_stream(view, leader.timeline)
+    )
+    return ReadUpstreamHistory(upstream, view.server.replay_lsn) if no_stream else None
 
 
 def _replays_stream(view: View, timeline: int | None) -> bool:
@@ -110,7 +112,7 @@ def _recovers_as_standby(view: View) -> bool:
 
 def activity(view: View) -> ReadActivity | None:
     """Asked by a leader that would give the lead back now."""
-    return ReadActivity() if situation(view) is Situation.LEAD and not preferred.why_not_now(view) else None
+    return ReadActivity() if situation(view) is Situation.LEAD and preferred.why_not_now(view) is None else None
 
 
 def _remote_history(view: View, where: Situation) -> ReadUpstreamHistory | None:
@@ -119,7 +121,7 @@ def _remote_history(view: View, where: Situation) -> ReadUpstreamHistory | None:
     stopped = where is Situation.LAME and (
         divergence.was_primary(view.server.control) or view.recall(Retries).start_failures
     )
-    unfed = where is Situation.STANDBY_LEAD and (remote_primary.silent(view) or _recovers_as_standby(view))
-    if upstream is None or not (stopped or unfed):
+    no_stream = where is Situation.STANDBY_LEAD and (remote_primary.stream_lost(view) or _recovers_as_standby(view))
+    if upstream is None or not (stopped or no_stream):
         return None
     return ReadUpstreamHistory(upstream, view.server.replay_lsn)

@@ -46,9 +46,10 @@ def duration(view: View) -> float:
     return view.since(view.recall(Vacancy).since)
 
 
-def may_take_writes(view: View) -> bool:
+def may_accept_writes(view: View) -> bool:
     """Whether it may, as far as its lease and its answer tell."""
-    until, former = view.recall(Vacancy).former_lease_until, view.recall(Vacancy).former_leader
+    found = view.recall(Vacancy)
+    until, former = found.former_lease_until, found.former_leader
     if until is None or view.now >= until or former == view.me:
         return False
     return not any(peer.name == former and peer.reachable and not peer.primary for peer in view.peers or ())
@@ -59,9 +60,10 @@ def written_lsn(view: View) -> Lsn | None:
 
     None if no acknowledged commit can be missing here: this member led itself, or `/sync` lists it.
     """
-    cluster, former = view.stored, view.recall(Vacancy).former_leader
+    cluster, found = view.stored, view.recall(Vacancy)
+    former = found.former_leader
     if former in (None, view.me) or (cluster.sync.active and cluster.sync.lists(view.me)):
         return None
-    keys = [member for member in (*cluster.members, *view.recall(Vacancy).known_members) if member.name == former]
-    told = [key.xlog_location or 0 for key in keys if key.timeline in (None, view.server.timeline)]
-    return Lsn(max(cluster.status.optime, *told, 0)) or None
+    keys = [member for member in (*cluster.members, *found.known_members) if member.name == former]
+    reported = [key.xlog_location or 0 for key in keys if key.timeline in (None, view.server.timeline)]
+    return Lsn(max(cluster.status.optime, *reported, 0)) or None

@@ -157,7 +157,7 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     return (
         f"{first}{new_leader} will be promoted.",
         *poolers_wait(cluster),
-        *_way_back_ends(cluster),
+        *_rollback_ends(cluster),
         *(_describe_candidate(cluster, status) for status in ranked),
     )
 
@@ -186,7 +186,7 @@ def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
     return (f"Clients of {', '.join(names)} wait meanwhile.",) if names else ()
 
 
-def _way_back_ends(cluster: Cluster) -> tuple[str, ...]:
+def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
     plan = cluster.upgrade
     return (f"After that the cluster cannot go back to PostgreSQL {plan.former}.",) if plan.keeper else ()
 

@@ -67,9 +67,9 @@ def silent(cluster: Cluster) -> dict[str, str]:
     urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
     slots = {slot_name(member.name) for member in cluster.members}
     if ownerless := [slot for slot in cluster.status.retain_slots if slot not in slots]:
-        told = (name for event in cluster.journal.events for name in (event.member, event.source, event.target))
+        named = (name for event in cluster.journal.events for name in (event.member, event.source, event.target))
         leaders = (line.leader for line in cluster.history.lines)
-        past = {slot_name(name): name for name in (*told, *cluster.journal.reported.members, *leaders, *urls) if name}
+        past = {slot_name(name): name for name in (*named, *cluster.journal.reported.members, *leaders, *urls) if name}
         for slot in ownerless:
             urls.setdefault(past.get(slot, slot), "")
     return {name: url for name, url in urls.items() if name and name.lower() not in registered}
@@ -88,14 +88,14 @@ def _leader_problems(cluster: Cluster) -> list[str]:
     if leader is None:
         return [f"{cluster.leader.name} holds the leader key and is silent"]
     if leader.state != State.RUNNING:
-        return [_with_reason(f"the leader {leader.name} is {leader.state}", leader)]
+        return [_with_problems(f"the leader {leader.name} is {leader.state}", leader)]
     if leader.role not in _LEADING:
-        return [_with_reason(f"{leader.name} holds the leader key and runs as {leader.role or 'nothing known'}", leader)]
+        return [_with_problems(f"{leader.name} holds the leader key and runs as {leader.role or 'nothing known'}", leader)]
     return _own_problems(leader)
 
 
-def _with_reason(fault: str, member: Member) -> str:
-    return ": ".join((fault, *(["; ".join(member.problems)] if member.problems else ())))
+def _with_problems(problem: str, member: Member) -> str:
+    return ": ".join((problem, *(["; ".join(member.problems)] if member.problems else ())))
 
 
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:
@@ -110,13 +110,13 @@ def _own_problems(member: Member) -> list[str]:
 
 def _standby_problems(cluster: Cluster, member: Member) -> list[str]:
     if member.state != State.RUNNING:
-        return [_with_reason(f"{member.name} is {member.state}", member)]
+        return [_with_problems(f"{member.name} is {member.state}", member)]
     if member.replication_state != "streaming" and not member.tags.nostream:
-        return [_with_reason(f"{member.name} does not stream", member)]
+        return [_with_problems(f"{member.name} does not stream", member)]
     limit = cluster.settings.maximum_lag_on_failover
     if (bytes_behind := lag(cluster, member)) > limit:
         behind = (
             f"{member.name} is {show_bytes(bytes_behind)} behind, more than maximum_lag_on_failover ({show_bytes(limit)})"
         )
-        return [_with_reason(behind, member)]
+        return [_with_problems(behind, member)]
     return _own_problems(member)

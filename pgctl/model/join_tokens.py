@@ -47,14 +47,14 @@ def read_token(token: str) -> tuple[str, str] | None:
     return (text[:_HALF], text[_HALF:]) if re.fullmatch(f"[0-9a-f]{{{2 * _HALF}}}", text) else None
 
 
-def refusal(token: JoinToken | None, request: str, now: Wall) -> str:
-    """Why this token does not admit the host with this request; empty if it does."""
+def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
+    """Why this token does not admit the host with this request; None if it does."""
     another = "Make another one there: pgctl token new"
     if token is None:
         return f"this token is not known: it was copied wrongly, was revoked, or expired days ago. {another}"
     if token.used_by and token.request != request:
         return f"this token was used by {token.used_by}, and is valid only once. {another}"
-    return f"this token has expired: it is valid for an hour. {another}" if now >= token.expires else ""
+    return f"this token has expired: it is valid for an hour. {another}" if now >= token.expires else None
 
 
 def replaced(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:

@@ -151,17 +151,17 @@ def read(
             nearest = _nearest(BY_NAME[name], document) if previous is None else None
             values[name] = agreed.get(name, getattr(before, name) if nearest is None else nearest)
     if odd := _odd_parameters(values):
-        values["postgresql"] = plain_values.mended(values["postgresql"], before.postgresql)
+        values["postgresql"] = plain_values.fixed(values["postgresql"], before.postgresql)
         remarks += [f"{sentence}: the last good value stays in force" for sentence in odd]
     notes = [f"{name} {why}{_instead(values.get(name, BY_NAME[name].default))}" for name, why in rejected]
     settings, repairs = _repaired(Settings(**values))
     return settings, (*notes, *remarks, *repairs)
 
 
-def kept(document: Mapping[str, object], in_force: Settings) -> dict[str, object]:
+def kept(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
     """The numbers and words that are in force instead of the document's unusable values."""
     values, rejected, _ = _take(document)
-    found = {name: getattr(in_force, name) for name, _ in rejected if name not in values}
+    found = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
     return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
 
 
@@ -170,7 +170,7 @@ def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict
     document = plain_numbers(document)
     values, rejected, _ = _take(document)
     broken = {_written(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
-    whole = plain_values.mended({key: value for key, value in document.items() if key not in broken}, before)
+    whole = plain_values.fixed({key: value for key, value in document.items() if key not in broken}, before)
     return whole | {key: before[key] for key in broken if key in before}
 
 
@@ -188,7 +188,7 @@ def faults(document: Mapping[str, object]) -> tuple[str, ...]:
     """What is wrong with a document about to be stored, a sentence each, in the order of the table; else nothing."""
     names = [name for row in TABLE for name in (row.name, *row.older)]
     places = {key: postgresql_section.place_of(str(key), ()) for key in document if key not in names}
-    misplaced = {key: place for key, place in places.items() if place}
+    misplaced = {key: place for key, place in places.items() if place is not None}
     values, rejected, _ = _take(document)
     inner = values.get("postgresql", {})
     remote = document.get("standby_cluster")
@@ -221,7 +221,7 @@ def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
     """A sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
     rejected = (f"{name} {why}" for name, why in _take(document)[1] if BY_NAME[name].kind in _SINGLE)
-    return tuple(dict.fromkeys((*(f"{place} {why}" for place, why in plain_values.faults(document)), *rejected)))
+    return tuple(dict.fromkeys((*(f"{place} {why}" for place, why in plain_values.errors(document)), *rejected)))
 
 
 def _nearest(row: Setting, document: Mapping[str, object]) -> object:
@@ -244,7 +244,7 @@ def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[st
             remarks.append(f"{key} is an older name of {row.name}")
         if value is None:
             continue
-        odd = None if row.name == "postgresql" else next(plain_values.faults(value), None)
+        odd = None if row.name == "postgresql" else next(plain_values.errors(value), None)
         try:
             if odd is not None:
                 raise ValueError(odd[1])
@@ -264,7 +264,7 @@ def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[st
 
 def _odd_parameters(values: Mapping[str, Any]) -> tuple[str, ...]:
     """The unusable values in the section `postgresql`, where one bad value does not spoil the others."""
-    return tuple(f"{place} {why}" for place, why in plain_values.faults(values.get("postgresql"), "postgresql"))
+    return tuple(f"{place} {why}" for place, why in plain_values.errors(values.get("postgresql"), "postgresql"))
 
 
 def _written(row: Setting, document: Mapping[str, object]) -> tuple[str, object]:

@@ -22,8 +22,8 @@ _VALUE = r"(?is)\s*(?:(ANY|FIRST)?\s*(\d+)\s*\((.*)\)|(.*?))\s*\Z"
 _NAME = r'"((?:[^"]|"")*)"|([^\s,"]+)'
 
 
-def name_fault(name: str) -> str:
-    """Why a member of this name can never be synchronous; empty if it can.
+def name_fault(name: str) -> str | None:
+    """Why a member of this name can never be synchronous; None if it can.
 
     PostgreSQL replaces all characters but printable ASCII in an application_name. Source: PostgreSQL 15, 20.8.
     """
@@ -31,7 +31,7 @@ def name_fault(name: str) -> str:
         return "has a comma, which separates names in /sync: it could never be synchronous"
     if not (name.isascii() and name.isprintable()):
         return "has letters that PostgreSQL replaces in the name of a standby: it could never be synchronous"
-    return ""
+    return None
 
 
 def cut(name: str) -> str:
@@ -39,9 +39,9 @@ def cut(name: str) -> str:
     return name.encode(errors="replace")[:LONGEST_NAME].decode(errors="ignore")
 
 
-def namesake(name: str, others: Iterable[str]) -> str:
-    """The first of the others that PostgreSQL cannot tell from this member; empty when there is none."""
-    return next((other for other in others if other != name and cut(other) == cut(name)), "")
+def namesake(name: str, others: Iterable[str]) -> str | None:
+    """The first of the others that PostgreSQL cannot tell from this member; None if there is none."""
+    return next((other for other in others if other != name and cut(other) == cut(name)), None)
 
 
 def is_shown_as(name: str, application_name: str) -> bool:

@@ -36,5 +36,5 @@ def _section(name: str, applies: str, rows: tuple[Rule, ...]) -> list[str]:
 
 def _action(row: Rule) -> str:
     """The part of the sentence that gives no reason, for the conditions say that more exactly."""
-    reason, colon, action = row.sentence.partition(": ")
-    return action if colon and row.when and reason != "take the lead" else row.sentence
+    _, colon, action = row.sentence.partition(": ")
+    return action if colon and row.when else row.sentence

@@ -78,7 +78,7 @@ def test_settings_in_force_can_be_used_and_written(first: dict[str, object], sec
     before, _ = settings.read(first)
     found, _ = settings.read(second, before)
     in_force = {name: getattr(found, name) for name in settings.BY_NAME if name != "standby_cluster"}
-    assert not list(plain_values.faults(in_force))
+    assert not list(plain_values.errors(in_force))
     json_values.dump(in_force).encode()
     if not settings.unusable(second):
         assert not [note for note in settings.faults(second) if "which is no" in note]

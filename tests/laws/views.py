@@ -9,7 +9,7 @@ from pgctl.ha import update_memory
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.reporting.callbacks import Told
+from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import Retries
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.release import ReleaseRequest
@@ -216,7 +216,7 @@ memories = st.builds(
         run_since=times(1, 9),
     ),
     st.builds(ReleaseRequest, times(2, 60)),
-    st.sampled_from((Told(), Told("primary", (9, 1.0)), Told("primary"), Told("replica", (9, 1.0)))),
+    st.sampled_from((Notified(), Notified("primary", (9, 1.0)), Notified("primary"), Notified("replica", (9, 1.0)))),
 )
 line_histories = st.builds(
     lambda line, at: TimelineHistory(line, tuple(Switch(past, Lsn(at)) for past in range(1, line))), timelines, lsns

@@ -57,7 +57,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         unready 5                                   seconds since another member could not take the lead yet
         seen-primary                                this agent has seen its server as a primary
         told primary  [stopped] [earlier]           what callbacks were last told, of this run of the server or one before
-=> race.85  take the lead: no candidate has more WAL, and the quorum agrees
+=> race.85  no candidate has more WAL, and the quorum agrees: acquire the leader lock
    HoldLease; StartJob promote
 """
 
@@ -76,7 +76,7 @@ from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.request import DueRequest, Handover
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.reporting.callbacks import Told
+from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots.logical import CopiedSlots
 from pgctl.ha.sync.evidence import SyncEvidence
@@ -657,14 +657,14 @@ def memory(draft: Draft, words: Words) -> None:
             seen_primary=words.flag("seen-primary") or "primary-up" in words.words,
             wal_grew_at=ago("grew"),
             stalled_since=ago("stands"),
-            remote_silent_since=ago("unfed"),
+            remote_lost_since=ago("unfed"),
         ),
         Handover(words.value("handover") or None, ago("offered")),
         CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),
         Preferred(words.value("fit") or None, ago("for")),
         ReleaseRequest(ago("leaving")),
-        Told(words.value("told"), told_of) if "told" in words.words else Told(),
+        Notified(words.value("told"), told_of) if "told" in words.words else Notified(),
     )
 
 

@@ -40,8 +40,8 @@ def present_line(cluster: Cluster) -> TimelineHistory:
 
 def choose(backups: Sequence[Backup], to: datetime, line: TimelineHistory) -> Backup | None:
     """The newest backup that was complete at `to` and belongs to this timeline history."""
-    fit = [backup for backup in backups if backup.ended <= to.timestamp() and _on_line(backup, line)]
-    return max(fit, key=lambda backup: backup.ended, default=None)
+    usable = [backup for backup in backups if backup.ended <= to.timestamp() and _on_line(backup, line)]
+    return max(usable, key=lambda backup: backup.ended, default=None)
 
 
 def oldest(backups: Sequence[Backup], line: TimelineHistory) -> Backup | None:

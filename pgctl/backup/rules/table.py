@@ -23,46 +23,46 @@ def recovery_requested(view: View) -> bool:
 
 
 @fact("the cluster is to go back to the data here", "the cluster is not asked to go back to the data here")
-def asked_to_go_back(view: View) -> bool:
+def chosen_for_recovery(view: View) -> bool:
     request = view.stored.failover_request
     asked = request is not None and request.candidate == view.me and request.restored_to != ""
     return asked and candidates.own_blocker_on_request(view) is None
 
 
 @fact("the data is not yet recovered to its moment", "the data is recovered to its moment")
-def recovery_cut_short(view: View) -> bool:
+def recovery_unfinished(view: View) -> bool:
     """The agent ended meanwhile, or the archive lacked WAL."""
     return view.server.unfinished
 
 
 def recover(view: View) -> Plan:
     """Claims a timeline for the restored data, so that no other member opens the same number."""
-    order, leader = view.member_request, upstreams.leader_upstream(view)
-    assert isinstance(order, RecoverRequest)
+    request, leader = view.member_request, upstreams.leader_upstream(view)
+    assert isinstance(request, RecoverRequest)
     timeline = timeline_claim.free_timeline(view)
     job = Recover(
-        to=order.to,
+        to=request.to,
         line=catalog.present_line(view.stored),
         timeline=timeline,
         leader=leader,
         conf=restored.conf(view),
     )
-    return replace(_claimed(view, job), reason=f"to {order.to.isoformat()}")
+    return replace(_claimed(view, job), reason=f"to {request.to.isoformat()}")
 
 
 def recover_beside(view: View) -> Plan:
     """The server goes on leading until the data is there."""
-    order, own = view.member_request, view.stored.member(view.me)
-    assert isinstance(order, RecoverRequest)
+    request, own = view.member_request, view.stored.member(view.me)
+    assert isinstance(request, RecoverRequest)
     job = RecoverBeside(
-        to=order.to,
+        to=request.to,
         line=catalog.present_line(view.stored),
         timeline=timeline_claim.free_timeline(view),
         leader=upstreams.upstream_of(view, own, slot=False) if own else None,
         conf=upstreams.primary_conf(view),
     )
     claim = timeline_claim.claim(view, job.timeline)
-    return reconcile.add(reconcile.leading(view), *claim, StartJob(job), reason=f"to {order.to.isoformat()}")
+    return reconcile.add(reconcile.leading(view), *claim, StartJob(job), reason=f"to {request.to.isoformat()}")
 
 
 def finish(view: View) -> Plan:
@@ -86,13 +86,13 @@ RULES = (
     rule(
         "restored.55",
         "the data is not yet recovered to its moment: go on recovering",
-        [recovery_cut_short],
+        [recovery_unfinished],
         finish,
     ),
     rule(
         "restored.57",
         "there is no leader, and the cluster is to go back to the data here: take the lead",
-        [server.leaderless, asked_to_go_back, server.standby],
+        [server.leaderless, chosen_for_recovery, server.standby],
         lead_actions.take_over,
     ),
     rule(

@@ -29,7 +29,7 @@ def bootstrap(view: View) -> Plan:
     return Plan((claim, *reconcile.fence(view, armed=False), job), _bootstrapping(view, True))
 
 
-def copy_remote(view: View) -> Plan:
+def clone_remote(view: View) -> Plan:
     """Takes `initialize`, then makes a standby cluster's first copy of the remote primary."""
     plan = data_actions.clone(view)
     claim = WriteInitialize("", view.stored.revision("initialize"))
@@ -51,7 +51,7 @@ def drop_bootstrap_lock(view: View) -> Plan:
     return Plan((dropped,), _bootstrapping(view, False), wake_in=lead_actions.SOON, reason=view.recall(Retries).last_failure)
 
 
-def wait_for_origin(view: View) -> Plan:
+def wait_for_source(view: View) -> Plan:
     """There is nothing to copy from. Says why this member does not create the cluster, if it was never created."""
     never = view.cluster is not None and view.cluster.initialize is None
     why = creation_facts.why_no_bootstrap(view)

@@ -19,7 +19,7 @@ from pgctl.model.member import slot_name
 from pgctl.model.server_config import LogicalPlan, SlotPlan
 
 
-def lead_on(view: View) -> Plan:
+def stay_primary(view: View) -> Plan:
     """Every member agrees: extends the fence, and keeps the slots of the standbys. All else waits for the store."""
     accepted = view.failsafe_answers.accepted if view.failsafe_answers is not None else ()
     arranged = _slots(view, {slot_name(name): int(at) for name, at in accepted if at}, leading=True)
@@ -28,7 +28,7 @@ def lead_on(view: View) -> Plan:
                    reason=f"agreed: {names}" if names else "no other member could lead")  # fmt: skip
 
 
-def follow_on(view: View) -> Plan:
+def advance_slots(view: View) -> Plan:
     """For a standby whose leader is without the store, too: advances slots to the positions that the leader reports."""
     positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
     return replace(lead_actions.wait_soon(view), effects=_slots(view, positions, leading=False))
@@ -48,7 +48,7 @@ def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconc
     )
 
 
-def lead_on_and_wait(view: View) -> Plan:
+def stay_primary_and_wait(view: View) -> Plan:
     return replace(
         reconcile.quiet(view),
         effects=failsafe.extend_lease(view),
@@ -57,7 +57,7 @@ def lead_on_and_wait(view: View) -> Plan:
     )
 
 
-def lead_on_and_start(view: View) -> Plan:
+def restart_primary(view: View) -> Plan:
     """The primary has crashed meanwhile: starts it again."""
     plan = lead_actions.restart_in_place(view)
     return replace(plan, effects=(*failsafe.extend_lease(view), *plan.effects))

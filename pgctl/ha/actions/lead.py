@@ -9,7 +9,7 @@ from dataclasses import replace
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
-from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, successors, switchover
+from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, switchover, takeover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.request import Handover
@@ -50,7 +50,7 @@ def start(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -
     return Plan((*guarded, StartJob(job)), reason=reason)
 
 
-def go_on(view: View) -> Plan:
+def let_job_finish(view: View) -> Plan:
     return Plan((*reconcile.arm_fence(view), *reconcile.publish(view)))
 
 
@@ -59,8 +59,9 @@ def wait_soon(view: View) -> Plan:
 
 
 def wait_for_retry(view: View) -> Plan:
-    left = max(0.05, view.recall(Retries).retry_at - view.now)
-    failure = view.recall(Retries).last_failure.partition("  hint: ")[0]  # which stands among the member's problems
+    retries = view.recall(Retries)
+    left = max(0.05, retries.retry_at - view.now)
+    failure = retries.last_failure.partition("  hint: ")[0]  # the hint is among the member's problems
     return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {left:.1f}s")
 
 
@@ -121,7 +122,7 @@ def release(view: View) -> Plan:
 
 
 def close_failover_request(view: View) -> Plan:
-    why = successors.refusal(view) or ""
+    why = takeover.refusal(view) or ""
     plan = reconcile.leading(view) if view.server.phase is Phase.PRIMARY else reconcile.quiet(view)
     return reconcile.add(plan, *failover_requests.close(view, why), reason=why)
 
@@ -134,7 +135,7 @@ def lead(view: View) -> Plan:
 
 def lead_soon(view: View) -> Plan:
     """The same, with another look in a moment."""
-    reason = successors.explain(view, view.stored.failover_request)
+    reason = takeover.explain(view, view.stored.failover_request)
     return replace(reconcile.leading(view), wake_in=SOON, reason=reason)
 
 
@@ -195,9 +196,9 @@ def restart(view: View) -> Plan:
 
 def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     """Starts the server again, as a primary or as a standby; `at_once` if it serves no clients."""
-    order = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
+    request = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
     conf = upstreams.primary_conf(view) if primary else upstreams.standby_conf(view)
-    timeout = order.timeout or view.settings.primary_start_timeout or 300
+    timeout = request.timeout or view.settings.primary_start_timeout or 300
     stop = (view.settings.primary_stop_timeout if primary else 0) or timeout
     job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, at_once=at_once)
     return start(view, job, keep_fence=primary)
@@ -215,20 +216,20 @@ def give_way(view: View) -> Plan:
     """Gives up the lead, and does not take it again at once. If no member in `/sync` could take over, names others there."""
     plan = release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
-    names = () if successors.eligible(view) else successors.substitutes(view)
-    named = (name_successors(view, names),) if names else ()
+    names = () if takeover.eligible(view) else takeover.substitutes(view)
+    named = (name_candidates(view, names),) if names else ()
     return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=crash_recovery.why_give_way(view) or "")
 
 
-def name_successors(view: View, names: tuple[str, ...]) -> WriteSync:
+def name_candidates(view: View, names: tuple[str, ...]) -> WriteSync:
     """Names them in `/sync`, which allows them to lead."""
     return WriteSync(SyncState(view.me, tuple(sorted(names))), view.stored.revision("sync"))
 
 
-def let_substitutes_lead(view: View) -> Plan:
+def yield_to_substitutes(view: View) -> Plan:
     """Names them in `/sync` once the server here has replayed all that it has."""
     plan, replayed = follow_soon(view), view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
-    return reconcile.add(plan, name_successors(view, successors.substitutes(view))) if replayed else plan
+    return reconcile.add(plan, name_candidates(view, takeover.substitutes(view))) if replayed else plan
 
 
 def release_to_newer_data(view: View) -> Plan:
@@ -294,8 +295,9 @@ def wait_for_rivals(view: View) -> Plan:
 
 
 def wait_for_recovering(view: View) -> Plan:
-    since = view.began(view.recall(Vacancy).awaiting_since)
-    plan = reconcile.following(replace(view, memory=view.memory.put(view.recall(Vacancy)._replace(awaiting_since=since))))
+    vacancy = view.recall(Vacancy)
+    memory = view.memory.put(vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since)))
+    plan = reconcile.following(replace(view, memory=memory))
     return replace(plan, reason=awaited.describe(view), wake_in=SOON)
 
 

@@ -12,7 +12,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import kept_settings, remote_primary
 from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.reporting import callbacks, event_journal, member_key
+from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
@@ -114,8 +114,8 @@ def report(view: View, role: str) -> tuple[Effects, Memory]:
     status = member_key.status(view)
     written = () if status == view.stored.status else (WriteStatus(status),)
     memory = view.memory.put(wanted_slots.retained(view))
-    journaled, memory = event_journal.update(view, memory)
-    return (*written, *publish(view), *callbacks.first(view, role), *journaled), memory
+    recorded, memory = event_history.update(view, memory)
+    return (*written, *publish(view), *callbacks.first(view, role), *recorded), memory
 
 
 def only_positions(effects: tuple[Request[Answer], ...]) -> bool:

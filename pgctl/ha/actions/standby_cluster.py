@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover import successors
+from pgctl.ha.failover import takeover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.replication import upstream as upstreams
@@ -66,7 +66,7 @@ def start(view: View) -> Plan:
     return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=followed)
 
 
-def copy_remote(view: View) -> Plan:
+def clone_remote(view: View) -> Plan:
     """Removes the data and clones the remote primary again, with the WAL that the copy needs."""
     conf = replace(upstreams.standby_conf(view), create_replica_methods=("basebackup",))
     why = _lacks_wal(view) or f"the data here has diverged from {_address(view)}"
@@ -77,33 +77,33 @@ def copy_remote(view: View) -> Plan:
 
 def give_up(view: View) -> Plan:
     """Gives up the key for a switchover. The server goes on streaming until it gets another upstream."""
-    named = successors.chosen(view)
+    named = takeover.chosen(view)
     status = WriteStatus(member_key.status(view))
     given = ReleaseLease(view.stored.revision("leader"))
     return Plan((status, given), view.memory.put(Handover(named)), wake_in=0.0, reason=f"for {named}")
 
 
 def close_failover_request(view: View) -> Plan:
-    why = successors.refusal(view) or ""
+    why = takeover.refusal(view) or ""
     return reconcile.add(keep(view), *failover_requests.close(view, why), reason=why)
 
 
 def wait_for_server(view: View) -> Plan:
-    return replace(reconcile.quiet(view), wake_in=1.0, reason=_lacks_wal(view), alarm=bool(view.missing_wal))
+    return replace(reconcile.quiet(view), wake_in=1.0, reason=_lacks_wal(view) or "", alarm=bool(view.missing_wal))
 
 
 def wait_for_remote(view: View) -> Plan:
     """No WAL arrives. The cluster stays up, and says since when, and why as far as is known."""
-    for_how_long, plan = view.since(view.recall(Progress).remote_silent_since), keep(view)
+    for_how_long, plan = view.since(view.recall(Progress).remote_lost_since), keep(view)
     plan = replace(plan, wake_in=1.0 if for_how_long < EAGER else plan.wake_in)
-    return replace(plan, reason=f"{_address(view)}, for {show_seconds(for_how_long)}: {_why_unfed(view)}")
+    return replace(plan, reason=f"{_address(view)}, for {show_seconds(for_how_long)}: {_why_not_streaming(view)}")
 
 
-def _lacks_wal(view: View) -> str:
-    return f"neither {_address(view)} nor an archive has {view.missing_wal}" if view.missing_wal else ""
+def _lacks_wal(view: View) -> str | None:
+    return f"neither {_address(view)} nor an archive has {view.missing_wal}" if view.missing_wal else None
 
 
-def _why_unfed(view: View) -> str:
+def _why_not_streaming(view: View) -> str:
     history = view.upstream_history
     if view.missing_wal:
         return f"{_lacks_wal(view)}, which comes next here: switch over to another member, and reinitialize this one"

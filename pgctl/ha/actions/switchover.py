@@ -5,7 +5,7 @@ WAL.
 """
 
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import preferred, successors, switchover
+from pgctl.ha.failover import preferred, switchover, takeover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import ReleaseLease, RequestSwitchover, StartJob, WriteStatus
@@ -18,7 +18,7 @@ from pgctl.model.server_config import StopMode
 
 ASK_AGAIN_AFTER = 0.03
 """Seconds until the members are asked again: enough for them to see the change in the store, and look at their server."""
-LOOK_AFTERWARDS = 0.5
+POLL_AFTERWARDS = 0.5
 """Seconds until the next look at who took the leader key."""
 
 
@@ -33,25 +33,25 @@ def step_aside(view: View) -> Plan:
     effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
     # Without a candidate the successor is known only after the shutdown, so the journal names none here.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", back to {back}" if back else "")
-    return Plan(effects, view.memory.put(Handover(successors.chosen(view))), reason=reason)
+    return Plan(effects, view.memory.put(Handover(takeover.chosen(view))), reason=reason)
 
 
 def switch_to_preferred(view: View) -> Plan:
     """Upkeep, and an order for a switchover that the next cycle carries out."""
-    member = preferred.successor(view)
+    member = preferred.candidate(view)
     assert member is not None
     request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
-    order = RequestSwitchover(request, view.stored.revision("failover"))
-    return reconcile.add(reconcile.leading(view), order, wake_in=0.0, reason=f"to {member.name}")
+    written = RequestSwitchover(request, view.stored.revision("failover"))
+    return reconcile.add(reconcile.leading(view), written, wake_in=0.0, reason=f"to {member.name}")
 
 
 def hand_over(view: View) -> Plan:
     """Second half: gives up the leader key once another member has all of the WAL. Disarms the fence."""
-    if not switchover.complete_successors(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
+    if not switchover.complete_candidates(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
         return _offer(view)
     given = ReleaseLease(view.stored.revision("leader"))
     return Plan(
-        (given, *reconcile.fence(view, armed=False)), wake_in=LOOK_AFTERWARDS, reason=f"for {switchover.target(view)}"
+        (given, *reconcile.fence(view, armed=False)), wake_in=POLL_AFTERWARDS, reason=f"for {switchover.target(view)}"
     )
 
 

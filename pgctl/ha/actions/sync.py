@@ -39,7 +39,7 @@ def prepare_promotion(view: View) -> Plan:
             (WriteSync(sync_promotion.promotion_sync_state(view), view.stored.revision("sync")),), view.memory, AT_ONCE
         )
     obstacle = sync_promotion.enforcement_obstacle(view)
-    if obstacle and not view.settings.synchronous_mode_strict:
+    if obstacle is not None and not view.settings.synchronous_mode_strict:
         return Plan((WriteSync(SyncState(view.me), view.stored.revision("sync")),), view.memory, AT_ONCE, obstacle)
     published = next_step.current_sync(view).published
     state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)

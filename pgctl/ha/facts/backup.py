@@ -2,7 +2,7 @@
 
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import crash_recovery, successors
+from pgctl.ha.failover import crash_recovery, takeover
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.rule import fact
@@ -48,9 +48,9 @@ def meant_to_lead(view: View) -> bool:
     A store that does not know the cluster cannot tell who else there is.
     """
     request = view.stored.failover_request
-    ordered = request is not None and request.candidate == view.me
+    requested = request is not None and request.candidate == view.me
     alone = not _members_first(view) and others_unready_at(view) is None and view.stored.known_identifier is not None
-    return _has_target(view) or ordered or alone or _overdue(view) > 0
+    return _has_target(view) or requested or alone or _overdue(view) > 0
 
 
 @fact(
@@ -60,7 +60,7 @@ def meant_to_lead(view: View) -> bool:
 def outlived(view: View) -> bool:
     """The other member has two ttl to take the lead, once `/sync` names it."""
     turn = 0 < _overdue(view) <= 2 * view.settings.ttl
-    return turn and not _has_target(view) and view.stored.synchronous and bool(successors.substitutes_for_backup(view))
+    return turn and not _has_target(view) and view.stored.synchronous and bool(takeover.substitutes_for_backup(view))
 
 
 def _overdue(view: View) -> float:
@@ -82,7 +82,8 @@ def others_unready_at(view: View) -> Instant | None:
     others = bool(_members_first(view))
     if recovers or (others and view.stored.known_identifier is None):
         return view.now
-    return view.recall(Vacancy).others_unready_at or (view.recall(Vacancy).since if others else None)
+    last = view.recall(Vacancy)
+    return last.others_unready_at or (last.since if others else None)
 
 
 def others_first(view: View) -> bool:

@@ -104,7 +104,7 @@ def initialized(view: View) -> bool:
 
 
 @fact("the agent ended while it created the cluster", "no bootstrap was interrupted here")
-def bootstrap_cut_short(view: View) -> bool:
+def bootstrap_unfinished(view: View) -> bool:
     """Its data has no roles yet, and no other member has made the cluster meanwhile."""
     return view.server.unfinished and server_facts.leaderless(view) and not initialized(view)
 

@@ -85,8 +85,8 @@ def _why_in_doubt(view: View) -> str | None:
         return None
     if own_data.stale(view):
         return "its data is an older copy, and lacks WAL that it wrote as the leader"
-    silent = ", ".join(peer.name for peer in awaited.awaited(view)) if view.stored.synchronous else ""
-    return f"its data may be an older copy, and {silent} has not told how much WAL it has" if silent else None
+    unheard = ", ".join(peer.name for peer in awaited.awaited(view)) if view.stored.synchronous else ""
+    return f"its data may be an older copy, and {unheard} has not told how much WAL it has" if unheard else None
 
 
 @fact("the data here must not be started as it is", "nothing speaks against a start of the data here", _why_in_doubt)
@@ -99,10 +99,10 @@ def why_impossible(view: View) -> str | None:
     if restart_requested(view) and (doubt := _why_in_doubt(view)):
         return f"{doubt}; after `pgctl resume` the members find out which of them is to lead"
     if view.cluster is None:
-        return _why_impossible_without_store(view)
+        return _why_impossible_without_dcs(view)
     reinit = f"`pgctl reinit {view.cluster.scope} {view.me}`"
-    if isinstance(view.member_request, ReinitRequest) and not cluster_facts.leader_can_be_copied(view):
-        return cluster_facts.leader_can_be_copied.why_not(view)
+    if isinstance(view.member_request, ReinitRequest) and not cluster_facts.leader_can_be_cloned(view):
+        return cluster_facts.leader_can_be_cloned.why_not(view)
     if not isinstance(view.member_request, RestartRequest):
         return None
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
@@ -114,7 +114,7 @@ def why_impossible(view: View) -> str | None:
     return None
 
 
-def _why_impossible_without_store(view: View) -> str | None:
+def _why_impossible_without_dcs(view: View) -> str | None:
     """Only the start of a primary is refused. Other orders are carried out now, or once the store is back."""
     would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
     if not isinstance(view.member_request, RestartRequest) or not would_lead or view.lease.left(view.now) > 0:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, preferred, successors, switchover
+from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, preferred, switchover, takeover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import promotion as sync_promotion
@@ -38,10 +38,10 @@ def _show_timelines(view: View) -> str:
     return f"the server is on timeline {view.server.timeline or 'unknown'}, the cluster on {known or 'an unknown one'}"
 
 
-def _show_unfitness(view: View) -> str:
+def _show_blockers(view: View) -> str:
     if view.peers is None:
         return "no other member was asked"
-    return successors.explain(view)
+    return takeover.explain(view)
 
 
 def _show_positions(view: View) -> str:
@@ -62,7 +62,7 @@ def _shown(blocker: Callable[[View], Blocker | None]) -> Details:
 
 @fact("the requested switchover or failover is not possible", "no request for a switchover or failover has to be refused")
 def request_impossible(view: View) -> bool:
-    return not failover_requests.fulfilled(view) and successors.refusal(view) is not None
+    return not failover_requests.fulfilled(view) and takeover.refusal(view) is not None
 
 
 def _show_preferred(view: View) -> str:
@@ -86,9 +86,9 @@ def asked_to_hand_over(view: View) -> bool:
     "there is no standby to wait for before the lead is handed over",
     _show_request,
 )
-def successor_catching_up(view: View) -> bool:
+def candidate_catching_up(view: View) -> bool:
     request = view.stored.failover_request
-    return request is not None and asked_to_hand_over(view) and successors.catching_up(view, request)
+    return request is not None and asked_to_hand_over(view) and takeover.catching_up(view, request)
 
 
 @fact(
@@ -96,8 +96,8 @@ def successor_catching_up(view: View) -> bool:
     "no member that may take over reports that it has all WAL",
     _show_positions,
 )
-def successor_expected(view: View) -> bool:
-    return switchover.successor_expected(view)
+def candidate_expected(view: View) -> bool:
+    return switchover.candidate_expected(view)
 
 
 @fact(
@@ -109,7 +109,7 @@ def switchover_failed(view: View) -> bool:
     """The server here is down for it, and no member is known to have all of its WAL."""
     request = view.stored.failover_request
     planned = server_facts.handing_over(view) and request is not None and request.switchover
-    arrives = server_facts.cleanly_stopped(view) and successor_expected(view)
+    arrives = server_facts.cleanly_stopped(view) and candidate_expected(view)
     return planned and server_facts.server_down(view) and not arrives
 
 
@@ -157,8 +157,8 @@ def free_to_lead(view: View) -> bool:
     "the store has lost its keys, and the former leader may still take writes",
     "the lease of the former leader has ended",
 )
-def former_leader_may_take_writes(view: View) -> bool:
-    return vacancy.may_take_writes(view)
+def former_leader_may_accept_writes(view: View) -> bool:
+    return vacancy.may_accept_writes(view)
 
 
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)
@@ -170,7 +170,7 @@ def another_primary_answers(view: View) -> bool:
     "a leader without the store has been promised the lead",
     "no leader without the store has been promised the lead",
 )
-def led_without_store(view: View) -> bool:
+def led_in_failsafe_mode(view: View) -> bool:
     return failsafe.promised(view)
 
 
@@ -185,12 +185,12 @@ def members_unaware(view: View) -> bool:
 @fact(
     "the promotion here is overdue, and another member could take writes at once",
     "no promotion is overdue here, or no other member could take writes at once",
-    _show_unfitness,
+    _show_blockers,
 )
 def promotion_overdue(view: View) -> bool:
     promoting = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
     ready = {peer.name for peer in view.peers or () if not replay.steps(peer.lsn, peer.replayed)}
-    return promoting and crash_recovery.promotion_overdue(view) and bool(ready.intersection(_successors(view)))
+    return promoting and crash_recovery.promotion_overdue(view) and bool(ready.intersection(_candidates(view)))
 
 
 @fact(
@@ -208,25 +208,25 @@ def recovering_member_awaited(view: View) -> bool:
 )
 def substitute_unlisted(view: View) -> bool:
     sync = view.stored.sync
-    return any(not sync.lists(name) for name in successors.substitutes(view))
+    return any(not sync.lists(name) for name in takeover.substitutes(view))
 
 
-@fact("another member can take over", "no other member can take over", _show_unfitness)
-def successor_available(view: View) -> bool:
-    return bool(_successors(view))
+@fact("another member can take over", "no other member can take over", _show_blockers)
+def candidate_available(view: View) -> bool:
+    return bool(_candidates(view))
 
 
-def _successors(view: View) -> tuple[str, ...]:
-    return successors.eligible(view) or successors.substitutes(view)
+def _candidates(view: View) -> tuple[str, ...]:
+    return takeover.eligible(view) or takeover.substitutes(view)
 
 
 @fact(
     "the server does not answer, or starts for too long while another member can take over",
     "the server answers, or has time left to",
-    lambda view: f"{server_facts.show_silence(view)}, and {server_facts.show_start_failures(view)}",
+    lambda view: f"{server_facts.show_unresponsive(view)}, and {server_facts.show_start_failures(view)}",
 )
 def server_stuck(view: View) -> bool:
-    starting = server_facts.starting_too_long(view) and successor_available(view)
+    starting = server_facts.starting_too_long(view) and candidate_available(view)
     return server_facts.unresponsive(view) or starting or promotion_overdue(view)
 
 

@@ -66,7 +66,7 @@ def show_start_failures(view: View) -> str:
     return f"it failed to start {failures} of {crash_recovery.MAX_STARTS} times" if failures else "no start has failed"
 
 
-def show_silence(view: View) -> str:
+def show_unresponsive(view: View) -> str:
     since = view.recall(Progress).hung_since
     return show_phase(view) if since is None else f"it has been silent for {show_seconds(view.now - since)} only"
 
@@ -157,7 +157,7 @@ def nearly_stopped(view: View) -> bool:
     return view.server.phase in (Phase.STOPPING, Phase.DOWN) and control is not None and control.state == "shut down"
 
 
-@fact("the server has not answered for too long", "the server has not been silent for too long", show_silence)
+@fact("the server has not answered for too long", "the server has not been silent for too long", show_unresponsive)
 def unresponsive(view: View) -> bool:
     """A server that is stopping takes no new session. After a smart shutdown by hand it may wait for an old one for ever."""
     limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else max(view.settings.retry_timeout, 5.0)
@@ -229,13 +229,6 @@ def another_leads(view: View) -> bool:
     return view.another_leads
 
 
-@fact(
-    "the leader key needs to be taken over",
-    "the leader key need not be taken over",
-    lambda view: (
-        f"the lease on it lasts {show_seconds(view.lease.left(view.now))} more" if holds_lock(view) else show_leader(view)
-    ),
-)
 def lease_unconfirmed(view: View) -> bool:
     """An earlier agent wrote the key, an answer was lost, or this member has led without the store meanwhile."""
     return holds_lock(view) and (not view.lease.held or view.lease.failsafe)
@@ -289,9 +282,9 @@ def needed_for_commits(view: View) -> bool:
 
 @fact("this standby must stop", "nothing asks this standby to stop")
 def about_to_stop(view: View) -> bool:
-    ordered = view.member_request is not None
+    requested = view.member_request is not None
     needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
-    return view.server.phase is Phase.STANDBY and (ordered or needed)
+    return view.server.phase is Phase.STANDBY and (requested or needed)
 
 
 # --- the data -------------------------------------------------------------------------------------------------------
@@ -314,7 +307,7 @@ def diverged(view: View) -> bool:
     "the end of the WAL here is known, or does not matter",
     show_control,
 )
-def recovery_tells(view: View) -> bool:
+def recovery_decides(view: View) -> bool:
     return divergence.unproven(view)
 
 
@@ -354,12 +347,3 @@ def handing_over(view: View) -> bool:
 def handed_over_recently(view: View) -> bool:
     since = view.recall(Vacancy).since
     return handing_over(view) and since is not None and view.now - since < failover_requests.GRACE
-
-
-@fact(
-    "the primary here was stopped cleanly, and another member leads",
-    "this is not a primary that was stopped cleanly for another leader",
-    lambda view: f"{show_leader(view)}, and {show_control(view)}",
-)
-def handed_over(view: View) -> bool:
-    return another_leads(view) and divergence.was_primary(view.server.control) and cleanly_stopped(view)

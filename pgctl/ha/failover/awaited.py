@@ -38,8 +38,8 @@ def own_end(view: View) -> WalEnd | None:
     server, job = view.server, view.job
     busy = job is not None and not job.ended and not isinstance(job.job, StartStandby | StartPrimary | Restart)
     failed = view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS or view.recall(Downtime).gave_up_at is not None
-    unfit = failed or failover_requests.handing_over(view) or server.restored_to
-    if server.phase not in (Phase.DOWN, Phase.STARTING) or busy or unfit:
+    ineligible = failed or failover_requests.handing_over(view) or server.restored_to
+    if server.phase not in (Phase.DOWN, Phase.STARTING) or busy or ineligible:
         return None
     return server.wal_end or (UNKNOWN_END if server.control is None else None)
 
@@ -51,7 +51,7 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     if own_data.stale(view):
         may_have_more = _has_newer_data
     elif view.stored.synchronous and _lacks_witness(view):
-        may_have_more = _silent_synchronous
+        may_have_more = _unheard_synchronous
     elif view.stored.synchronous or view.leads:
         return ()
     else:
@@ -71,7 +71,7 @@ def _lacks_witness(view: View) -> bool:
     return own_data.unverified(view) and not any(peer.position >= known for peer in view.peers or ())
 
 
-def _silent_synchronous(view: View, peer: PeerStatus) -> bool:
+def _unheard_synchronous(view: View, peer: PeerStatus) -> bool:
     """Whether `/sync` names that member, and it has data, but has not told how much.
 
     If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
@@ -105,7 +105,7 @@ def _has_newer_data(view: View, peer: PeerStatus) -> bool:
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved
     confirmed = starts and view.stored.status.slots.get(slot_name(peer.name), 0) > end.lsn
-    return confirmed or _silent_synchronous(view, peer)
+    return confirmed or _unheard_synchronous(view, peer)
 
 
 def _ahead(view: View, peer: PeerStatus) -> bool:

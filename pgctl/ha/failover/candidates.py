@@ -3,7 +3,7 @@
 `model.election` decides eligibility and rank. This adds what only a member knows, and the votes of quorum commit.
 
 Invariant. A member that answers, has more WAL and is eligible is never passed over, unless `/sync` says otherwise. That also
-holds while its server recovers (`recovering`). Two equal members may both try, and one of them acquires the leader lock. An
+holds while its server recovers (`awaited`). Two equal members may both try, and one of them acquires the leader lock. An
 unreachable member holds no other back: with asynchronous replication maximum_lag_on_failover limits the loss.
 
 With synchronous replication the invariant of `sync.planner` holds instead. The winner and its voters are `quorum` + 1
@@ -36,7 +36,7 @@ HEARING_GRACE = 1.0
 """Seconds that a reachable member has to notice that the leader is gone. After them its last known position counts."""
 BACKOFF_FIRST_PROBE = 0.6
 """Seconds after which the server has been probed a second time."""
-BACKOFF_SILENCE = 1.5
+BACKOFF_WITHOUT_WAL = 1.5
 """Seconds without any WAL after which the old primary counts as gone."""
 
 
@@ -145,7 +145,7 @@ def backoff(view: View) -> float:
     if patience <= 0 or since is None or not streams or requested or remote_primary.section(view) is not None:
         return 0.0
     waited = view.now - since
-    arrives = grew is not None and grew > since and view.now - grew < BACKOFF_SILENCE
+    arrives = grew is not None and grew > since and view.now - grew < BACKOFF_WITHOUT_WAL
     return max(0.0, patience - waited) if arrives or waited < BACKOFF_FIRST_PROBE else 0.0
 
 

@@ -33,7 +33,7 @@ DEFAULT = Settings().primary_start_timeout
 """For a promotion where `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 OTHERS_FIRST = 10.0
 """Seconds that others have to take the lead that this member gave up, before it may take it again."""
-AWAY = (Phase.DOWN, Phase.STARTING)
+NOT_UP = (Phase.DOWN, Phase.STARTING)
 
 
 class Downtime(NamedTuple):
@@ -59,7 +59,7 @@ def observe(view: View) -> Downtime:
     if not (view.lease.held or view.leads) or view.settings.pause:
         return Downtime(gave_up_at=last.gave_up_at)
     unpromoted = phase is Phase.STANDBY and remote_primary.section(view) is None
-    if phase not in AWAY and not unpromoted:
+    if phase not in NOT_UP and not unpromoted:
         up = phase is Phase.PRIMARY or (last.primary_up and phase in (Phase.HUNG, Phase.STOPPING))
         return last._replace(primary_up=up, since=None, giving_way=last.giving_way and phase is not Phase.PRIMARY)
     job = view.job
@@ -100,14 +100,15 @@ def lets_others_lead(view: View) -> bool:
 
 def why_give_way(view: View) -> str | None:
     """Why another member should be the leader, if one can; None while waiting is better."""
-    retries, crashes = view.recall(Retries), view.recall(Downtime).crashes
+    retries, downtime = view.recall(Retries), view.recall(Downtime)
+    crashes = downtime.crashes
     if retries.start_failures >= MAX_STARTS:
         return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
     if len(crashes) >= CRASHES:
         return f"it crashed {len(crashes)} times within {show_seconds(view.now - crashes[0])}"
     if overdue(view):
         return f"it is not up within {show_seconds(allowance(view))}"
-    if view.recall(Downtime).giving_way:
+    if downtime.giving_way:
         return "it did not come up in time"
     if not own_data.overtaken(view):
         return None

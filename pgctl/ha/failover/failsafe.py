@@ -109,7 +109,8 @@ def usable(view: View) -> bool:
 
 
 def _asked(view: View) -> dict[str, str]:
-    return {**(view.recall(Topology).stored or {}), **view.recall(Topology).tried}
+    written = view.recall(Topology)
+    return {**(written.stored or {}), **written.tried}
 
 
 def members_to_ask(view: View) -> AskMembers | None:

@@ -21,7 +21,7 @@ from pgctl.primitives.units import Instant, show_bytes, show_seconds
 
 REQUESTED_BY = "the tag preferred_leader"
 """In the order, and so in the journal."""
-FIT_FOR = 10
+ELIGIBLE_FOR = 10
 """How many `ttl` the member must have been fit without a break."""
 MOST_BEHIND = 1024 * 1024
 """Bytes of WAL that it may have yet to replay."""
@@ -38,7 +38,7 @@ class Preferred(NamedTuple):
     since: Instant | None = None
 
 
-def successor(view: View) -> Member | None:
+def candidate(view: View) -> Member | None:
     """The preferred member that should lead instead of this one; of several, the one with the highest failover_priority."""
     members = view.stored.members
     tagged = [each for each in members if each.name != view.me and each.tags.preferred_leader and not each.tags.nofailover]
@@ -60,7 +60,7 @@ def blocker(view: View, member: Member) -> Blocker | None:
 
 
 def observe(view: View) -> Preferred:
-    member, last = successor(view) if view.server.phase is Phase.PRIMARY else None, view.recall(Preferred)
+    member, last = candidate(view) if view.server.phase is Phase.PRIMARY else None, view.recall(Preferred)
     if member is None or blocker(view, member):
         return Preferred()
     return last if last.name == member.name else Preferred(member.name, view.now)
@@ -68,13 +68,13 @@ def observe(view: View) -> Preferred:
 
 def why_not_now(view: View) -> str | None:
     """Why there is no switchover to the preferred leader now, as far as the cluster shows; None if there may be one."""
-    member, since = successor(view), view.recall(Preferred).since
+    member, since = candidate(view), view.recall(Preferred).since
     if member is None:
         return "no other member is preferred"
     if since is None:
         found = blocker(view, member)
         return f"{member.name} {found.text if found else 'has only just become eligible'}"
-    waited, needed = view.now - since, FIT_FOR * view.settings.ttl
+    waited, needed = view.now - since, ELIGIBLE_FOR * view.settings.ttl
     if waited < needed:
         return f"{member.name} has been fit for {show_seconds(waited)}, of {show_seconds(needed)} to wait"
     if view.stored.failover_request is not None:

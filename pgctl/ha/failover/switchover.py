@@ -8,7 +8,7 @@ the other members would wait for a successor that cannot come. A failover accept
 Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean shutdown and its walsenders).
 """
 
-from pgctl.ha.failover import candidates, successors
+from pgctl.ha.failover import candidates, takeover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View
@@ -26,14 +26,14 @@ def members_to_ask(view: View) -> AskPeers:
     return AskPeers(members, frozenset(others) if target else frozenset())
 
 
-def complete_successors(view: View) -> tuple[str, ...]:
+def complete_candidates(view: View) -> tuple[str, ...]:
     """Members that may take over and report all WAL of this stopped leader, or that have the data of the earlier moment to
     which the cluster goes back.
     """
     request, control = view.stored.failover_request, view.server.control
     if control is None:
         return ()
-    names = successors.eligible(view, request, election.CATCHING_UP)
+    names = takeover.eligible(view, request, election.CATCHING_UP)
     able = [peer for peer in view.peers or () if peer.name in names]
     back = request is not None and bool(request.restored_to)
     complete = [peer for peer in able if back or peer.lsn >= control.checkpoint_lsn]
@@ -57,9 +57,9 @@ def time_over(view: View) -> bool:
     return view.since(view.recall(Handover).offered) >= ANSWER_WITHIN
 
 
-def successor_expected(view: View) -> bool:
+def candidate_expected(view: View) -> bool:
     """Whether the leader key can go to another member, now or in a moment."""
-    return accepts_losses(view) or not time_over(view) or bool(complete_successors(view))
+    return accepts_losses(view) or not time_over(view) or bool(complete_candidates(view))
 
 
 def why_failed(view: View) -> str:

@@ -20,12 +20,12 @@ from pgctl.model.server import Phase
 
 def keep_out(view: View) -> View:
     """The view of a member whose data is not the cluster's: with tags that keep it from leading."""
-    fault = why(view)
-    if not fault:
+    problem = why(view)
+    if problem is None:
         return view
     hint = "if the cluster is to go on with it all the same, promote the server by hand (pg_ctl promote)"
-    said = view.memory._replace(needs_operator=f"its data {fault}; {hint}")
-    return replace(view, host=view.host.holding(fault), memory=said)
+    said = view.memory._replace(needs_operator=f"its data {problem}; {hint}")
+    return replace(view, host=view.host.holding(problem), memory=said)
 
 
 def why(view: View) -> str | None:

@@ -73,7 +73,8 @@ def unverified(view: View) -> bool:
     The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the DCS does
     not show that for certain, as it is up to a loop_wait old. Only the other members know more.
     """
-    at_work = view.recall(Progress).seen_primary or view.recall(Progress).streamed_at is not None
+    progress = view.recall(Progress)
+    at_work = progress.seen_primary or progress.streamed_at is not None
     return not at_work and _promoted_last(view) and remote_primary.section(view) is None
 
 

@@ -22,7 +22,7 @@ class Progress(NamedTuple):
     """This standby neither streams nor makes progress."""
     hung_since: Instant | None = None
     """The server does not answer, or is stopping."""
-    remote_silent_since: Instant | None = None
+    remote_lost_since: Instant | None = None
     """This standby leader gets no stream from the remote primary."""
 
 
@@ -37,5 +37,5 @@ def observe(view: View) -> Progress:
         seen_primary=last.seen_primary or server.phase is Phase.PRIMARY,
         stalled_since=view.began(last.stalled_since) if server.phase is Phase.STANDBY and not (streams or grew) else None,
         hung_since=view.began(last.hung_since) if server.phase in (Phase.HUNG, Phase.STOPPING) else None,
-        remote_silent_since=view.began(last.remote_silent_since) if remote_primary.silent(view) else None,
+        remote_lost_since=view.began(last.remote_lost_since) if remote_primary.stream_lost(view) else None,
     )

@@ -66,7 +66,7 @@ def document(view: View) -> dict[str, object] | None:
     return {**rest, "standby_cluster": given}
 
 
-def silent(view: View) -> bool:
+def stream_lost(view: View) -> bool:
     """Whether the server should stream from the remote primary, and does not."""
     return (
         view.server.phase is Phase.STANDBY

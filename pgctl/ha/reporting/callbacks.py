@@ -22,7 +22,7 @@ Callbacks = tuple[RunCallback, ...]
 PRIMARY, REPLICA, STANDBY_LEADER, DEMOTED = "primary", "replica", "standby_leader", "demoted"
 
 
-class Told(NamedTuple):
+class Notified(NamedTuple):
     """What callbacks last heard: the server's role, and which run of it had that; None once it has stopped."""
 
     role: str = ""
@@ -33,37 +33,38 @@ class Told(NamedTuple):
 
 def first(view: View, role: str) -> Callbacks:
     """on_start, when a new agent has found the server running. The agent does not wait for it."""
-    return () if view.recall(Told).role else (RunCallback("on_start", role),)
+    return () if view.recall(Notified).role else (RunCallback("on_start", role),)
 
 
 def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) -> tuple[Callbacks, Memory]:
     """The callback to call before `effects`, at most one, and the memory of it."""
-    told = memory.of(Told)
+    last = memory.of(Notified)
     if begun := next((effect for effect in effects if isinstance(effect, RunCallback)), None):  # of `first`
         # For a standby leader the next cycle calls on_role_change too.
-        return (), memory.put(Told(begun.role, _run(view), change_due=begun.role == STANDBY_LEADER))
+        return (), memory.put(Notified(begun.role, _run(view), change_due=begun.role == STANDBY_LEADER))
     gives_up = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, gives_up=gives_up)
-    if not told.role and (view.cluster is not None or role != REPLICA):
+    if not last.role and (view.cluster is not None or role != REPLICA):
         return (), memory  # see `first`, which needs the store
     if role:
-        now = Told(role, _run(view))
-        return ((), memory) if now == told else ((RunCallback(_action(view, told, role), role),), memory.put(now))
+        now = Notified(role, _run(view))
+        return ((), memory) if now == last else ((RunCallback(_action(view, last, role), role),), memory.put(now))
     gone = not view.server.running or (gives_up and server_facts.nearly_stopped(view))
-    if not gone or told.server_run is None:
+    if not gone or last.server_run is None:
         return (), memory
     job = view.job.job if view.job is not None else None
     if isinstance(job, Stop) or (view.job is not None and view.job.owns is Owns.DATA):
-        role = DEMOTED if isinstance(job, Stop) and job.handover else told.role
-        return (RunCallback("on_stop", role),), memory.put(Told(role))
-    if told.role in (PRIMARY, STANDBY_LEADER) and (gives_up or server_facts.lease_nearly_out(view)):
-        return (RunCallback("on_role_change", DEMOTED),), memory.put(Told(DEMOTED))
+        role = DEMOTED if isinstance(job, Stop) and job.handover else last.role
+        return (RunCallback("on_stop", role),), memory.put(Notified(role))
+    if last.role in (PRIMARY, STANDBY_LEADER) and (gives_up or server_facts.lease_nearly_out(view)):
+        return (RunCallback("on_role_change", DEMOTED),), memory.put(Notified(DEMOTED))
     return (), memory
 
 
 def at_exit(memory: Memory) -> Callbacks:
     """The callback to call when the agent has stopped the server to end."""
-    return (RunCallback("on_stop", memory.of(Told).role),) if memory.of(Told).server_run is not None else ()
+    last = memory.of(Notified)
+    return (RunCallback("on_stop", last.role),) if last.server_run is not None else ()
 
 
 def _role(view: View, *, gives_up: bool) -> str:
@@ -78,10 +79,10 @@ def _role(view: View, *, gives_up: bool) -> str:
     return STANDBY_LEADER if remote_primary.section(view) is not None else ""
 
 
-def _action(view: View, told: Told, role: str) -> str:
+def _action(view: View, last: Notified, role: str) -> str:
     """A new role is a change of role, whatever caused it."""
-    if role != told.role or told.change_due:
-        return "on_role_change" if told.role else "on_start"
+    if role != last.role or last.change_due:
+        return "on_role_change" if last.role else "on_start"
     return "on_restart" if view.job is not None and isinstance(view.job.job, Restart | CopySlots) else "on_start"
 
 

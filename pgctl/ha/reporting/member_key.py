@@ -42,26 +42,31 @@ def problem(view: View) -> str:
 
 def problems(view: View) -> tuple[str, ...]:
     """What keeps the server here from its work, and which of its parameters it cannot use."""
-    idle = view.server.running and not view.recall(Retries).not_begun
-    failure = problem(view) if idle else view.recall(Retries).last_failure or problem(view)
+    retries = view.recall(Retries)
+    idle = view.server.running and not retries.not_begun
+    failure = problem(view) if idle else retries.last_failure or problem(view)
     rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
-    unfit = sync.name_fault(view.me) if view.settings.synchronous and not view.host.tags.nosync else ""
-    name = f"its name {unfit}; to rename it, stop its agent, change `name`, and start it again" if unfit else ""
-    found = (_earlier(view), view.memory.needs_operator, failure, name, view.server.start_fault, _far_behind(view))
+    bad_name = sync.name_fault(view.me) if view.settings.synchronous and not view.host.tags.nosync else None
+    name = (
+        f"its name {bad_name}; to rename it, stop its agent, change `name`, and start it again"
+        if bad_name is not None
+        else None
+    )
+    found = (_restored(view), view.memory.needs_operator, failure, name, view.server.start_fault, _far_behind(view))
     return (*filter(None, found), *logical_slots.invalidated(view), *rejected)
 
 
-def _far_behind(view: View) -> str:
+def _far_behind(view: View) -> str | None:
     """The problem of a standby that has much WAL to replay: it could not take writes soon."""
     size = replay.left(view.server.lsn, view.server.replay_lsn) if view.server.phase is Phase.STANDBY else 0
     if size < replay.FAR_BEHIND or view.host.tags.nofailover:
-        return ""
+        return None
     return f"it has {show_bytes(size)} of the log to replay, and could take writes only after that ({replay.forecast(size)})"
 
 
-def _earlier(view: View) -> str:
+def _restored(view: View) -> str | None:
     if not view.server.restored_to:
-        return ""
+        return None
     scope = view.stored.scope
     back = f"to make it a standby again, run `pgctl reinit {scope} {view.me}`"
     return f"its data is that of {view.server.restored_to}, and not today's; {back}"
@@ -76,8 +81,8 @@ def state(view: View) -> State:
     if job is not None and view.job is not None and view.job.state is not None:
         return view.job.state
     serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and view.job is not None and view.job.cut_off is None
-    goes_on = serves and job is not None and job.serves_at_first
-    if job is not None and job.state is not None and not goes_on:
+    still_serves = serves and job is not None and job.serves_at_first
+    if job is not None and job.state is not None and not still_serves:
         return job.state
     if view.server.restored_to and view.server.phase is Phase.STANDBY:
         return State.RESTORED
@@ -190,24 +195,24 @@ def archive_problems(view: View) -> tuple[str, ...]:
     return tuple(filter(None, (_archiver(view), _backups(view))))
 
 
-def _archiver(view: View) -> str:
+def _archiver(view: View) -> str | None:
     server, since = view.server, view.server.archive_failing_since
     if since is None or view.wall - since <= ARCHIVE_FAILING_FOR:
-        return ""
+        return None
     last = f" since {_time(server.archived_at)}" if server.archived_at is not None else ""
     return f"no WAL has been archived{last}: archive_command fails on {server.archive_failure}; the server's log says why"
 
 
-def _backups(view: View) -> str:
+def _backups(view: View) -> str | None:
     last, most = view.server.last_backup, view.settings.maximum_backup_age
     if last is None or not most:
-        return ""
+        return None
     if last.fault:
         return f"the last base backup is not known: {last.fault}"
     if last.ended is None:
         return "there is no base backup"
     late = view.wall - last.ended > most
-    return f"the last base backup is of {_time(last.ended)}, which is longer ago than maximum_backup_age" if late else ""
+    return f"the last base backup is of {_time(last.ended)}, which is longer ago than maximum_backup_age" if late else None
 
 
 def _time(seconds: float) -> str:

@@ -84,12 +84,12 @@ def _of_upgrade(view: View, taken: Event) -> Event:
 
 def _event(view: View, job: Job) -> Event:
     """What is known of a job when it begins."""
-    order = (
+    asked = (
         view.member_request
         if view.member_request is not None and isinstance(job, view.member_request.fulfilled_by)
         else None
     )
-    event = Event("", job.event, view.me, by=order.by if order else job.by)
+    event = Event("", job.event, view.me, by=asked.by if asked else job.by)
     request = view.stored.failover_request
     due = request is not None and failover_requests.due(view)
     match job:

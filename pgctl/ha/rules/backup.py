@@ -11,7 +11,7 @@ from dataclasses import replace
 from pgctl.ha.actions import lead, reconcile, timeline_claim
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import leadership, server
-from pgctl.ha.failover import successors
+from pgctl.ha.failover import takeover
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.rules import common
 from pgctl.ha.types.effects import StartJob
@@ -34,10 +34,10 @@ def recover(view: View) -> Plan:
     return Plan((*claim, *reconcile.fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
 
 
-def let_others_lead(view: View) -> Plan:
-    names = successors.substitutes_for_backup(view)
+def yield_to_others(view: View) -> Plan:
+    names = takeover.substitutes_for_backup(view)
     known = all(view.stored.sync.lists(name) for name in names)
-    return wait(view) if known else reconcile.add(wait(view), lead.name_successors(view, names))
+    return wait(view) if known else reconcile.add(wait(view), lead.name_candidates(view, names))
 
 
 def wait(view: View) -> Plan:
@@ -50,7 +50,7 @@ BACKUP = (
         "backup.05",
         "no member that `/sync` names has come up, and another has newer data than the backup: let it lead",
         [backup_facts.outlived],
-        let_others_lead,
+        yield_to_others,
     ),
     rule(
         "backup.10",
@@ -61,7 +61,7 @@ BACKUP = (
     rule(
         "backup.25",
         "the backup cannot be recovered to the end of its WAL, and another member can take over: give up the lead",
-        [server.holds_lock, backup_facts.recovery_hopeless, leadership.successor_available],
+        [server.holds_lock, backup_facts.recovery_hopeless, leadership.candidate_available],
         lead.give_way,
     ),
     common.wait_after_failure("backup.30"),

@@ -21,7 +21,7 @@ def release_backup(id: str) -> Rule:
 
 def reinitialize(id: str) -> Rule:
     sentence = "a reinitialize is ordered: replace the data by a new copy"
-    return rule(id, sentence, [jobs.reinit_requested, cluster.leader_can_be_copied], data.rebuild)
+    return rule(id, sentence, [jobs.reinit_requested, cluster.leader_can_be_cloned], data.rebuild)
 
 
 def restart(id: str) -> Rule:
@@ -30,12 +30,12 @@ def restart(id: str) -> Rule:
 
 def finish_bootstrap(id: str) -> Rule:
     sentence = "the agent ended while it created the cluster: finish that"
-    return rule(id, sentence, [creation.bootstrap_cut_short, creation.may_bootstrap], bootstrap.bootstrap)
+    return rule(id, sentence, [creation.bootstrap_unfinished, creation.may_bootstrap], bootstrap.bootstrap)
 
 
 def hand_over(id: str) -> Rule:
     sentence = "the server was stopped to hand over the lead: give it up once another member has all WAL"
-    when = [server.handing_over, server.cleanly_stopped, leadership.successor_expected]
+    when = [server.handing_over, server.cleanly_stopped, leadership.candidate_expected]
     return rule(id, sentence, when, switchover.hand_over)
 
 
@@ -46,4 +46,4 @@ def close_request(id: str) -> Rule:
 
 def rewind(id: str) -> Rule:
     sentence = "the data has diverged from the leader's: rewind it"
-    return rule(id, sentence, [cluster.diverged_from_leader, cluster.told_apart_by_rewind, server.rewindable], data.rewind)
+    return rule(id, sentence, [cluster.diverged_from_leader, cluster.rewind_sees_divergence, server.rewindable], data.rewind)

@@ -44,19 +44,19 @@ CUT = (
         "cut.12",
         "failsafe mode allows this member to lead: go on",
         [server.members_agree, server.primary],
-        failsafe.lead_on,
+        failsafe.stay_primary,
     ),
     rule(
         "cut.14",
         "failsafe mode allows this member to lead, and its server is not ready: wait",
         [server.members_agree, server.start_pending],
-        failsafe.lead_on_and_wait,
+        failsafe.stay_primary_and_wait,
     ),
     rule(
         "cut.16",
         "failsafe mode allows this member to lead, and its server is down: start it",
         [server.members_agree, server.server_down, ~cluster.foreign_data],
-        failsafe.lead_on_and_start,
+        failsafe.restart_primary,
     ),
     rule(
         "cut.30",
@@ -80,7 +80,7 @@ CUT = (
         "cut.60",
         "the leader goes on without the store: advance the slots here as it reports",
         [server.standby, server.bound_by_promise],
-        failsafe.follow_on,
+        failsafe.advance_slots,
     ),
     rule("cut.90", "nothing to do until the store can be read", [], lead.wait_soon),
 )

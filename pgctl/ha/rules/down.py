@@ -30,13 +30,13 @@ DOWN = (
     rule(
         "down.55",
         "the data may have diverged from the leader's: start the server without an upstream to find out",
-        [cluster.diverged_from_leader, server.recovery_tells],
+        [cluster.diverged_from_leader, server.recovery_decides],
         data.recover_alone,
     ),
     rule(
         "down.60",
         "the data has diverged from the leader's, and cannot be rewound: replace it by a new copy",
-        [cluster.diverged_from_leader, server.rebuild_allowed, cluster.leader_can_be_copied],
+        [cluster.diverged_from_leader, server.rebuild_allowed, cluster.leader_can_be_cloned],
         data.rebuild,
     ),
     rule(

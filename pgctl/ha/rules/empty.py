@@ -26,7 +26,7 @@ EMPTY = (
             creation.may_bootstrap,
             cluster.standby_cluster,
         ],
-        bootstrap.copy_remote,
+        bootstrap.clone_remote,
     ),
     rule(
         "empty.30",
@@ -34,7 +34,7 @@ EMPTY = (
         [server.leaderless, creation.never_initialized, creation.may_bootstrap],
         bootstrap.bootstrap,
     ),
-    rule("empty.40", "there is a leader: copy its data", [cluster.leader_can_be_copied], data.clone),
+    rule("empty.40", "there is a leader: copy its data", [cluster.leader_can_be_cloned], data.clone),
     rule(
         "empty.45",
         "the member that began to create this cluster is gone: let any member try again",
@@ -65,5 +65,5 @@ EMPTY = (
         [server.another_leads],
         lead.wait_soon,
     ),
-    rule("empty.90", "there is nothing to copy from: wait for a leader", [], bootstrap.wait_for_origin),
+    rule("empty.90", "there is nothing to copy from: wait for a leader", [], bootstrap.wait_for_source),
 )

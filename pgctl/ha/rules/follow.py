@@ -19,7 +19,7 @@ FOLLOW = (
     rule(
         "follow.50",
         "the data can no longer follow the leader: replace it by a new copy",
-        [cluster.cannot_follow, server.rebuild_allowed, cluster.leader_can_be_copied],
+        [cluster.cannot_follow, server.rebuild_allowed, cluster.leader_can_be_cloned],
         data.rebuild,
     ),
     rule(

@@ -17,7 +17,7 @@ JOB = (
         "job.05",
         "failsafe mode allows this member to lead: let the job go on",
         [server.members_agree, jobs.busy],
-        failsafe.lead_on_and_wait,
+        failsafe.stay_primary_and_wait,
     ),
     rule(
         "job.10",
@@ -46,7 +46,7 @@ JOB = (
     rule(
         "job.25",
         "the primary has been starting for too long, and another member can take over: cancel the start",
-        [jobs.primary_start_overdue, leadership.successor_available],
+        [jobs.primary_start_overdue, leadership.candidate_available],
         lead.cancel_to_give_way,
     ),
     rule(
@@ -62,7 +62,7 @@ JOB = (
             server.handing_over,
             server.nearly_stopped,
             server.holds_lock,
-            leadership.successor_expected,
+            leadership.candidate_expected,
         ],
         switchover.hand_over,
     ),
@@ -84,7 +84,7 @@ JOB = (
         [~jobs.busy, server.another_leads, server.standby],
         lead.follow,
     ),
-    rule("job.90", "a job is under way: let it finish", [], lead.go_on),
+    rule("job.90", "a job is under way: let it finish", [], lead.let_job_finish),
 )
 
 INTERRUPTION = rule("job.40", "another rule needs to start a job: interrupt the one under way", [], lead.interrupt)

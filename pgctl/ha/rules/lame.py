@@ -27,7 +27,7 @@ LAME = (
     rule(
         "lame.20",
         "the server does not come up, or not for long, and another member can take over: give up the lead",
-        [server.recovery_failed, leadership.successor_available],
+        [server.recovery_failed, leadership.candidate_available],
         lead.give_way,
     ),
     common.wait_after_failure("lame.25"),

@@ -44,7 +44,7 @@ LEAD = (
     rule(
         "lead.65",
         "another leader is requested, and a standby is still catching up: wait a moment",
-        [leadership.successor_catching_up],
+        [leadership.candidate_catching_up],
         lead.lead_soon,
     ),
     rule(

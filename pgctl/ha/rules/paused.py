@@ -21,7 +21,7 @@ PAUSED = (
     rule(
         "paused.55",
         "another leader is requested, and a standby is still catching up: wait a moment",
-        [leadership.successor_catching_up],
+        [leadership.candidate_catching_up],
         pause.leave_soon,
     ),
     rule(

@@ -31,13 +31,13 @@ RACE = (
     rule(
         "race.25",
         "a leader without the store has been promised the lead: wait",
-        [server.standby, leadership.led_without_store],
+        [server.standby, leadership.led_in_failsafe_mode],
         failsafe.report_promise,
     ),
     rule(
         "race.27",
         "the store has lost its keys, and the former leader may still take writes: wait until its lease ends",
-        [leadership.former_leader_may_take_writes],
+        [leadership.former_leader_may_accept_writes],
         lead.follow_soon,
     ),
     rule(
@@ -80,7 +80,7 @@ RACE = (
         "race.77",
         "the data here is an older copy, and a member that `/sync` does not name has more WAL: let it lead",
         [leadership.substitute_unlisted],
-        lead.let_substitutes_lead,
+        lead.yield_to_substitutes,
     ),
     rule(
         "race.80",
@@ -90,7 +90,7 @@ RACE = (
     ),
     rule(
         "race.85",
-        "take the lead: no candidate has more WAL, and the quorum agrees",
+        "no candidate has more WAL, and the quorum agrees: take the lead",
         [server.standby],
         lead.take_over,
     ),

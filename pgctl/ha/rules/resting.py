@@ -52,7 +52,7 @@ RESTING = (
         [
             jobs.restart_requested,
             cluster.diverged_from_leader,
-            cluster.told_apart_by_rewind,
+            cluster.rewind_sees_divergence,
             server.rewindable,
         ],
         data.rewind,
@@ -73,7 +73,7 @@ RESTING = (
     rule(
         "resting.85",
         "the primary here was stopped, and another member has taken over: start it as a standby",
-        [server.handed_over, ~cluster.foreign_data, ~server.failed_recently],
+        [server.another_leads, server.cleanly_stopped, ~cluster.foreign_data, ~server.failed_recently],
         lead.start_standby,
     ),
     rule(

@@ -31,7 +31,7 @@ STANDBY_LEAD = (
         "standby_lead.45",
         "the data can no longer follow the remote primary: replace it by a new copy",
         [cluster.cannot_follow, server.rebuild_allowed],
-        standby_cluster.copy_remote,
+        standby_cluster.clone_remote,
     ),
     rule("standby_lead.50", "the server is not ready: wait", [~server.standby], standby_cluster.wait_for_server),
     rule(
@@ -56,7 +56,7 @@ STANDBY_LEAD = (
     rule(
         "standby_lead.85",
         "the remote primary sends no WAL: stay up, and wait for it",
-        [cluster.remote_primary_silent],
+        [cluster.remote_stream_lost],
         standby_cluster.wait_for_remote,
     ),
     rule("standby_lead.90", "all is well: this standby follows the remote primary", [], standby_cluster.keep),

@@ -13,7 +13,6 @@ advances it until a synchronized one can take its place at once (`postgresql.slo
 When is a copied slot good? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
 leader's own slot, P that of the leader's physical slot through which this standby streams with feedback, S that of the
 copy. Rows from L on are there while the slot is; rows from P on while the standby is. Once L ≤ P ≤ S was seen, nothing
-from typing import NamedTuple
 from S on has been removed, and nothing will be. The copy also needs the snapshot at its restart_lsn: L is reported only
 once that is here, and a slot that advances saves its own.
 """

@@ -49,6 +49,12 @@ class SyncStep(NamedTuple):
     awaits: bool = False
 
 
+class OwnSyncWrites(NamedTuple):
+    """Revisions that the last own writes of `/sync` were made upon: a reading that still has one of them may be old."""
+
+    upon: tuple[Revision, ...] = ()
+
+
 def choose(view: View) -> SyncStep:
     """The next step of a leader with a running primary."""
     cluster = view.stored
@@ -85,12 +91,6 @@ def _step(view: View, running: str, revision: Revision) -> SyncStep:
     awaits = bool(sync_candidates.returning(view, now.published))
     proof_due = now.published != goal.published and not view.server.problem
     return SyncStep(names, None, proof_due or names != running, reason, alarm, awaits=awaits)
-
-
-class OwnSyncWrites(NamedTuple):
-    """Revisions that the last own writes of `/sync` were made upon: a reading that still has one of them may be old."""
-
-    upon: tuple[Revision, ...] = ()
 
 
 def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:

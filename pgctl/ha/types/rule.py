@@ -60,7 +60,7 @@ class Plan:
     alarm: bool = False
     """The reason is worth a warning."""
     watch_server: bool = False
-    """Meanwhile the server is looked at more often, briefly: `actions.upkeep`."""
+    """Meanwhile the server is looked at more often, briefly: `actions.reconcile.unchanged`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -248,7 +248,7 @@ class Decision:
     wake_on_members: bool = False
     alarm: bool = False
     watch_server: bool = False
-    """Until `wake_at` the server is looked at every second, and what is new there wakes too (`upkeep.unchanged`)."""
+    """Until `wake_at` the server is looked at every second, and what is new there wakes too (`reconcile.unchanged`)."""
 
 
 class ShowView(Request[None]):

@@ -52,8 +52,8 @@ def _pair(written: Mapping[str, object], flag: str) -> tuple[bool, int]:
         number = parse_int(written.get(_TWINS[flag]))
     except (ValueError, OverflowError):
         number = 1
-    barred = _flag(written[flag]) if written.get(flag) is not None else number <= 0
-    return barred, 0 if barred else number if number > 0 else 1
+    is_set = _flag(written[flag]) if written.get(flag) is not None else number <= 0
+    return is_set, 0 if is_set else number if number > 0 else 1
 
 
 def _published(key: str, value: object, written: Mapping[str, object]) -> bool:

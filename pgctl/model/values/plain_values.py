@@ -14,44 +14,44 @@ _NUMBER = r"(?a)\s*[-+]?(\d+\.?\d*([eE][-+]?\d+)?|[Ii]nfinity|NaN)\s*[A-Za-z]*\s
 _LARGEST = 2**64
 
 
-def fault(value: object) -> str:
-    """What is wrong with a text or a number; empty when nothing is."""
+def error(value: object) -> str | None:
+    """What is wrong with a text or a number; None if nothing is."""
     if isinstance(value, str):
         if odd := re.search(_ODD, value):
             return f"has the character {odd[0]!a}, which is not valid text"
         number = re.match(_NUMBER, value) if len(value) < 5000 else None
-        return "" if number is None or math.isfinite(float(number[1])) else f"is {value.strip():.20}, which is no number"
+        return None if number is None or math.isfinite(float(number[1])) else f"is {value.strip():.20}, which is no number"
     if isinstance(value, float) and not math.isfinite(value):
         return f"is {value}, which is no number"
-    return f"is larger than {_LARGEST}" if isinstance(value, int) and abs(value) > _LARGEST else ""
+    return f"is larger than {_LARGEST}" if isinstance(value, int) and abs(value) > _LARGEST else None
 
 
-def faults(value: object, place: str = "") -> Iterator[tuple[str, str]]:
+def errors(value: object, place: str = "") -> Iterator[tuple[str, str]]:
     """(place, what is wrong) for each unusable leaf and name below `value`."""
     if isinstance(value, Mapping):
         for name, inner in value.items():
             where = f"{place}.{name}" if place else str(name)
-            if why := fault(str(name)):
+            if (why := error(str(name))) is not None:
                 yield ascii(where)[1:-1], f"has a name that {why}"
             else:
-                yield from faults(inner, where)
+                yield from errors(inner, where)
     elif isinstance(value, (list, tuple)):
         for number, item in enumerate(value, 1):
-            yield from ((place, f"{why} (item {number})") for _, why in faults(item))
-    elif why := fault(value):
+            yield from ((place, f"{why} (item {number})") for _, why in errors(item))
+    elif (why := error(value)) is not None:
         yield place, why
 
 
-def mended(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
+def fixed(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
     """`value` with each unusable leaf taken from `before`, or left out if `before` has none."""
     result: dict[str, object] = {}
     for name, inner in value.items():
         known = before.get(name)
-        if fault(str(name)):
+        if error(str(name)) is not None:
             continue
         if isinstance(inner, Mapping):
-            result[name] = mended(inner, known if isinstance(known, Mapping) else {})
-        elif next(faults(inner), None) is None:
+            result[name] = fixed(inner, known if isinstance(known, Mapping) else {})
+        elif next(errors(inner), None) is None:
             result[name] = inner
         elif known is not None:
             result[name] = known

@@ -26,6 +26,6 @@ def read(text: object) -> Pooler | None:
     return None if place is None or (slash and not database) else Pooler(*place, database)
 
 
-def fault(text: object) -> str:
-    """What is wrong with an entry; empty when nothing is."""
-    return "" if read(text) else f'"{text}" is not a pooler: write host:port/database, such as 192.0.2.20:6432/app'
+def error(text: object) -> str | None:
+    """What is wrong with an entry; None if nothing is."""
+    return None if read(text) else f'"{text}" is not a pooler: write host:port/database, such as 192.0.2.20:6432/app'

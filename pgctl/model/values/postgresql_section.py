@@ -125,19 +125,19 @@ def unknown(written: Mapping[str, object], known: Collection[str]) -> tuple[str,
     return tuple(f'unknown key "{key}"{spelling.in_brackets(str(key), known)}' for key in written if key not in known)
 
 
-def place_of(key: str, settings: Collection[str]) -> str:
-    """The right place for a key that was written at the wrong level of the cluster's settings; empty if unknown."""
+def place_of(key: str, settings: Collection[str]) -> str | None:
+    """The right place for a key that was written at the wrong level of the cluster's settings; None if unknown."""
     if key.lower() in managed_parameters.NAMES or key in parameter_names.NAMES:
         return "postgresql.parameters"
     if key in settings:
         return "the top level"
-    return "postgresql" if key in KEYS and KEYS[key].scope != "L" else ""
+    return "postgresql" if key in KEYS and KEYS[key].scope != "L" else None
 
 
-def shape_fault(value: object, shape: str) -> str:
-    """What is wrong with a value's shape; empty when nothing is. Null deletes a key and fits everywhere."""
+def shape_error(value: object, shape: str) -> str | None:
+    """What is wrong with a value's shape; None if nothing is. Null deletes a key and fits everywhere."""
     if value is None or isinstance(value, SHAPES[shape]):
-        return ""
+        return None
     article = "an" if shape == "options" else "a"
     return f"must be {article} {shape}, not {_shape_of(value)}"
 
@@ -151,7 +151,7 @@ def faults(written: Mapping[str, object], *, local: bool, settings: Collection[s
     result = []
     for name, value in written.items():
         key = KEYS.get(name)
-        if key is None and (place := place_of(str(name), settings)):
+        if key is None and (place := place_of(str(name), settings)) is not None:
             if local and (place != "postgresql.parameters" or str(name).lower() in managed_parameters.NAMES):
                 place = "bootstrap.dcs" if place == "the top level" else f"bootstrap.dcs.{place}"
             result.append((name, f"has no effect here: it belongs to {place}"))
@@ -161,7 +161,7 @@ def faults(written: Mapping[str, object], *, local: bool, settings: Collection[s
         elif key.scope == ("D" if local else "L"):
             where = "in the cluster's settings" if local else "in each member's own file"
             result.append((name, f"has no effect here: it is set {where}"))
-        elif wrong := shape_fault(value, key.shape):
+        elif (wrong := shape_error(value, key.shape)) is not None:
             result.append((name, wrong))
         elif key.shape == "names" and isinstance(value, Mapping):
             result.append(
@@ -170,10 +170,10 @@ def faults(written: Mapping[str, object], *, local: bool, settings: Collection[s
         elif key.shape in ("list", "names") and isinstance(value, (list, tuple)) and None in value:
             result.append((name, f"item {value.index(None) + 1} is empty and is left out"))
         elif name.startswith("pg_hba") and isinstance(value, (list, tuple)):
-            faults_of_lines = ((line, hba_error(line)) for line in value if isinstance(line, str))
-            result.extend((name, f'"{line}": {wrong}') for line, wrong in faults_of_lines if wrong)
+            line_errors = ((line, hba_error(line)) for line in value if isinstance(line, str))
+            result.extend((name, f'"{line}": {wrong}') for line, wrong in line_errors if wrong is not None)
         elif name == "poolers" and isinstance(value, (list, tuple)):
-            result.extend((name, wrong) for wrong in map(poolers.fault, value) if wrong)
+            result.extend((name, wrong) for wrong in map(poolers.error, value) if wrong is not None)
     return tuple(result)
 
 

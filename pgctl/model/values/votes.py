@@ -33,11 +33,11 @@ class EtcdHost(NamedTuple):
 
 def verdict(votes: Sequence[Vote]) -> str:
     """Says how many members may fail, and which do not answer."""
-    silent = [vote.name for vote in votes if vote.problem]
-    spare = (len(votes) - 1) // 2 - len(silent)
-    more = "no other" if silent else "none"
+    unreachable = [vote.name for vote in votes if vote.problem]
+    spare = (len(votes) - 1) // 2 - len(unreachable)
+    more = "no other" if unreachable else "none"
     may = f"{more} may fail" if spare < 1 else "any one may fail" if spare == 1 else f"any {spare} may fail"
-    without = f"{', '.join(silent)} {'does' if len(silent) == 1 else 'do'} not answer, " if silent else ""
+    without = f"{', '.join(unreachable)} {'does' if len(unreachable) == 1 else 'do'} not answer, " if unreachable else ""
     return f"{len(votes)} {'vote' if len(votes) == 1 else 'votes'}, {without}{may}"
 
 
@@ -59,11 +59,11 @@ def look(votes: Sequence[Vote], name: str, installed: str) -> EtcdHost:
     Members of etcd may differ by one minor version, and etcd cannot be downgraded.
     """
     own = next((vote for vote in votes if vote.name == name), Vote(name, ""))
-    silent, to = [vote.name for vote in votes if vote.problem], _minor(installed)
+    unreachable, to = [vote.name for vote in votes if vote.problem], _minor(installed)
     older = [vote for vote in votes if vote.version and _minor(vote.version) < to]
     problem = ""
-    if silent:
-        problem = f"etcd on {', '.join(silent)} does not answer"
+    if unreachable:
+        problem = f"etcd on {', '.join(unreachable)} does not answer"
     elif to < _minor(own.version):
         problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {own.version}"
     elif apart := [vote for vote in older if _minor(vote.version) < (to[0], to[1] - 1)]:

@@ -48,11 +48,11 @@ def follows_former_version(view: View) -> bool:
 
 @fact("a step of the live upgrade has failed here", "no step of a live upgrade has failed here")
 def live_upgrade_failed(view: View) -> bool:
-    return (live.is_first(view) or live.copies_here(view)) and live.failure(view) is not None
+    return (live.is_first(view) or live.clones_here(view)) and live.failure(view) is not None
 
 
 @fact("the new major version is being copied here", "no new major version is being copied here")
-def copying_new_version(view: View) -> bool:
+def cloning_new_version(view: View) -> bool:
     return view.job is not None and isinstance(view.job.job, CopyUpgrade)
 
 
@@ -61,16 +61,16 @@ def copying_new_version(view: View) -> bool:
     "the copy is no longer needed, there is no leader, or the server does not run",
     show_plan,
 )
-def copy_wanted(view: View) -> bool:
+def clone_wanted(view: View) -> bool:
     """True while the store cannot be read: nothing is known to have changed."""
     if view.cluster is None:
         return True
-    return live.copies_here(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
+    return live.clones_here(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
 
 
 @fact("there is a copy of the new major version here", "there is no copy of the new major version here")
-def has_copy_of_new_version(view: View) -> bool:
-    return live.has_copy(view)
+def has_clone_of_new_version(view: View) -> bool:
+    return live.has_clone(view)
 
 
 @fact(
@@ -78,13 +78,13 @@ def has_copy_of_new_version(view: View) -> bool:
     "no copy of a new major version is due here, and none is left over",
     show_plan,
 )
-def copy_needs_a_step(view: View) -> bool:
+def clone_needs_a_step(view: View) -> bool:
     if live_upgrade_failed(view):
         return True
-    if live.copies_here(view):
-        known = view.me in view.stored.upgrade.copied and live.has_copy(view)
+    if live.clones_here(view):
+        known = view.me in view.stored.upgrade.copied and live.has_clone(view)
         return view.server.phase is Phase.STANDBY and not known
-    return live.copy_in_vain(view)
+    return live.clone_left_over(view)
 
 
 @fact(
@@ -123,4 +123,4 @@ def keeps_former_version(view: View) -> bool:
     show_plan,
 )
 def upgrade_needs_a_step(view: View) -> bool:
-    return view.stored.upgrade.open or rollback.is_over(view) or rollback.stands_still(view)
+    return view.stored.upgrade.open or rollback.is_over(view) or rollback.stalled(view)

@@ -37,57 +37,6 @@ def open_plan(view: View) -> UpgradePlan:
     return found if found.open and found.way == IN_PLACE else UpgradePlan()
 
 
-def never_served(view: View) -> bool:
-    """Whether this member's data were made for a live upgrade that was given up: all of them came from the leader."""
-    found = view.stored.upgrade
-    return made_live(view) and (found.step == Step.GIVEN_UP or found.revocable)
-
-
-def _rollback_ended_here(view: View) -> bool:
-    """Whether an operator ended the way back that was kept here: its data are no longer needed."""
-    found = view.stored.upgrade
-    return found.leader == view.me and found.back_step == Step.GIVEN_UP and not found.fault
-
-
-def _show_leader(view: View) -> str:
-    leader = view.stored.leader_member
-    return server_facts.show_leader(view) if leader is None else f"{leader.name} is {leader.state or 'unknown'}"
-
-
-@fact("the leader takes writes, and can be copied", "there is no leader yet that can be copied", _show_leader)
-def leader_serves(view: View) -> bool:
-    leader = view.stored.leader_member
-    return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
-
-
-def handed_over_here(view: View) -> bool:
-    """Whether this member's data led until the other version had all of them, in a live upgrade: nothing was written since.
-
-    Not data that followed for a way back: they may have what a failover has lost.
-    """
-    found, control = view.stored.upgrade, view.server.control
-    if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me:
-        return False
-    stopped = not view.server.running and control is not None and control.state == "shut down"
-    return stopped and found.old != "" and view.server.system_identifier == found.old
-
-
-def made_live(view: View) -> bool:
-    """Whether the last live upgrade made this member's data from the cluster's."""
-    found = view.stored.upgrade
-    return found.first == view.me and found.old != "" and view.server.upgraded_from == found.old
-
-
-def write(view: View, changed: UpgradePlan) -> WriteUpgrade:
-    return WriteUpgrade(changed, view.stored.revision("upgrade"))
-
-
-def _closed(view: View, why: str) -> tuple[WriteUpgrade, ...]:
-    """Closes a plan that can still be given up, if there is one."""
-    closed = open_plan(view).abandoned(why)
-    return () if closed is None else (write(view, closed),)
-
-
 def blocker(view: View) -> str | None:
     """Why a leader whose server runs cannot upgrade now; None if it can."""
     found, cluster = open_plan(view), view.stored
@@ -97,6 +46,17 @@ def blocker(view: View) -> str | None:
         return view.job.message
     patient = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_ANY))
     return general_blocker(view, found) or _problems_of_others(view, patient)
+
+
+def general_blocker(view: View, found: UpgradePlan) -> str | None:
+    """What prevents an upgrade to another major version, live or in place."""
+    if found.leader != view.me:
+        return f"{view.me} leads now, not {found.leader}"
+    if remote_primary.section(view) is not None:
+        return "this is a standby cluster: its remote primary has to be upgraded first"
+    if view.stored.failover_request is not None:
+        return "a switchover or failover is requested"
+    return parts.stops_writes(view.stored, found.copies)
 
 
 def lagging(view: View) -> str | None:
@@ -113,18 +73,17 @@ def _problems_of_others(view: View, cluster: Cluster) -> str | None:
     return "; ".join(problem for name, problems in found.items() if name != view.me for problem in problems) or None
 
 
-def general_blocker(view: View, found: UpgradePlan) -> str | None:
-    """What prevents an upgrade to another major version, live or in place."""
-    if found.leader != view.me:
-        return f"{view.me} leads now, not {found.leader}"
-    if remote_primary.section(view) is not None:
-        return "this is a standby cluster: its remote primary has to be upgraded first"
-    if view.stored.failover_request is not None:
-        return "a switchover or failover is requested"
-    return parts.stops_writes(view.stored, found.copies) or None
-
-
 # --- actions ---------------------------------------------------------------------------------------------------------
+
+
+def write(view: View, changed: UpgradePlan) -> WriteUpgrade:
+    return WriteUpgrade(changed, view.stored.revision("upgrade"))
+
+
+def _closed(view: View, why: str) -> tuple[WriteUpgrade, ...]:
+    """Closes a plan that can still be given up, if there is one."""
+    closed = open_plan(view).abandoned(why)
+    return () if closed is None else (write(view, closed),)
 
 
 def give_up(view: View) -> Plan:
@@ -192,7 +151,51 @@ def close(view: View) -> Plan:
     )
 
 
-def copy_from_leader(view: View) -> Plan:
+# --- members that are left with the other version's data, also after a live upgrade --------------------------------------
+
+
+def _show_leader(view: View) -> str:
+    leader = view.stored.leader_member
+    return server_facts.show_leader(view) if leader is None else f"{leader.name} is {leader.state or 'unknown'}"
+
+
+@fact("the leader takes writes, and can be copied", "there is no leader yet that can be copied", _show_leader)
+def leader_serves(view: View) -> bool:
+    leader = view.stored.leader_member
+    return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
+
+
+def made_live(view: View) -> bool:
+    """Whether the last live upgrade made this member's data from the cluster's."""
+    found = view.stored.upgrade
+    return found.first == view.me and found.old != "" and view.server.upgraded_from == found.old
+
+
+def never_served(view: View) -> bool:
+    """Whether this member's data were made for a live upgrade that was given up: all of them came from the leader."""
+    found = view.stored.upgrade
+    return made_live(view) and (found.step == Step.GIVEN_UP or found.revocable)
+
+
+def handed_over_here(view: View) -> bool:
+    """Whether this member's data led until the other version had all of them, in a live upgrade: nothing was written since.
+
+    Not data that followed for a way back: they may have what a failover has lost.
+    """
+    found, control = view.stored.upgrade, view.server.control
+    if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me:
+        return False
+    stopped = not view.server.running and control is not None and control.state == "shut down"
+    return stopped and found.old != "" and view.server.system_identifier == found.old
+
+
+def _rollback_ended_here(view: View) -> bool:
+    """Whether an operator ended the way back that was kept here: its data are no longer needed."""
+    found = view.stored.upgrade
+    return found.leader == view.me and found.back_step == Step.GIVEN_UP and not found.fault
+
+
+def clone_leader(view: View) -> Plan:
     """Copies the leader, as other members may have data of the former version. Keeps the data of a former primary, which may
     have what no other member has.
     """

@@ -63,20 +63,20 @@ def is_first(view: View) -> bool:
     return found.revocable and not found.fault and found.first == view.me
 
 
-def copies_here(view: View) -> bool:
+def clones_here(view: View) -> bool:
     """Whether this standby is to copy the new version's data beside its own before the lead moves."""
     found = open_plan(view)
     return found.step == Step.FOLLOWING and not found.fault and view.me in found.copies
 
 
-def has_copy(view: View) -> bool:
+def has_clone(view: View) -> bool:
     """Whether this member has a copy of the data that the last plan names."""
     return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.stored.upgrade.new
 
 
-def copy_in_vain(view: View) -> bool:
+def clone_left_over(view: View) -> bool:
     """Whether a copy is left that no upgrade needs; not right after its removal failed."""
-    return view.server.upgraded_copy != "" and not copies_here(view) and not failure(view)
+    return view.server.upgraded_copy != "" and not clones_here(view) and not failure(view)
 
 
 def failure(view: View) -> str | None:
@@ -104,10 +104,6 @@ def blocker(view: View) -> str | None:
     return failure(view)
 
 
-def with_fault(view: View, why: str) -> WriteUpgrade:
-    return in_place.write(view, view.stored.upgrade.failed(why))
-
-
 def next_job(view: View) -> Job | None:
     """The leader's next job; None while it waits for `first` or for the copies."""
     found = open_plan(view)
@@ -124,7 +120,11 @@ def next_job(view: View) -> Job | None:
     return HandOverUpgrade(by=found.by, first=first, conf=conf, timeout=timeout, keep_former=keep, returns=found.returns)
 
 
-# --- actions ---------------------------------------------------------------------------------------------------------
+# --- the leader's actions ---------------------------------------------------------------------------------------------
+
+
+def with_error(view: View, why: str) -> WriteUpgrade:
+    return in_place.write(view, view.stored.upgrade.failed(why))
 
 
 def next_step(view: View) -> Plan:
@@ -134,7 +134,7 @@ def next_step(view: View) -> Plan:
         return in_place.close(view)
     why = None if found.fault else blocker(view)
     if why:
-        return reconcile.add(plan, with_fault(view, why), wake_in=0.0, reason=why, alarm=True)
+        return reconcile.add(plan, with_error(view, why), wake_in=0.0, reason=why, alarm=True)
     if found.fault and done(view, UnpublishUpgrade):
         return reconcile.add(plan, in_place.write(view, found._replace(step=Step.GIVEN_UP)), reason=found.fault)
     if found.step == Step.ORDERED and done(view, PublishUpgrade):
@@ -144,6 +144,22 @@ def next_step(view: View) -> Plan:
         waits_for = f"{', '.join(found.copying)} copies" if found.copying else f"{found.first} gets"
         return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {found.to}")
     return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
+
+
+def hand_over(view: View) -> Plan:
+    """Writes that from now on only the new version's data count, and gives up the lead."""
+    found = view.stored.upgrade
+    written: list[Request[Answer]] = [
+        in_place.write(view, found._replace(step=Step.UPGRADED)),
+        WriteInitialize(found.new, view.stored.revision("initialize")),
+    ]
+    if view.settings.synchronous:
+        written.append(WriteSync(SyncState(found.first), view.stored.revision("sync")))
+    released = (ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
+    return Plan((*written, *released), reason=f"to {found.first}")
+
+
+# --- the standbys' actions -----------------------------------------------------------------------------------------------
 
 
 def build(view: View) -> Plan:
@@ -168,9 +184,15 @@ def follow(view: View) -> Plan:
     return lead_actions.start(view, FollowUpgrade(source=leader, conf=conf))
 
 
-def see_to_copy(view: View) -> Plan:
+def give_up(view: View) -> Plan:
+    """The leader then removes what it kept, and this member follows it again."""
+    why = f"{view.me}: {failure(view)}"
+    return Plan((with_error(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
+
+
+def reconcile_clone(view: View) -> Plan:
     """Makes the copy, removes it, or gives the upgrade up because it could not be made."""
-    if copy_in_vain(view):
+    if clone_left_over(view):
         return reconcile.add(reconcile.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
     return give_up(view) if failure(view) else _copy(view)
 
@@ -178,7 +200,7 @@ def see_to_copy(view: View) -> Plan:
 def _copy(view: View) -> Plan:
     """Copies while the server goes on as a standby. The plan says whether there is a copy."""
     found, plan = view.stored.upgrade, reconcile.following(view)
-    if (having := has_copy(view)) != (view.me in found.copied):
+    if (having := has_clone(view)) != (view.me in found.copied):
         others = tuple(name for name in found.copied if name != view.me)
         known = found._replace(copied=(*others, view.me) if having else others)
         return reconcile.add(plan, in_place.write(view, known), wake_in=0.0)
@@ -190,29 +212,10 @@ def _copy(view: View) -> Plan:
     return reconcile.add(plan, StartJob(CopyUpgrade(to=found.to, source=slotted)), reason=f"from {first.name}")
 
 
-def stop_copying(view: View) -> Plan:
+def stop_cloning(view: View) -> Plan:
     return reconcile.add(reconcile.quiet(view), CancelJob("the upgrade no longer needs it, or there is no leader"))
 
 
 def change_over(view: View) -> Plan:
     """Changes over to the copy. The leader sends what was written since."""
     return lead_actions.start(view, ChangeOver(conf=upstreams.standby_conf(view)))
-
-
-def give_up(view: View) -> Plan:
-    """The leader then removes what it kept, and this member follows it again."""
-    why = f"{view.me}: {failure(view)}"
-    return Plan((with_fault(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
-
-
-def hand_over(view: View) -> Plan:
-    """Writes that from now on only the new version's data count, and gives up the lead."""
-    found = view.stored.upgrade
-    written: list[Request[Answer]] = [
-        in_place.write(view, found._replace(step=Step.UPGRADED)),
-        WriteInitialize(found.new, view.stored.revision("initialize")),
-    ]
-    if view.settings.synchronous:
-        written.append(WriteSync(SyncState(found.first), view.stored.revision("sync")))
-    released = (ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
-    return Plan((*written, *released), reason=f"to {found.first}")

@@ -23,10 +23,10 @@ def assign(cluster: Cluster, leader: str, roomy: Collection[str] = (), among: Co
     """
     standbys = [member for member in cluster.members if member.name != leader and health.is_streaming(member)]
     able = [member for member in standbys if among is None or member.name in among]
-    fit = [member for member in able if not member.tags.nofailover and not member.problems]
-    if not fit:
+    eligible = [member for member in able if not member.tags.nofailover and not member.problems]
+    if not eligible:
         return Parts(None)
-    first = min(fit, key=lambda member: (member.name in roomy, cluster.sync.lists(member.name), member.name)).name
+    first = min(eligible, key=lambda member: (member.name in roomy, cluster.sync.lists(member.name), member.name)).name
     return Parts(first, able_to_copy(cluster, (leader, first), roomy))
 
 
@@ -36,12 +36,12 @@ def able_to_copy(cluster: Cluster, others: Collection[str], roomy: Collection[st
     return tuple(member.name for member in able if health.is_streaming(member))
 
 
-def stops_writes(cluster: Cluster, copies: Collection[str] = ()) -> str:
-    """Why the new version takes no writes until a standby is copied, which may take long; empty when it takes them.
+def stops_writes(cluster: Cluster, copies: Collection[str] = ()) -> str | None:
+    """Why the new version takes no writes until a standby is copied, which may take long; None if it takes them.
 
     In strict mode commits wait for a synchronous standby. `copies`: the members that have a copy before the lead moves.
     """
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     if not strict or any(member.name in copies and not member.tags.nosync for member in cluster.members):
-        return ""
+        return None
     return "with synchronous_mode_strict writes would wait until a standby is copied again"

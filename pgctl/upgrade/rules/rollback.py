@@ -34,11 +34,34 @@ from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade
 
 AGAIN_AFTER = 30.0
-"""Seconds."""
-STILL_AFTER = 60.0
-"""Seconds."""
+"""Seconds until the former version tries again to follow the new one."""
+STALLED_AFTER = 60.0
+"""Seconds without progress after which the leader doubts that the former version follows."""
 MOST_KEPT = 16 * 1024**3
 """Bytes of WAL that are retained if the free space is unknown."""
+
+
+class FormerVersion(NamedTuple):
+    """How much of this leader's WAL the former version has, and since when."""
+
+    lsn: Lsn = Lsn(0)
+    since: Instant | None = None
+
+
+def observe(view: View) -> FormerVersion:
+    found, last = view.stored.upgrade, view.recall(FormerVersion)
+    if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
+        return FormerVersion()
+    reached = min((at for slot in _slots(view, found) if (at := slot.confirmed_flush_lsn)), default=None)
+    return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
+
+
+def stalled(view: View) -> bool:
+    """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
+    last = view.recall(FormerVersion)
+    if view.since(last.since) < STALLED_AFTER or (view.server.lsn or 0) <= last.lsn:
+        return False
+    return any(not slot.active for slot in _slots(view, view.stored.upgrade))
 
 
 def is_over(view: View) -> bool:
@@ -58,29 +81,6 @@ def blocker(view: View) -> str | None:
     return _too_much(view, found)
 
 
-class FormerVersion(NamedTuple):
-    """How much of this leader's WAL the former version has, and since when."""
-
-    lsn: Lsn = Lsn(0)
-    since: Instant | None = None
-
-
-def observe(view: View) -> FormerVersion:
-    found, last = view.stored.upgrade, view.recall(FormerVersion)
-    if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
-        return FormerVersion()
-    reached = min((at for slot in _slots(view, found) if (at := slot.confirmed_flush_lsn)), default=None)
-    return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
-
-
-def stands_still(view: View) -> bool:
-    """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
-    last = view.recall(FormerVersion)
-    if view.since(last.since) < STILL_AFTER or (view.server.lsn or 0) <= last.lsn:
-        return False
-    return any(not slot.active for slot in _slots(view, view.stored.upgrade))
-
-
 def _slots(view: View, found: UpgradePlan) -> tuple[Slot, ...]:
     return tuple(slot for slot in view.server.slots if found.keeps(slot.name))
 
@@ -91,9 +91,9 @@ def _too_much(view: View, found: UpgradePlan) -> str | None:
         return f"{found.keeper} was so far behind that the server of {view.me} has removed what it lacks"
     begins = min((slot.restart_lsn for slot in slots if slot.restart_lsn), default=None)
     kept = lag(view.server.lsn, begins) if begins and view.server.lsn else 0
-    room = view.server.disk.wal_free if view.server.disk else MOST_KEPT
+    free = view.server.disk.wal_free if view.server.disk else MOST_KEPT
     return (
-        f"{found.keeper} is {show_bytes(kept)} behind, and {view.me} has no room for as much again" if kept > room else None
+        f"{found.keeper} is {show_bytes(kept)} behind, and {view.me} has no room for as much again" if kept > free else None
     )
 
 
@@ -102,20 +102,18 @@ def _too_much(view: View, found: UpgradePlan) -> str | None:
 
 def keep(view: View) -> Plan:
     """For the former leader. The plan shows a failure, and the agent tries again after a while."""
-    found, leader = view.stored.upgrade, upstreams.leader_upstream(view)
+    found, leader, retries = view.stored.upgrade, upstreams.leader_upstream(view), view.recall(Retries)
     if why := live.failure(view):
-        told = () if found.fault == why else (in_place.write(view, found._replace(back_step="", fault=why)),)
-        later = replace(
-            view, memory=view.memory.put(view.recall(Retries)._replace(retry_at=Instant(view.now + AGAIN_AFTER)))
-        )
-        return reconcile.add(reconcile.quiet(later), *told, reason=why, alarm=True)
+        noted = () if found.fault == why else (in_place.write(view, found._replace(back_step="", fault=why)),)
+        later = replace(view, memory=view.memory.put(retries._replace(retry_at=Instant(view.now + AGAIN_AFTER))))
+        return reconcile.add(reconcile.quiet(later), *noted, reason=why, alarm=True)
     if live.done(view, FollowUpgrade) and (found.back_step != Step.FOLLOWING or found.fault):
         return reconcile.add(reconcile.quiet(view), in_place.write(view, found._replace(back_step=Step.FOLLOWING, fault="")))
     if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
         return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return reconcile.add(reconcile.quiet(view), *_drop_slots(view))
-    if view.now < view.recall(Retries).retry_at:
+    if view.now < retries.retry_at:
         return reconcile.quiet(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)

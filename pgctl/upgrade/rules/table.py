@@ -27,8 +27,8 @@ RULES = (
     rule(
         "job.28",
         "the copy of the new major version is no longer needed, or this member may have to lead: stop copying",
-        [facts.copying_new_version, ~facts.copy_wanted],
-        live.stop_copying,
+        [facts.cloning_new_version, ~facts.clone_wanted],
+        live.stop_cloning,
     ),
     _give_up("upgrade.03"),
     rule(
@@ -60,14 +60,14 @@ RULES = (
     rule(
         "upgrade.65",
         "there is a copy of the new version's data here: change over to it, and follow the leader",
-        [facts.has_copy_of_new_version, in_place.leader_serves],
+        [facts.has_clone_of_new_version, in_place.leader_serves],
         live.change_over,
     ),
     rule(
         "upgrade.70",
         "the cluster has data of another version: copy them from the leader",
         [in_place.leader_serves],
-        in_place.copy_from_leader,
+        in_place.clone_leader,
     ),
     rule(
         "lame.12",
@@ -103,8 +103,8 @@ RULES = (
     rule(
         "follow.87",
         "a copy of a new major version is due here, or left over: make or remove it, and go on following",
-        [facts.copy_needs_a_step],
-        live.see_to_copy,
+        [facts.clone_needs_a_step],
+        live.reconcile_clone,
     ),
 )
 

@@ -8,7 +8,7 @@ import pytest
 from pgctl.agent import shutdown
 from pgctl.agent.driver import Driver
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha.reporting.callbacks import Told
+from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.types.effects import ReadCluster
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.memory import Memory
@@ -56,7 +56,7 @@ def test_a_leader_alone_stops_its_server_says_how_far_it_got_and_gives_the_lead_
 def test_on_stop_is_run_before_the_lead_is_given_up(agent: EndingAgent) -> None:
     """Whoever leads next may take the address at once."""
     agent.lead()
-    decision = Decision("lead.90", "", "", (), Memory().put(Told("primary", (9, 1.0))), Instant(0))
+    decision = Decision("lead.90", "", "", (), Memory().put(Notified("primary", (9, 1.0))), Instant(0))
     agent.services.published_state.set_decision(agent.services.published_state.read().view, decision, Instant(0))
     seen: list[bool] = []
     agent.server.wait_for_callback = lambda longest: seen.append("leader" in agent.shared_store.values())

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha.reporting import callbacks
-from pgctl.ha.reporting.callbacks import Told
+from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.types.effects import RunCallback
 from tests.scenarios import reader
 
@@ -19,7 +19,7 @@ lease 27
 
 def test_a_standby_leader_is_told_as_a_change_of_role_after_its_start():
     view = reader.read(STANDBY_LEADER.strip().split("\n"))
-    view = replace(view, memory=view.memory.put(Told()))
+    view = replace(view, memory=view.memory.put(Notified()))
     told = []
     for _ in range(3):
         first = callbacks.first(view, "standby_leader")

@@ -57,7 +57,7 @@ def test_the_contrary_has_the_words_of_its_own_answer() -> None:
         ),
         ("asked_to_lead", "this member is not asked to take the lead: the request is from a to c"),
         (
-            "leader_can_be_copied",
+            "leader_can_be_cloned",
             "the leader's data cannot be copied: a reports the role demoted and the state stopped",
         ),
         ("recovery_failed", "the server has time left to come up: it failed to start 2 of 3 times"),
@@ -87,5 +87,5 @@ def test_who_has_data_of_another_version_can_neither_take_over_nor_be_waited_for
     peer = PeerStatus("b", True, lsn=Lsn(9), timeline=1, identifier=identifier)
     leads = Cluster("c", Leader(MemberName("a"), Revision(1)), initialize="7720705254727724237")
     view = View(Instant(9), Wall(9), Host(MemberName("a"), "", "", ""), ServerState(Phase.DOWN), leads, peers=(peer,))
-    assert RULES.facts["successor_available"](view) == fit
+    assert RULES.facts["candidate_available"](view) == fit
     assert candidates.rivals(view) == (("b",) if fit else ())

@@ -91,4 +91,4 @@ def test_a_member_that_never_leads_is_not_preferred() -> None:
     written = {"preferred_leader": True, "nofailover": True}
     assert tags.contradictions(written) == ("preferred_leader has no effect on a member that never leads",)
     barred = Member(MemberName("b"), tags=tags.read(written))
-    assert preferred.successor(replace(view, cluster=view.cluster._replace(members=(barred,)))) is None
+    assert preferred.candidate(replace(view, cluster=view.cluster._replace(members=(barred,)))) is None

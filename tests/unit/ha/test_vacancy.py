@@ -12,7 +12,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant
-from tests.unit.ha.test_event_journal import view
+from tests.unit.ha.test_event_history import view
 
 A = MemberName("a")
 LED = Cluster(
@@ -34,14 +34,14 @@ def after(cluster, at=100.0):
 
 
 def test_a_leader_whose_lease_ended_is_not_waited_for():
-    assert not vacancy.may_take_writes(after(LED._replace(leader=None)))
+    assert not vacancy.may_accept_writes(after(LED._replace(leader=None)))
 
 
 def test_a_store_that_lost_its_keys_says_nothing_of_the_lease():
     lost = after(Cluster("demo", initialize="7000000000000000001"))
-    assert vacancy.may_take_writes(lost)
-    assert vacancy.may_take_writes(replace(lost, now=Instant(119.9)))
-    assert not vacancy.may_take_writes(replace(lost, now=Instant(120.0)))
+    assert vacancy.may_accept_writes(lost)
+    assert vacancy.may_accept_writes(replace(lost, now=Instant(119.9)))
+    assert not vacancy.may_accept_writes(replace(lost, now=Instant(120.0)))
 
 
 def test_its_answer_is_waited_for_and_counts():
@@ -49,8 +49,8 @@ def test_its_answer_is_waited_for_and_counts():
     asked = readings.peers(lost)
     assert asked is not None and [name for name, _ in asked.members] == ["a"] and not asked.optional
     heard = PeerStatus("a", reachable=True, lsn=Lsn(700))
-    assert not vacancy.may_take_writes(replace(lost, peers=(heard,)))
-    assert vacancy.may_take_writes(replace(lost, peers=(replace(heard, primary=True),)))
+    assert not vacancy.may_accept_writes(replace(lost, peers=(heard,)))
+    assert vacancy.may_accept_writes(replace(lost, peers=(replace(heard, primary=True),)))
 
 
 def test_a_leader_that_is_seen_again_ends_the_wait():

@@ -12,7 +12,7 @@ from pgctl.model.values.poolers import Pooler
     ("[fd00::1]:7000/a b/c", Pooler("fd00::1", 7000, "a b/c"), "[fd00::1]:7000/a b/c"),
 ])  # fmt: skip
 def test_one_is_a_host_a_port_and_a_database(text, pooler, shown):
-    assert (poolers.read(text), str(pooler), poolers.fault(text)) == (pooler, shown, "")
+    assert (poolers.read(text), str(pooler), poolers.error(text)) == (pooler, shown, None)
 
 
 @pytest.mark.parametrize(

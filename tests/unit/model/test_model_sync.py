@@ -56,7 +56,7 @@ def test_a_standby_as_its_server_shows_it(name, shown, fits):
 
 def test_a_long_name_is_written_and_compared_as_postgresql_cuts_it():
     host = "db-1." + "x" * 60
-    assert name_fault(host) == "" and "comma" in name_fault("a,b")
+    assert name_fault(host) is None and "comma" in name_fault("a,b")
     assert show_sync_names(SyncNames(frozenset({host}), 1)) == f'"{host[:63]}"'
     assert namesake(host, ["a", host, f"{host}.example"]) == f"{host}.example"
-    assert namesake(host, ["a", host, "db-2." + "x" * 60]) == ""
+    assert namesake(host, ["a", host, "db-2." + "x" * 60]) is None

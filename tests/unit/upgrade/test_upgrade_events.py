@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from pgctl.ha.reporting import event_journal
+from pgctl.ha.reporting import event_history
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import StartPrimary
@@ -13,7 +13,7 @@ from pgctl.model.member import Member, MemberName
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
-from tests.unit.ha.test_event_journal import after, begun, did, news, view, written
+from tests.unit.ha.test_event_history import after, begun, did, news, view, written
 
 
 def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:
@@ -25,7 +25,7 @@ def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:
     told = first.events[-1]
     assert (told.what, told.source, told.target, told.by, told.why) == ("upgrade", "a", "b", "alice", "to PostgreSQL 17")
     assert told.refused == Refused(1.5, None)
-    assert event_journal.update(after(view(memory=memory, now=102.0), first), memory)[0] == ()
+    assert event_history.update(after(view(memory=memory, now=102.0), first), memory)[0] == ()
     fell = did(view(me="a", now=98.0), HandOverUpgrade(), 1.0, cut_off=99.25).of(OwnEvents).recent_events
     spoken = view(memory=memory, known=first, members=(Member(MemberName("a"), recent_events=fell), Member(MemberName("b"))))
     assert [(event.what, event.refused) for event in written(spoken).events[1:]] == [

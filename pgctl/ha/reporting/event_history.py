@@ -29,7 +29,7 @@ _UNHEARD = 60.0
 STOPS = frozenset({"demotion", "stop"})
 
 
-class JournaledConfig(NamedTuple):
+class RecordedConfig(NamedTuple):
     """The settings that the event history knows, to say what changed."""
 
     document: Mapping[str, object] | None = None
@@ -42,7 +42,7 @@ def update(view: View, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory
         return (), memory
     settings = digest(cluster.config)
     if cluster.journal.known and settings == cluster.journal.reported.config:
-        memory = memory.put(JournaledConfig(document=cluster.config))
+        memory = memory.put(RecordedConfig(document=cluster.config))
     wanted = completed(view, cluster, settings)
     if wanted == cluster.journal:
         return (), memory
@@ -76,17 +76,17 @@ def _changed(view: View, cluster: Cluster) -> bool:
     return not cluster.journal.known or (seen.leader, seen.timeline) != (view.me, view.server.timeline)
 
 
-def _own_promotions(view: View, journaled: Container[tuple[str, str, str]]) -> list[Event]:
+def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> list[Event]:
     """Own events that brought the lead on the present timeline, newest first; a bootstrap before what followed it.
 
     Events in the journal are left out: a standby cluster may return to a timeline on which this member led before.
     """
     there = (event for event in reversed(view.recall(OwnEvents).recent_events) if event.timeline == view.server.timeline)
-    mine = [event for event in there if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in journaled]
+    mine = [event for event in there if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in recorded]
     return sorted((event for event in mine if not event.failed), key=lambda event: event.what != "bootstrap")
 
 
-def _journaled(cluster: Cluster) -> set[tuple[str, str, str]]:
+def _recorded(cluster: Cluster) -> set[tuple[str, str, str]]:
     """(member, time, what) of each event in the journal."""
     return {(event.member, event.at, event.what) for event in cluster.journal.events}
 
@@ -96,7 +96,7 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
     if not _changed(view, cluster):
         return []
     seen, timeline = cluster.journal.reported, view.server.timeline or 0
-    promotions = _own_promotions(view, _journaled(cluster))
+    promotions = _own_promotions(view, _recorded(cluster))
     if not cluster.journal.known:
         if promotions and promotions[0].what == "bootstrap":
             return [promotions[0]]
@@ -130,26 +130,26 @@ def _until_open(view: View, event: Event) -> Event:
     return event._replace(at=now, refused=Refused(round(event.refused.least + longer, 3), None))
 
 
-def _ordered_by(view: View, cluster: Cluster) -> str:
+def _requested_by(view: View, cluster: Cluster) -> str:
     """Who ordered the present settings, if this agent took that order."""
-    order = view.config_request
-    return order.by if order is not None and order.document == cluster.config else ""
+    request = view.config_request
+    return request.by if request is not None and request.document == cluster.config else ""
 
 
 def _pause(view: View, cluster: Cluster) -> list[Event]:
     if view.settings.pause == cluster.journal.reported.pause:
         return []
     what = "pause" if view.settings.pause else "resume"
-    return [Event(own_events.stamp(view), what, by=_ordered_by(view, cluster))]
+    return [Event(own_events.stamp(view), what, by=_requested_by(view, cluster))]
 
 
 def _config(view: View, cluster: Cluster, settings: str) -> list[Event]:
     """An event for changed settings; with their names, if this agent has seen the former ones."""
     if not cluster.journal.known or settings == cluster.journal.reported.config:
         return []
-    last = view.recall(JournaledConfig).document
+    last = view.recall(RecordedConfig).document
     names = events.changes(last, cluster.config or {}) if last is not None else ()
-    return [Event(own_events.stamp(view), "settings", by=_ordered_by(view, cluster), why=", ".join(names)[:200])]
+    return [Event(own_events.stamp(view), "settings", by=_requested_by(view, cluster), why=", ".join(names)[:200])]
 
 
 def _members(view: View, cluster: Cluster) -> list[Event]:
@@ -160,14 +160,14 @@ def _members(view: View, cluster: Cluster) -> list[Event]:
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
     """What members did and the journal lacks, except how this one came to lead (`_leadership`)."""
-    before, journaled = cluster.journal, _journaled(cluster)
-    covered = _own_promotions(view, journaled) if _changed(view, cluster) else []
+    before, recorded = cluster.journal, _recorded(cluster)
+    covered = _own_promotions(view, recorded) if _changed(view, cluster) else []
     found: list[Event] = []
     for name, recent in _all_member_events(view, cluster):
         times = [event.at for event in recent]
         last = before.reported.members.get(name)
         fresh = recent[times.index(last) + 1 :] if last in times else recent
-        found += [event for event in fresh if (name, event.at, event.what) not in journaled and event not in covered]
+        found += [event for event in fresh if (name, event.at, event.what) not in recorded and event not in covered]
     return found
 
 
@@ -206,9 +206,9 @@ def digest(config: Mapping[str, object] | None) -> str:
     """A hash of the settings, without `pause`."""
     if config is None:
         return ""
-    text = json_values.dump(_ordered({key: value for key, value in config.items() if key != "pause"}))
+    text = json_values.dump(_sorted({key: value for key, value in config.items() if key != "pause"}))
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
 
 
-def _ordered(value: object) -> object:
-    return {key: _ordered(value[key]) for key in sorted(value)} if isinstance(value, Mapping) else value
+def _sorted(value: object) -> object:
+    return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, Mapping) else value

@@ -7,8 +7,8 @@ import pytest
 
 from pgctl.ha import decide, update_memory, vacancy
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.reporting import event_journal, own_events
-from pgctl.ha.reporting.event_journal import JournaledConfig
+from pgctl.ha.reporting import event_history, own_events
+from pgctl.ha.reporting.event_history import RecordedConfig
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteJournal
@@ -67,7 +67,7 @@ def view(
 
 
 def written(seen: View) -> Journal:
-    effects, _ = event_journal.update(seen, seen.memory)
+    effects, _ = event_history.update(seen, seen.memory)
     assert len(effects) == 1
     return effects[0].journal
 
@@ -120,8 +120,8 @@ def test_what_was_told_is_not_told_again_whoever_asks() -> None:
     waiting = view(memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0))))
     leading = view(memory=did(waiting, Promote(), 1.5))
     known = written(leading)
-    assert event_journal.update(after(leading, known), leading.memory)[0] == ()
-    assert event_journal.update(after(view(), known), Memory())[0] == (), "a fresh agent"
+    assert event_history.update(after(leading, known), leading.memory)[0] == ()
+    assert event_history.update(after(view(), known), Memory())[0] == (), "a fresh agent"
 
 
 def test_a_fresh_agent_goes_on_from_its_own_key() -> None:
@@ -204,13 +204,13 @@ def test_a_bootstrap_begins_the_journal_and_is_told_once() -> None:
         members=(Member(MemberName("a"), recent_events=memory.of(OwnEvents).recent_events),),
         memory=memory,
     )
-    assert event_journal.update(reported, memory)[0] == ()
+    assert event_history.update(reported, memory)[0] == ()
 
 
 def test_a_cluster_met_on_the_way_begins_a_journal_that_invents_nothing() -> None:
     found = written(view(timeline=7, known=Journal(), config={"ttl": 30}))
     assert [event.what for event in found.events] == ["recorded", "joined", "joined"]
-    assert found.reported == Reported("b", 7, False, event_journal.digest({"ttl": 30}), {"a": "", "b": ""})
+    assert found.reported == Reported("b", 7, False, event_history.digest({"ttl": 30}), {"a": "", "b": ""})
 
 
 def test_leaders_that_kept_no_journal_are_told_from_the_timeline_history() -> None:
@@ -259,8 +259,8 @@ def test_the_timeline_of_an_upgraded_leader_is_no_promotion() -> None:
 
 def test_pause_and_settings_name_who_ordered_them_only_if_it_is_the_very_document() -> None:
     paused = {"ttl": 30, "pause": True}
-    known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2, config=event_journal.digest({"ttl": 20})))
-    seen = view(known=known, config=paused, pause=True, memory=Memory().put(JournaledConfig(document={"ttl": 20})))
+    known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2, config=event_history.digest({"ttl": 20})))
+    seen = view(known=known, config=paused, pause=True, memory=Memory().put(RecordedConfig(document={"ttl": 20})))
     asked = replace(seen, config_request=ConfigRequest(paused, "alice"))
     assert [(event.what, event.by, event.why) for event in news(asked)] == [
         ("pause", "alice", ""),
