@@ -70,7 +70,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
 
 
 def _noted(memory: Memory, effects: tuple[Request[Answer], ...]) -> Memory:
-    """The memory with what these effects tell the store, the server and the fence, so that it is not told again."""
+    """The memory with what these effects write to the DCS, the server and the fence, so that it is not repeated."""
     for effect in effects:
         match effect:
             case MoveFence(armed):

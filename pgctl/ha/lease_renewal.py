@@ -1,12 +1,12 @@
-"""When to renew the lease: a generator that knows neither store nor clock, driven by the agent's thread or a simulator.
+"""When to renew the lease: a generator that knows neither DCS nor clock, driven by the agent's thread or a simulator.
 
-Law. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for a TTL, so a stuck
-leader loses the lead within two. A follower's lease carries only its member key, and is always renewed. This module decides
-when to renew; the driver records the result.
+Invariant. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for a TTL, so a stuck
+leader loses the leader lock within two. A follower's lease carries only its member key, and is always renewed. This module
+decides when to renew; the driver records the result.
 
 A renewal is due every quarter of the TTL, so three may be missed. An unanswered one is repeated: at once after a timeout,
-else in a moment. Some stores need a reading to confirm a renewal (`after_readings`). There it follows the end of a cycle, or
-comes a little later if no cycle ends. With the usual settings that is once in a `loop_wait`.
+else in a moment. Some kinds of DCS need a reading to confirm a renewal (`after_readings`). There it follows the end of a
+cycle, or comes a little later if no cycle ends. With the usual settings that is once in a `loop_wait`.
 """
 
 from collections.abc import Generator
@@ -23,7 +23,9 @@ RenewalLoop = Generator[Request[Any], Any, None]
 
 @dataclass(frozen=True, slots=True)
 class LeaseStatus:
-    """What a renewal depends on. `deadline` of the lead, if `leading`; `progress`: when a cycle last came to its end."""
+    """What a renewal depends on. `deadline` of the leader's lease, if `leading`; `progress`: when a cycle last came to its
+    end.
+    """
 
     now: Instant
     ttl: float
@@ -31,9 +33,9 @@ class LeaseStatus:
     deadline: Instant = Instant(0)
     progress: Instant = Instant(0)
     within: float = 0.0
-    """Seconds that a renewed lead lasts, which a watchdog makes less than the ttl."""
+    """Seconds that a leader's renewed lease lasts, which a watchdog makes less than the ttl."""
     after_readings: bool = False
-    """Whether a renewal costs the store less right after a reading."""
+    """Whether a renewal costs the DCS less right after a reading."""
 
     @property
     def duration(self) -> float:

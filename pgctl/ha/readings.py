@@ -19,16 +19,16 @@ from pgctl.model.member import Role
 from pgctl.model.server import Phase
 
 STALLED_FOR = 15.0
-"""Seconds without any WAL, after which a standby looks whether its next WAL still exists."""
+"""Seconds without any WAL, after which a standby checks whether its next WAL still exists."""
 
 
 def peers(view: View) -> AskPeers | None:
-    """The members to ask for their status: all in a race, possible successors before a handover."""
+    """The members to ask for their status: all in a race, possible candidates before a handover."""
     where = situation(view)
     if where is Situation.RACE and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover:
         former = view.recall(Vacancy).former_leader
         last = view.stored.member(former) if former else None
-        # What says nothing, or still says that it leads, may be gone: its silence is to cost nothing. Else it may recover.
+        # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
         heard = last is not None and not health.is_leading(last)
         unheard = former is not None and not heard and not vacancy.may_accept_writes(view)
         return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
@@ -103,7 +103,7 @@ def missing_wal(view: View) -> FindMissingWal | None:
 def _recovers_as_standby(view: View) -> bool:
     """It is not consistent yet. A primary that crashed recovers first, and only then is it known where it is.
 
-    A copy that lacks its very first WAL has the primary's pg_control still, and so the leader's timeline.
+    A base backup that lacks its very first WAL has the primary's pg_control still, and so the leader's timeline.
     """
     control, leader = view.server.control, view.stored.leader_member
     copied = control is not None and leader is not None and control.last_timeline == leader.timeline
@@ -111,7 +111,7 @@ def _recovers_as_standby(view: View) -> bool:
 
 
 def activity(view: View) -> ReadActivity | None:
-    """Asked by a leader that would give the lead back now."""
+    """Asked by a leader that would switch over to the preferred leader now."""
     return ReadActivity() if situation(view) is Situation.LEAD and preferred.why_not_now(view) is None else None
 
 

@@ -1,8 +1,7 @@
-"""Which of sixteen situations a view is: the first that holds picks the table.
+"""Which of sixteen situations a view is: the first that holds picks the table that is tried after the guards.
 
-Three of them are split by whether this member leads: what a leader does about a pause, a server that is gone or a cluster
-without a record has nothing in common with what others do. A standby cluster's leader keeps a standby, and so has a table of
-its own.
+Some are split by whether this member is the leader: what a leader does about a pause or a server that is down has nothing in
+common with what others do. A standby cluster's leader keeps a standby, and so has a table of its own.
 """
 
 from enum import StrEnum
@@ -27,21 +26,21 @@ class Situation(StrEnum):
         return member
 
     JOB = "job", "a job owns the server, such as a start, a promotion or a clone"
-    RESTORED = "restored", "the data is of an earlier moment, or is to be"
-    CUT = "cut", "the store cannot be read"
-    PAUSED = "paused", "the cluster is paused, and this member holds the lease"
-    RESTING = "resting", "the cluster is paused, and this member does not hold the lease"
+    RESTORED = "restored", "the data is at a recovery target, or point-in-time recovery is requested"
+    CUT = "cut", "the DCS cannot be read"
+    PAUSED = "paused", "the cluster is paused, and this member holds the leader lock"
+    RESTING = "resting", "the cluster is paused, and this member does not hold the leader lock"
     UPGRADE = "upgrade", "the data is of another major version than the cluster's"
     ALIEN = "alien", "the data is another cluster's"
-    BACKUP = "backup", "a backup was restored here by hand, and no other member leads"
+    BACKUP = "backup", "a backup was restored here by hand, and no other member is the leader"
     EMPTY = "empty", "there is no data directory"
-    LAME = "lame", "this member holds the lease, and its server does not run"
+    LAME = "lame", "this member holds the leader lock, and its server does not run"
     DOWN = "down", "the server does not run"
-    UNRECORDED = "unrecorded", "there is no leader, and the store does not know the cluster"
+    UNRECORDED = "unrecorded", "there is no leader, and the DCS does not know the cluster"
     RACE = "race", "there is no leader"
-    LEAD = "lead", "this member holds the lease"
-    STANDBY_LEAD = "standby_lead", "this member holds the lease of a standby cluster"
-    FOLLOW = "follow", "another member leads"
+    LEAD = "lead", "this member holds the leader lock"
+    STANDBY_LEAD = "standby_lead", "this member holds the leader lock of a standby cluster"
+    FOLLOW = "follow", "another member is the leader"
 
 
 @derived

@@ -1,8 +1,8 @@
 """The time without a leader, and the leader before it: whether that may still accept writes, and how far it wrote. Pure.
 
-Law. A lease that ends takes the leader key with it, and leaves `/status`. If both are gone, the store has lost its keys, and
-the former leader takes writes for a TTL more. No member is promoted in that time, unless the former leader says that its
-server is a standby.
+Invariant. A lease that ends takes the leader key with it, and leaves `/status`. If both are gone, the DCS has lost its keys,
+and the former leader accepts writes for a TTL more. No member is promoted in that time, unless the former leader says that
+its server is a standby.
 """
 
 from typing import NamedTuple
@@ -47,7 +47,7 @@ def duration(view: View) -> float:
 
 
 def may_accept_writes(view: View) -> bool:
-    """Whether it may, as far as its lease and its answer tell."""
+    """Whether it may, as far as its lease and its answer show."""
     found = view.recall(Vacancy)
     until, former = found.former_lease_until, found.former_leader
     if until is None or view.now >= until or former == view.me:
@@ -58,7 +58,7 @@ def may_accept_writes(view: View) -> bool:
 def written_lsn(view: View) -> Lsn | None:
     """The furthest position that the former leader reported; it may have written more.
 
-    None if no acknowledged commit can be missing here: this member led itself, or `/sync` lists it.
+    None if no acknowledged commit can be missing here: this member was the leader itself, or `/sync` lists it.
     """
     cluster, found = view.stored, view.recall(Vacancy)
     former = found.former_leader

@@ -1,4 +1,4 @@
-"""`Cluster`: one consistent reading of the store, with a revision on each part. It decides nothing."""
+"""`Cluster`: one consistent reading of the DCS, with a revision on each part. It decides nothing."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -14,7 +14,7 @@ from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import Step, UpgradePlan
 
 Revision = NewType("Revision", int)
-"""The version of one key, as its store counts; 0 means that the key is absent."""
+"""The version of one key, as its DCS counts; 0 means that the key is absent."""
 
 
 class Status(NamedTuple):
@@ -34,7 +34,7 @@ class Leader(NamedTuple):
 
 
 class Cluster(NamedTuple):
-    """Everything under the cluster's path at one instant. `settings` are those in force (repaired, with defaults)."""
+    """Everything under the cluster's path at one instant. `settings` are those in effect (repaired, with defaults)."""
 
     scope: str
     leader: Leader | None = None
@@ -55,7 +55,7 @@ class Cluster(NamedTuple):
     revisions: Mapping[str, Revision] = MappingProxyType({})
     """Key name under the cluster's path → revision; absent keys are absent."""
     kept: Mapping[str, object] = MappingProxyType({})
-    """The numbers and words that are in force instead of stored settings that cannot be used."""
+    """The numbers and words that are in effect instead of stored settings that cannot be used."""
 
     def member(self, name: str) -> Member | None:
         """The member called `name`, or None."""

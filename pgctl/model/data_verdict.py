@@ -64,7 +64,7 @@ def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
 
 
 def received(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
-    """How far the member's WAL goes on disk. Its own answer is up to a loop_wait old, so its primary may know more."""
+    """Where the member's WAL ends on disk. Its own answer is up to a loop_wait old, so its primary may know more."""
     senders = leader.senders_to(member.name) if leader else ()
     return max([member.lsn, *(sender.flush_lsn or Lsn(0) for sender in senders)])
 

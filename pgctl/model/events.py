@@ -1,11 +1,11 @@
-"""The event journal in the key `events`: what happened to the cluster, and which state it has already reported. Pure.
+"""The event history in the key `events`: what happened to the cluster, and which state it has already reported. Pure.
 
-Law: events are derived from state. `Reported` holds the state that the journal covers: the leader and its timeline,
-pause, the settings, the members and the last event of each. Every difference between the store and `Reported` becomes an
-event. So the next write makes up for a lost one, and a restarted agent neither loses an event nor reports it twice. Unknown
-values are omitted: an absent field means unknown, never no.
+Invariant: events are derived from state. `Reported` holds the state that the event history covers: the leader and its
+timeline, pause, the settings, the members and the last event of each. Every difference between the DCS and `Reported`
+becomes an event. So the next write makes up for a lost one, and a restarted agent neither loses an event nor reports it
+twice. Unknown values are omitted: an absent field means unknown, never no.
 
-Patroni ignores the key. The journal is limited in events and in bytes, because every read of the store includes it.
+Patroni ignores the key. The event history is limited in events and in bytes, because every read of the DCS includes it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,16 +18,16 @@ from pgctl.primitives import units
 MAX_EVENTS = 200
 MAX_BYTES = 32 * 1024
 MAX_RECENT_EVENTS = 3
-"""Events that a member keeps in its own key until the leader has put them into the journal."""
+"""Events that a member keeps in its own key until the leader has put them into the event history."""
 
 LEADER_CHANGES = frozenset({"recorded", "bootstrap", "switchover", "failover", "promotion", "lead", "upgrade"})
 """Events that change the cluster's leader or timeline."""
 MINOR = frozenset({"joined", "gone", "start", "stop", "clone"})
-"""Events that are dropped first when the journal is full."""
+"""Events that are dropped first when the event history is full."""
 
 
 class Refused(NamedTuple):
-    """Bounds in seconds for the time in which writes were refused. The time is exact if both are equal."""
+    """Bounds in seconds for the write downtime. The time is exact if both are equal."""
 
     least: float
     most: float | None
@@ -35,7 +35,7 @@ class Refused(NamedTuple):
 
 
 class LostWal(NamedTuple):
-    """WAL that only a former leader had, and that was given up for its successor's.
+    """WAL that only a former leader had, and that was given up for the next leader's.
 
     `commits` is None until they are counted; `size` is then a lower bound.
     """
@@ -53,8 +53,8 @@ class LostWal(NamedTuple):
 class Event(NamedTuple):
     """Something that happened at `at` (ISO 8601, UTC), by the clock of the `member` that reports it.
 
-    `source` and `target` are the members that it went from and to. `by` names who ordered it, as far as known: the agent saw
-    the address, but the user name is only the client's claim. `failed` says why it did not work.
+    `source` and `target` are the members that it went from and to. `by` names who requested it, as far as known: the agent
+    saw the address, but the user name is only the client's claim. `failed` says why it did not work.
     """
 
     at: str
@@ -74,7 +74,7 @@ class Event(NamedTuple):
 
 
 class Reported(NamedTuple):
-    """The state that the journal covers. `members` maps each name to the time of its last reported event."""
+    """The state that the event history covers. `members` maps each name to the time of its last reported event."""
 
     leader: str = ""
     timeline: int = 0
@@ -85,7 +85,7 @@ class Reported(NamedTuple):
 
 
 class Journal(NamedTuple):
-    """`known` is False when the key is absent or unreadable: then the journal begins again."""
+    """`known` is False when the key is absent or unreadable: then the event history begins again."""
 
     events: tuple[Event, ...] = ()
     reported: Reported = Reported()
@@ -178,7 +178,7 @@ def read_list(value: object) -> tuple[Event, ...]:
 
 
 def read(text: str) -> Journal:
-    """The journal in `events`; an empty one, not `known`, when it cannot be read."""
+    """The event history in `events`; an empty one, not `known`, when it cannot be read."""
     document = json_values.mapping(json_values.load(text))
     if document is None:
         return Journal()

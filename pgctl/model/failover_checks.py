@@ -1,4 +1,4 @@
-"""Every objection to a switchover or failover, in the order in which Patroni checks them too. Pure.
+"""Every reason to refuse a switchover or failover, in the order in which Patroni checks them too. Pure.
 
 `text` and `status` are those of the REST API; `hint` says more, in whole sentences. Nothing here asks a member: the caller
 gives what the members answered.
@@ -33,7 +33,7 @@ class _Case:
     request: FailoverRequest
     now: datetime
     failover: bool
-    """Whether a failover was ordered. A failover that names a leader is still judged as a switchover."""
+    """Whether a failover was requested. A failover that names a leader is still judged as a switchover."""
 
     @property
     def action(self) -> str:
@@ -67,11 +67,11 @@ def objections(
     failover: bool | None = None,
     final: bool = False,
 ) -> tuple[Objection, ...]:
-    """All objections to `request`, the most basic first.
+    """All reasons to refuse `request`, the most basic first.
 
     `now` has a time zone. `statuses` are the members' answers by name; if it is None, they were not asked and only the DCS
     counts. `failover` says whether a failover was requested; if it is None, the request decides. A leader waits a moment for
-    a candidate that is catching up, so that is an objection only if the answer is to be `final`.
+    a candidate that is catching up, so that is a reason only if the answer is to be `final`.
     """
     case = _Case(cluster, request, now, not request.switchover if failover is None else failover)
     found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
@@ -136,7 +136,7 @@ def _at_any_time(case: _Case) -> Iterator[Objection]:
 
 
 def _at_once(case: _Case) -> Iterator[Objection]:
-    """The objections to an immediate request. A scheduled one gets these checks when it is due."""
+    """The reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
     request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:

@@ -1,4 +1,4 @@
-"""A request for a switchover or a failover, as it stands in the store's key `failover`.
+"""A request for a switchover or a failover, as it stands in the DCS key `failover`.
 
 With `leader` it is a switchover; with only a candidate it is a manual failover. It does not matter which program wrote it.
 """
@@ -10,7 +10,7 @@ from typing import NamedTuple
 class FailoverRequest(NamedTuple):
     """`scheduled_at` carries its time zone; `schedule_fault` says why a stored time could not be read.
 
-    `by` says who ordered it, in words; Patroni ignores this field, and drops it when it writes the key.
+    `by` says who requested it, in words; Patroni ignores this field, and drops it when it writes the key.
     """
 
     leader: str | None = None
@@ -19,7 +19,7 @@ class FailoverRequest(NamedTuple):
     schedule_fault: str = ""
     by: str = ""
     restored_to: str = ""
-    """The moment that the whole cluster returns to. The candidate has its data, and all later writes are given up."""
+    """The recovery target for the whole cluster. The candidate has its data, and all later writes are given up."""
 
     @property
     def switchover(self) -> bool:

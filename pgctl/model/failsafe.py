@@ -1,4 +1,4 @@
-"""The request of a leader that cannot reach the store, and the promise of a member that accepts it. Pure.
+"""The request of a leader that cannot reach the DCS, and the promise of a member that accepts it. Pure.
 
 The document is the body of `POST /failsafe`. pgctl adds the key `pgctl` with the leader's TTL in seconds, so that a member
 which has read another TTL promises for long enough; Patroni ignores the key.
@@ -28,7 +28,7 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """This member does not take the lead before `until`.
+    """This member does not take over before `until`.
 
     If `ping` is None, the machine was rebooted and the promises made before `until` are unknown. Any such promise expires
     one TTL later.
@@ -43,7 +43,7 @@ class Promise:
         return Instant(self.until + settings.ttl) if settings.failsafe_mode else Instant(0)
 
     def unknown_for(self, settings: Settings, now: Instant) -> float:
-        """Seconds for which this member may not lead, because it does not remember its promises."""
+        """Seconds for which this member may not take over, because it does not remember its promises."""
         return max(0.0, self.end(settings) - now) if self.ping is None else 0.0
 
 

@@ -1,6 +1,6 @@
-"""What an order would do: the steps, how long writes would wait, and what could be lost. Pure.
+"""What a request would do: the steps, how long writes would wait, and what could be lost. Pure.
 
-The waiting time is not a guess: the journal records how long writes were refused in earlier events.
+The waiting time is not a guess: the event history records the write downtime of earlier events.
 """
 
 from collections.abc import Mapping, Sequence
@@ -52,14 +52,14 @@ def document(scope: str, forecast: Forecast) -> dict[str, object]:
 
 
 def measured(journal: Journal, what: str) -> WritesWait:
-    """The time for which the last successful events of this kind refused writes."""
+    """The write downtime of the last successful events of this kind."""
     found = [
         (event.refused.most, event.at[:10])
         for event in sorted(journal.events, key=lambda event: event.at)
         if event.what == what and not event.failed and event.refused is not None and event.refused.most is not None
     ]
     if not found:
-        return WritesWait(f"for an unknown time: the journal has no {what} of this cluster yet")
+        return WritesWait(f"for an unknown time: the event history has no {what} of this cluster yet")
     last, day = found[-1]
     known = sorted(seconds for seconds, _ in found)
     range_ = f"; {show_wait(known[0])} to {show_wait(known[-1])} in the last {len(known)}" if len(known) > 1 else ""
@@ -87,7 +87,7 @@ def of_switchover(
         loss = f"what {candidate} has not received when {cluster.leader.name} has stopped, now {show_bytes(behind)}"
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
     unheard = "what was written after the former leader last reported its position"
-    loss = f"{show_bytes(behind)} of the log that {candidate} lacks, and {unheard}" if behind else unheard
+    loss = f"{show_bytes(behind)} of WAL that {candidate} lacks, and {unheard}" if behind else unheard
     return Forecast(action, steps, WritesWait(f"they are refused already, until {candidate} is promoted"), loss)
 
 
@@ -98,7 +98,7 @@ def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     if size < replay.STEP:
         return measured(cluster.journal, "switchover")
     return WritesWait(
-        f"{replay.forecast(size)}, for {name} has {show_bytes(size)} of the log to replay first", size / replay.SLOW
+        f"{replay.forecast(size)}, for {name} has {show_bytes(size)} of WAL to replay first", size / replay.SLOW
     )
 
 
@@ -121,7 +121,7 @@ def of_restart(
         if member.name in unready:
             steps.append(f"{member.name} is skipped.")
         elif member.name == cluster.leader_name and moves:
-            steps.append(f"{member.name} hands over the lead{condition}, and comes back as a standby.")
+            steps.append(f"{member.name} hands over{condition}, and comes back as a standby.")
             writes = measured(cluster.journal, "switchover")
         elif member.name == cluster.leader_name:
             steps.append(f"{member.name} is restarted{condition}, and stays the leader.")
@@ -163,7 +163,7 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
 
 
 def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
-    """The member that the request names, else those that could take over, best first. One that is away may return."""
+    """The member that the request names, else those that could take over, best first. One that is unreachable may return."""
     held = election.of_answers(cluster, statuses, request)
     ranked = election.ranked(held, election.candidates(cluster, statuses))
     temporary = election.CATCHING_UP | {Reason.UNREACHABLE}
@@ -188,20 +188,20 @@ def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
 
 def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
     plan = cluster.upgrade
-    return (f"After that the cluster cannot go back to PostgreSQL {plan.former}.",) if plan.keeper else ()
+    return (f"After that the cluster cannot roll back to PostgreSQL {plan.former}.",) if plan.keeper else ()
 
 
 def of_reinit(cluster: Cluster, members: Sequence[Member], unready: Mapping[str, str]) -> Forecast:
     names = [member.name for member in members]
     ready = [member for member in members if member.name not in unready]
-    steps = [f"{member.name} is stopped, its data is deleted, and copied again." for member in ready]
+    steps = [f"{member.name} is stopped, its data is deleted, and cloned again." for member in ready]
     left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
     stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
     able = election.eligible(Election(cluster), stored, {Reason.NOT_SYNCHRONOUS})  # another standby becomes synchronous
     steps.append(f"Until then {', '.join(able) or 'no member'} could take over from {cluster.leader_name or 'a leader'}.")
     strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not left
-    writes = WritesWait("until a copy streams, for no other standby can be synchronous" if strict else NO_WAIT)
+    writes = WritesWait("until a clone streams, for no other standby can be synchronous" if strict else NO_WAIT)
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     if cluster.leader is None:
-        problems = (*problems, "there is no leader, and there is nothing to copy from")
+        problems = (*problems, "there is no leader, and there is nothing to clone")
     return Forecast("reinitialization", tuple(steps), writes, f"what is in the data of {', '.join(names)} alone", problems)

@@ -1,4 +1,4 @@
-"""The problems of a cluster, as far as its store shows them."""
+"""The problems of a cluster, as far as the DCS shows them."""
 
 from collections.abc import Collection, Mapping, Sequence
 
@@ -8,7 +8,7 @@ from pgctl.model.member import Member, MemberName, Role, State, slot_name
 from pgctl.primitives.units import show_bytes
 
 SILENT = "silent"
-"""The state of a member that is known, and whose key is not in the store."""
+"""The state of a member that is known, and whose key is not in the DCS."""
 _LEADING = (Role.PRIMARY, Role.STANDBY_LEADER)
 
 
@@ -41,7 +41,7 @@ def problems(cluster: Cluster) -> tuple[str, ...]:
 
 
 def archive_problems(cluster: Cluster) -> tuple[str, ...]:
-    """The problems of the archive. The cluster works, but could not be restored to a recent moment."""
+    """The problems of the archive. The cluster works, but could not be restored to a recent point in time."""
     leader = cluster.leader_member
     return leader.archive_problems if leader is not None else ()
 
@@ -50,7 +50,7 @@ def problems_by_member(cluster: Cluster) -> Mapping[str, Sequence[str]]:
     """Member → its problems, the leader first. A missing leader is listed under ""."""
     leader = cluster.leader_name or ""
     found: dict[str, list[str]] = {leader: _leader_problems(cluster)}
-    found |= {name: [f"{name} is silent"] for name in silent(cluster) if name != leader}
+    found |= {name: [f"{name} is unreachable"] for name in silent(cluster) if name != leader}
     found |= {member.name: _standby_problems(cluster, member) for member in cluster.members if member.name != leader}
     return {name: wrong for name, wrong in found.items() if wrong}
 
@@ -86,11 +86,11 @@ def _leader_problems(cluster: Cluster) -> list[str]:
         return ["the cluster has no leader"]
     leader = cluster.leader_member
     if leader is None:
-        return [f"{cluster.leader.name} holds the leader key and is silent"]
+        return [f"{cluster.leader.name} holds the leader lock and is unreachable"]
     if leader.state != State.RUNNING:
         return [_with_problems(f"the leader {leader.name} is {leader.state}", leader)]
     if leader.role not in _LEADING:
-        return [_with_problems(f"{leader.name} holds the leader key and runs as {leader.role or 'nothing known'}", leader)]
+        return [_with_problems(f"{leader.name} holds the leader lock and runs as {leader.role or 'nothing known'}", leader)]
     return _own_problems(leader)
 
 

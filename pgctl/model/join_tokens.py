@@ -1,8 +1,7 @@
-"""The tokens that let another host join: their validity, and their document in the store. Pure.
+"""The tokens that let another host join: their validity, and their document in the DCS. Pure.
 
-A token has 64 hexadecimal digits. The first half comes from the fingerprint of the cluster's certificate authority, and lets
-the new host verify the member it asks. The second half is the secret that admits the host. The store holds only a hash of
-the secret.
+A token has 64 hexadecimal digits. The first half comes from the fingerprint of the cluster's CA, and lets the new host
+verify the member it asks. The second half is the secret that admits the host. The DCS holds only a hash of the secret.
 """
 
 import re
@@ -37,7 +36,7 @@ class JoinToken(NamedTuple):
 
 
 def write_token(fingerprint: str, secret: str) -> str:
-    """`fingerprint` is the SHA-256 of the authority's certificate. Half of it is as hard to guess as the secret."""
+    """`fingerprint` is the SHA-256 of the CA's certificate. Half of it is as hard to guess as the secret."""
     return fingerprint.lower()[:_HALF] + secret
 
 

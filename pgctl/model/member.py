@@ -1,4 +1,4 @@
-"""A member as it describes itself in the store: name, role, state, positions, tags.
+"""A member as it describes itself in the DCS: name, role, state, positions, tags.
 
 This information may be out of date.
 """
@@ -51,7 +51,7 @@ class State(StrEnum):
     STOPPED = "stopped"
     STOP_FAILED = "stop failed"
     CRASHED = "crashed"
-    RESTORED = "restored"  # it has the data of an earlier moment
+    RESTORED = "restored"  # its data is at a recovery target
 
 
 class Tags(NamedTuple):
@@ -150,7 +150,7 @@ class Member(NamedTuple):
     """`checkpoint_after_promote: false` is in the key: rewind must wait."""
     proxy_url: str | None = None
     recent_events: tuple[Event, ...] = ()
-    """This member's last events, oldest first, until the leader has put them into the journal."""
+    """This member's last events, oldest first, until the leader has put them into the event history."""
     overrides: tuple[str, ...] = ()
     """Keys of the cluster's `postgresql` section for which its own file has another value."""
     problems: tuple[str, ...] = ()

@@ -38,13 +38,13 @@ class PeerStatus:
     up_to_date: bool = True
     """False: a pgctl member that has not yet seen that the leader is gone, so its positions may be older than that."""
     failsafe: bool = False
-    """It leads without the store, or has promised such a leader not to take the lead."""
+    """It is the leader in failsafe mode, or has promised such a leader not to take over."""
     live: bool = True
     """The positions were queried for this answer, as Patroni does. Otherwise they are from pgctl's last probe."""
     identifier: str = ""
     """The system identifier of its data; empty where it does not say."""
     restored_to: str = ""
-    """Its data is that of an earlier moment, and can be read."""
+    """The recovery target at which its data stands, open for reading."""
     version: int = 0
     """The server's version, as server_version_num."""
     software: str = ""
@@ -64,5 +64,5 @@ class PeerStatus:
 
     @property
     def position(self) -> Lsn:
-        """How far its WAL goes, whether its server runs or not; 0 if it has not told."""
+        """How far its WAL goes, whether its server runs or not; 0 if it has not reported that."""
         return self.lsn if self.reachable or self.wal_end is None else self.wal_end.lsn

@@ -55,7 +55,7 @@ class ControlData:
     minimum_recovery_lsn: Lsn | None = None
     minimum_recovery_timeline: int | None = None
     incomplete: bool = False
-    """It is a copy that has not been replayed to its end yet."""
+    """It is a base backup that has not been replayed to its end yet."""
     checksums: bool = False
     wal_log_hints: bool = False
     settings: tuple[tuple[str, str], ...] = ()
@@ -172,7 +172,8 @@ class ServerState:
     lsn: Lsn | None = None
     """Primary: flushed. Standby: the larger of received (written) and replayed."""
     wal_end: WalEnd | None = None
-    """For a server that is down or starting: the end of its WAL on disk. None if unknown, or for an incomplete copy."""
+    """For a server that is down or starting: the end of its WAL on disk. None if unknown, or for an incomplete base backup.
+    """
     receive_lsn: Lsn | None = None
     replay_lsn: Lsn | None = None
     replay_timestamp: str | None = None
@@ -195,7 +196,7 @@ class ServerState:
     overrides: tuple[str, ...] = ()
     """Keys of the cluster's `postgresql` section for which the host's own file has another value."""
     checkpoint_timeline: int | None = None
-    """Timeline of the last finished checkpoint: a fresh primary is fit as a rewind source once it equals `timeline`."""
+    """Timeline of the last finished checkpoint: a fresh primary is usable as a rewind source once it equals `timeline`."""
     can_rewind: bool = False
     """use_pg_rewind, the program is there, and wal_log_hints or checksums are on."""
     standby_signal: bool = False
@@ -217,7 +218,7 @@ class ServerState:
     prepared_upgrade: str = ""
     """The system identifier of a new version's data directory that is prepared beside this one."""
     upgraded_copy: str = ""
-    """The system identifier of a copy of the new version's server, which may replace this data."""
+    """The system identifier of a clone of the new version's server, which may replace this data."""
     archive_failure: str = ""
     """The segment on which the archiver failed last, if it has archived none since; known from PostgreSQL 15 on."""
     archived_at: float | None = None
@@ -227,7 +228,7 @@ class ServerState:
     last_backup: LastBackup | None = None
     """None: no archive of base backups is configured, or it was not asked yet."""
     restored_to: str = ""
-    """The data is recovered to this earlier moment (ISO 8601), and no further."""
+    """The data is recovered to this recovery target (ISO 8601), and no further."""
     to_recover: RestoredBackup | None = None
     history: TimelineHistory | None = None
     """The history of the data's timeline; None if no file has it."""

@@ -30,7 +30,7 @@ class Upstream:
 
 
 class KnownTimelines(NamedTuple):
-    """The cluster's timeline history according to the store, and the highest timeline that a leader may have opened."""
+    """The cluster's timeline history according to the DCS, and the highest timeline that a leader may have opened."""
 
     line: TimelineHistory
     newest: int
@@ -67,7 +67,7 @@ class ServerConfig:
     archive_cleanup_command: str | None = None
     recovery_min_apply_delay: str | None = None
     archive_tells_timelines: bool = False
-    """The timelines are a remote primary's, so the archive knows them and the store does not."""
+    """The timelines are a remote primary's, so the archive knows them and the DCS does not."""
     timelines: KnownTimelines | None = field(default=None, compare=False)
     """The cluster's timelines, if known, for a standby that starts."""
     archive_line: int = 0

@@ -15,7 +15,7 @@ from pgctl.model.values.setting_types import SyncMode as SyncMode
 
 
 class Settings(NamedTuple):
-    """Settings in force: defaults filled in, bounds kept, timing repaired. Durations in seconds, sizes in bytes."""
+    """Settings in effect: defaults filled in, bounds kept, timing repaired. Durations in seconds, sizes in bytes."""
 
     ttl: float = 30
     loop_wait: float = 10
@@ -78,14 +78,14 @@ class Setting(NamedTuple):
 _DEFAULTS = Settings()
 NEW_CLUSTER: Mapping[str, object] = {"ttl": 10, "loop_wait": 4, "retry_timeout": 3, "failsafe_mode": True}
 """The settings of a new cluster whose configuration gives none. With them a lost host is replaced within ten seconds, and an
-outage of the store does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and
-for members that run Patroni.
+outage of the DCS does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and for
+members that run Patroni.
 """
 
 TABLE: tuple[Setting, ...] = (
     Setting("ttl", Kind.TIMING, "how long a leader's lease lasts without renewal", 5),
     Setting("loop_wait", Kind.TIMING, "the longest time between two cycles of an agent", 1),
-    Setting("retry_timeout", Kind.TIMING, "how long one operation on the store or the server may be retried", 1),
+    Setting("retry_timeout", Kind.TIMING, "how long one operation on the DCS or the server may be retried", 1),
     Setting("maximum_lag_on_failover", Kind.BYTES, "WAL that a standby may miss and still be promoted unasked", 0),
     Setting("maximum_lag_on_syncnode", Kind.BYTES, "WAL a synchronous standby may miss and stay one; 0, -1: any", -1),
     Setting("check_timeline", Kind.FLAG, "refuse candidates on an older timeline than the cluster's"),
@@ -93,7 +93,7 @@ TABLE: tuple[Setting, ...] = (
     Setting(
         "primary_start_timeout",
         Kind.SECONDS,
-        "time a primary has to come up after a crash, or to be promoted, then others lead; 0: none after a crash",
+        "time a primary has to come up after a crash, or to be promoted, then others take over; 0: none after a crash",
         0,
         ("master_start_timeout",),
     ),
@@ -108,10 +108,10 @@ TABLE: tuple[Setting, ...] = (
     Setting("synchronous_mode", Kind.SYNC, "keep synchronous standbys, and promote only them"),
     Setting("synchronous_mode_strict", Kind.FLAG, "block commits when there is no synchronous standby"),
     Setting("synchronous_node_count", Kind.COUNT, "how many synchronous standbys to keep", 1),
-    Setting("failsafe_mode", Kind.FLAG, "stay primary without the store while all members agree"),
+    Setting("failsafe_mode", Kind.FLAG, "stay primary without the DCS while all members agree"),
     Setting("pause", Kind.FLAG, "maintenance: touch nothing, do not fail over"),
     Setting("standby_cluster", Kind.STANDBY, "follow a primary outside this cluster"),
-    Setting("member_slots_ttl", Kind.SECONDS, "how long the slot of a member that went away is kept; 0: not at all", 0),
+    Setting("member_slots_ttl", Kind.SECONDS, "how long the slot of a member that is gone is kept; 0: not at all", 0),
     Setting(
         "maximum_backup_age",
         Kind.SECONDS,
@@ -132,9 +132,9 @@ _SINGLE = frozenset({*MOST, Kind.FLAG, Kind.SYNC})
 def read(
     document: Mapping[str, object] | None, previous: Settings | None = None, kept: Mapping[str, object] = nothing()
 ) -> tuple[Settings, tuple[str, ...]]:
-    """The settings in force, and a note on each value that is not taken as written.
+    """The settings in effect, and a note on each value that is not taken as written.
 
-    Without a document `previous` stays in force. An unusable value does not affect the others. It is replaced by the
+    Without a document `previous` stays in effect. An unusable value does not affect the others. It is replaced by the
     leader's value in `kept`, else by the one in `previous`, else by the largest allowed number or the default. A value below
     its minimum counts as the minimum.
 
@@ -152,14 +152,14 @@ def read(
             values[name] = agreed.get(name, getattr(before, name) if nearest is None else nearest)
     if odd := _odd_parameters(values):
         values["postgresql"] = plain_values.fixed(values["postgresql"], before.postgresql)
-        remarks += [f"{sentence}: the last good value stays in force" for sentence in odd]
+        remarks += [f"{sentence}: the last good value stays in effect" for sentence in odd]
     notes = [f"{name} {why}{_instead(values.get(name, BY_NAME[name].default))}" for name, why in rejected]
     settings, repairs = _repaired(Settings(**values))
     return settings, (*notes, *remarks, *repairs)
 
 
 def kept(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
-    """The numbers and words that are in force instead of the document's unusable values."""
+    """The numbers and words that are in effect instead of the document's unusable values."""
     values, rejected, _ = _take(document)
     found = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
     return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
@@ -177,7 +177,7 @@ def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict
 def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, float, float]:
     """Enforces loop_wait + 2 * retry_timeout <= ttl. Lowers loop_wait first, then retry_timeout, and never changes ttl.
 
-    So a lease outlasts a cycle in which two operations on the store take as long as they may.
+    So a lease outlasts a cycle in which two operations on the DCS take as long as they may.
     """
     if 1 + 2 * retry_timeout > ttl:
         return ttl, 1, (ttl - 1) // 2
@@ -234,7 +234,7 @@ def _nearest(row: Setting, document: Mapping[str, object]) -> object:
 
 
 def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
-    """Returns the values by name, the pairs (name, fault), and remarks on older names. Null counts as absent."""
+    """Returns the values by name, the pairs (name, error), and remarks on older names. Null counts as absent."""
     values: dict[str, Any] = {}
     rejected: list[tuple[str, str]] = []
     remarks: list[str] = []

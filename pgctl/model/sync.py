@@ -1,6 +1,6 @@
 """Synchronous replication: the state published in `/sync`, and `synchronous_standby_names`. Pure.
 
-`ha.sync.planner` states the law between the two.
+`ha.sync.planner` states the invariant between the two.
 
 `FIRST n` and `ANY n` give the same guarantee: n of the listed standbys have confirmed. They differ in which standbys
 PostgreSQL waits for when more than n are connected. Source: PostgreSQL 15, 20.6.2 and 27.2.8.

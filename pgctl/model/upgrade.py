@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 IN_PLACE, LIVE = "in place", "live"
 BACK = "back"
-"""Ordered instead of a method, to go back to the previous version."""
+"""Requested instead of a method, to roll back to the previous version."""
 
 SLOTS = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
@@ -15,7 +15,7 @@ _LONGEST_REASON = 600
 
 
 class Step(StrEnum):
-    """The progress of an upgrade. Before UPGRADED another member may take the lead, which cancels the upgrade.
+    """The progress of an upgrade. Before UPGRADED another member may take over, which cancels the upgrade.
 
     In place the steps are ORDERED, UPGRADING, UPGRADED, DONE; live they are ORDERED, PUBLISHED, FOLLOWING, UPGRADED, DONE.
     """
@@ -27,21 +27,21 @@ class Step(StrEnum):
     PUBLISHED = "published"
     """The leader keeps all changes from now on. `first` turns its own data into a server of the new version."""
     FOLLOWING = "following"
-    """The new server runs and follows. The leader compares the data, stops, and hands over the lead."""
+    """The new server runs and follows. The leader compares the data, stops, and hands over."""
     UPGRADED = "upgraded"
-    """Only the new version's data counts from now on. A server of the new version is started on it."""
+    """Only the new version's data is authoritative from now on. A server of the new version is started on it."""
     DONE = "done"
     GIVEN_UP = "given up"
 
 
 class UpgradePlan(NamedTuple):
-    """The key `upgrade`. It stays after the upgrade, so that members that were away can recognize their old data.
+    """The key `upgrade`. It stays after the upgrade, so that members that were down can recognize their old data.
 
     `old` and `new` are the system identifiers before and after; `new` is empty until it is known. `leader` runs the upgrade.
     """
 
     to: int = 0
-    """0: none was ever ordered."""
+    """0: none was ever requested."""
     way: str = IN_PLACE
     step: str = Step.ORDERED
     leader: str = ""
@@ -51,15 +51,15 @@ class UpgradePlan(NamedTuple):
     fault: str = ""
     """Why the upgrade was given up, or why a live one is about to be."""
     first: str = ""
-    """Live: the standby that gets the new version, and leads afterwards."""
+    """Live: the standby that gets the new version, and is the leader afterwards."""
     copies: tuple[str, ...] = ()
-    """Live: the standbys that copy the new version's data beside their own before the lead moves."""
+    """Live: the standbys that clone the new version's server beside their own before the handover."""
     copied: tuple[str, ...] = ()
     """The members in `copies` that have finished."""
     former: int = 0
     """The previous major version; 0 if it was not recorded."""
     back: str = ""
-    """Live: the member whose server of the former version is to follow the new one, so that the cluster can go back."""
+    """Live: the member whose server of the former version is to follow the new one, so that the cluster can roll back."""
     back_step: str = ""
     """That member's state: empty at first, FOLLOWING, or GIVEN_UP, by an operator or for the reason in `fault`."""
 
@@ -69,27 +69,27 @@ class UpgradePlan(NamedTuple):
 
     @property
     def revocable(self) -> bool:
-        """Whether the upgrade is open, and the old version's data still counts."""
+        """Whether the upgrade is open, and the old version's data is still authoritative."""
         return self.open and self.step != Step.UPGRADED
 
     @property
     def copying(self) -> tuple[str, ...]:
-        """The standbys that must finish their copy before the lead moves."""
+        """The standbys that must finish their clone before the handover."""
         return tuple(name for name in self.copies if name not in self.copied)
 
     @property
     def returns(self) -> bool:
-        """Whether this plan goes back to the previous version, which `first` has kept."""
+        """Whether this plan rolls back to the previous version, which `first` has kept."""
         return self.back != "" and self.back == self.first
 
     @property
     def keeper(self) -> str:
-        """The member that keeps the former version, so that the cluster can go back; empty if it cannot."""
+        """The member that keeps the former version, so that the cluster can roll back; empty if it cannot."""
         possible = not self.returns and self.step in (Step.UPGRADED, Step.DONE) and self.back_step != Step.GIVEN_UP
         return self.back if possible else ""
 
     def apart(self, member: str) -> bool:
-        """Whether this member's server follows one of another version: it may not lead."""
+        """Whether this member's server follows one of another version: it is ineligible."""
         first = self.way == LIVE and self.revocable and self.first == member and self.step != Step.ORDERED
         return first or (self.keeper != "" and self.keeper == member)
 
@@ -136,5 +136,5 @@ class UpgradePlan(NamedTuple):
         return self.failed(why) if self.way == LIVE else self._replace(step=Step.GIVEN_UP, fault=why[:_LONGEST_REASON])
 
     def failed(self, why: str) -> "UpgradePlan":
-        """The plan with `why` as its fault. A failed way back restores the plan of the finished upgrade."""
+        """The plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
         return (self.turned(Step.DONE) if self.returns else self)._replace(fault=why)

@@ -1,4 +1,4 @@
-"""Base backups, and which of them a recovery to an earlier moment begins from. Pure."""
+"""Base backups, and which of them a point-in-time recovery begins from. Pure."""
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -12,7 +12,7 @@ from pgctl.model.values import json_values
 
 
 class Backup(NamedTuple):
-    """A complete base backup. Recovery from it can reach any moment from `ended` on, in seconds since 1970."""
+    """A complete base backup. Recovery from it can reach any recovery target from `ended` on, in seconds since 1970."""
 
     label: str
     ended: float
@@ -45,7 +45,7 @@ def choose(backups: Sequence[Backup], to: datetime, line: TimelineHistory) -> Ba
 
 
 def oldest(backups: Sequence[Backup], line: TimelineHistory) -> Backup | None:
-    """The oldest backup in this timeline history. Its end is the earliest moment that can be restored."""
+    """The oldest backup in this timeline history. Its end is the earliest possible recovery target."""
     return min((backup for backup in backups if _on_line(backup, line)), key=lambda backup: backup.ended, default=None)
 
 

@@ -10,7 +10,7 @@ from pgctl.model.timeline import TimelineHistory
 
 
 class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
-    """Replaces the data by that of the moment `to`, from the archive, and starts it as a standby that goes no further.
+    """Recovers the data from the archive to the recovery target `to`, and starts it as a standby that stays there.
 
     `line` None: the backup is restored already, and only has to be recovered. `leader` is to archive what it has.
     """

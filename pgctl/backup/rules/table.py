@@ -1,4 +1,4 @@
-"""The rules of a point-in-time recovery. Each joins the table of the situation that its id names."""
+"""The rules of a point-in-time recovery. Each joins the table that its id names, at the place of its number."""
 
 from dataclasses import replace
 from datetime import datetime
@@ -17,19 +17,19 @@ from pgctl.ha.types.rule import Plan, fact, rule
 from pgctl.ha.types.view import View
 
 
-@fact("the data of an earlier moment is ordered", "no data of an earlier moment is ordered")
+@fact("point-in-time recovery is requested", "no point-in-time recovery is requested")
 def recovery_requested(view: View) -> bool:
     return isinstance(view.member_request, RecoverRequest)
 
 
-@fact("the cluster is to go back to the data here", "the cluster is not asked to go back to the data here")
+@fact("the cluster is to continue from the data here", "the cluster is not to continue from the data here")
 def chosen_for_recovery(view: View) -> bool:
     request = view.stored.failover_request
     asked = request is not None and request.candidate == view.me and request.restored_to != ""
     return asked and candidates.own_blocker_on_request(view) is None
 
 
-@fact("the data is not yet recovered to its moment", "the data is recovered to its moment")
+@fact("the data has not reached its recovery target", "the data has reached its recovery target")
 def recovery_unfinished(view: View) -> bool:
     """The agent ended meanwhile, or the archive lacked WAL."""
     return view.server.unfinished
@@ -51,7 +51,7 @@ def recover(view: View) -> Plan:
 
 
 def recover_beside(view: View) -> Plan:
-    """The server goes on leading until the data is there."""
+    """The server stays the primary until the data is restored."""
     request, own = view.member_request, view.stored.member(view.me)
     assert isinstance(request, RecoverRequest)
     job = RecoverBeside(
@@ -79,25 +79,27 @@ def _claimed(view: View, job: Recover) -> Plan:
 RULES = (
     rule(
         "restored.30",
-        "the data of an earlier moment is ordered: restore it from the archive",
+        "point-in-time recovery is requested: restore the data from the archive",
         [recovery_requested],
         recover,
     ),
+    # Before restored.57: the cluster must not continue from data that is short of its recovery target.
     rule(
         "restored.55",
-        "the data is not yet recovered to its moment: go on recovering",
+        "the data has not reached its recovery target: continue the recovery",
         [recovery_unfinished],
         finish,
     ),
     rule(
         "restored.57",
-        "there is no leader, and the cluster is to go back to the data here: take the lead",
+        "there is no leader, and the cluster is to continue from the data here: acquire the leader lock",
         [server.leaderless, chosen_for_recovery, server.standby],
         lead_actions.take_over,
     ),
+    # The last member cannot step out of the cluster as in restored.30, so it serves until the data is restored.
     rule(
         "lead.82",
-        "the data of an earlier moment is ordered, and this member is alone: restore it beside the server, and change over",
+        "point-in-time recovery is requested, and this member is alone: restore beside the server, and change over",
         [recovery_requested],
         recover_beside,
     ),

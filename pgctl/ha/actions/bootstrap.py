@@ -1,4 +1,4 @@
-"""Actions while the store does not know the cluster, and for data of another cluster."""
+"""Actions while the DCS does not know the cluster, and for data of another cluster."""
 
 from dataclasses import replace
 
@@ -30,7 +30,7 @@ def bootstrap(view: View) -> Plan:
 
 
 def clone_remote(view: View) -> Plan:
-    """Takes `initialize`, then makes a standby cluster's first copy of the remote primary."""
+    """Takes `initialize`, then clones the remote primary as a standby cluster's first member."""
     plan = data_actions.clone(view)
     claim = WriteInitialize("", view.stored.revision("initialize"))
     return replace(plan, effects=(claim, *plan.effects), memory=_bootstrapping(view, True))
@@ -52,24 +52,24 @@ def drop_bootstrap_lock(view: View) -> Plan:
 
 
 def wait_for_source(view: View) -> Plan:
-    """There is nothing to copy from. Says why this member does not create the cluster, if it was never created."""
+    """There is nothing to clone. Says why this member does not create the cluster, if it was never created."""
     never = view.cluster is not None and view.cluster.initialize is None
     why = creation_facts.why_no_bootstrap(view)
     return replace(
         lead_actions.wait_soon(view),
-        reason=f"the store does not know the cluster, and this member may not create it: {why}" if never else "",
+        reason=f"the DCS does not know the cluster, and this member may not create it: {why}" if never else "",
     )
 
 
 def await_record(view: View) -> Plan:
-    """Waits for a primary. After two ttl without one, a standby records its system identifier; a race then decides who
-    leads.
+    """Waits for a primary. After two ttl without one, a standby records its system identifier; an election then decides on
+    the leader.
     """
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):
         return lead_actions.follow_soon(view)
     written = WriteInitialize(identifier, view.stored.revision("initialize"))
-    why = "there was no primary for two leases, so the identifier of the data here counts"
+    why = "there was no primary for two leases, so the identifier of the data here becomes the cluster's"
     return Plan((written,), wake_in=0.0, reason=why)
 
 

@@ -1,4 +1,4 @@
-"""Actions that repair or replace the data: copy, rewind, recover, and a restart for slots that must be copied.
+"""Actions that repair or replace the data: clone, rewind, recover, and a restart for slots that must be copied.
 
 One function for each action: (view) → plan. None removes anything that a rule did not allow.
 """
@@ -39,11 +39,9 @@ def rewind(view: View) -> Plan:
 def rebuild(view: View) -> Plan:
     """Removes the data directory, clones it again, and says why."""
     origin, requested = upstreams.source(view), isinstance(view.member_request, ReinitRequest)
-    why = "ordered by an operator" if requested else _why_rebuild(view)
+    why = "requested by an operator" if requested else _why_rebuild(view)
     own_wal, conf = divergence.holds_own_wal(view), upstreams.standby_conf(view)
-    if (
-        view.missing_wal and not requested
-    ):  # the method that made the last copy would bring the same one: this brings its WAL
+    if view.missing_wal and not requested:  # the last method would restore the same backup; this one brings its WAL
         conf = replace(conf, create_replica_methods=("basebackup",))
     job = Rebuild(source=origin, conf=conf, why=why, own_wal=own_wal, ordered=requested)
     return lead_actions.start(view, job, f"{why}; from {origin.name}" if origin else why)
@@ -60,12 +58,16 @@ def recover_alone(view: View) -> Plan:
 
 def wait_for_operator(view: View) -> Plan:
     """Leaves the data as it is, with all that only it has. A server that has diverged gets no WAL from elsewhere."""
-    why = server_facts.rebuild_allowed.why_not(view) if not server_facts.rebuild_allowed(view) else "no copy can be taken"
+    why = (
+        server_facts.rebuild_allowed.why_not(view)
+        if not server_facts.rebuild_allowed(view)
+        else "no base backup can be taken"
+    )
     scope = view.stored.scope
     problem = "its data has diverged from the leader's"
     if view.missing_wal:
         problem = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
-    said = f"{problem} ({why}); to give it a new copy, run `pgctl reinit {scope} {view.me}`"
+    said = f"{problem} ({why}); to reinitialize it, run `pgctl reinit {scope} {view.me}`"
     reported = replace(view, memory=view.memory._replace(needs_operator=said))
     plan = reconcile.following(reported) if view.missing_wal else reconcile.quiet(reported)
     return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=why, alarm=True)
@@ -76,7 +78,7 @@ def _why_rebuild(view: View) -> str:
         return f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
     cause, retries = "pg_rewind cannot be used", view.recall(Retries)
     if divergence.half_rewound(view):
-        cause = "a rewind with an earlier leader was cut short"
+        cause = "a rewind with an earlier leader was interrupted"
     elif divergence.unseen_by_rewind(view):
         cause = "pg_rewind does not see it, for both have timelines of the same number"
     elif retries.rewind_failures or retries.rewinds:

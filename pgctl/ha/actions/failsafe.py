@@ -1,4 +1,4 @@
-"""Actions of a leader without the store, and of members that have promised it not to take over.
+"""Actions of a leader without the DCS, and of members that have promised it not to take over.
 
 `failover.failsafe` has the conditions. The fence is extended before anything else is done.
 """
@@ -20,16 +20,16 @@ from pgctl.model.server_config import LogicalPlan, SlotPlan
 
 
 def stay_primary(view: View) -> Plan:
-    """Every member agrees: extends the fence, and keeps the slots of the standbys. All else waits for the store."""
+    """Every member agrees: extends the fence, and keeps the slots of the standbys. All else waits for the DCS."""
     accepted = view.failsafe_answers.accepted if view.failsafe_answers is not None else ()
     arranged = _slots(view, {slot_name(name): int(at) for name, at in accepted if at}, leading=True)
     names = ", ".join(name for name, _ in accepted)
     return replace(reconcile.quiet(view), effects=(*failsafe.extend_lease(view), *arranged), wake_in=lead_actions.SOON,
-                   reason=f"agreed: {names}" if names else "no other member could lead")  # fmt: skip
+                   reason=f"agreed: {names}" if names else "no other member could take over")  # fmt: skip
 
 
 def advance_slots(view: View) -> Plan:
-    """For a standby whose leader is without the store, too: advances slots to the positions that the leader reports."""
+    """For a standby whose leader is without the DCS, too: advances slots to the positions that the leader reports."""
     positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
     return replace(lead_actions.wait_soon(view), effects=_slots(view, positions, leading=False))
 
@@ -64,7 +64,7 @@ def restart_primary(view: View) -> Plan:
 
 
 def report_refusals(view: View) -> Plan:
-    """Why the members do not let this one go on leading, if they were asked."""
+    """Why the members do not let this one stay the leader, if they were asked."""
     refused = view.failsafe_answers.refused if view.failsafe_answers is not None else ()
     return replace(lead_actions.wait_soon(view), reason="; ".join(f"{name}: {why}" for name, why in refused))
 

@@ -1,7 +1,7 @@
-"""Actions of a leader or a candidate: take the key, give it up, start, stop, restart, and let another member lead.
+"""Actions of a leader or candidate: acquire and release the leader lock, start, stop, restart, and yield to another member.
 
 Each action is a function from a view to a plan. Stopping after any effect must be safe. So the fence is armed before a
-server can take writes, and disarmed only when it cannot. The lease is given up only after a proven stop.
+server can accept writes, and disarmed only when it cannot. The leader lock is released only after a proven stop.
 """
 
 from dataclasses import replace
@@ -41,11 +41,11 @@ from pgctl.model.sync import SyncState
 from pgctl.primitives.units import show_seconds
 
 SOON = 0.5
-"""Seconds until the next look while the agent waits for something that sends no event."""
+"""Seconds until the next cycle while the agent waits for something that sends no event."""
 
 
 def start(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
-    """Starts a job that cannot make the server writable. Disarms the fence first, unless the lead goes on."""
+    """Starts a job that cannot make the server writable. Disarms the fence first, unless this member stays the leader."""
     guarded = reconcile.arm_fence(view) if keep_fence else reconcile.fence(view, armed=False)
     return Plan((*guarded, StartJob(job)), reason=reason)
 
@@ -65,11 +65,11 @@ def wait_for_retry(view: View) -> Plan:
     return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {left:.1f}s")
 
 
-# --- the lead -------------------------------------------------------------------------------------------------------
+# --- the leader lock ---------------------------------------------------------------------------------------------------
 
 
 def acquire_lock(view: View) -> Plan:
-    """Takes the leader key, if nothing that the decision rests on has changed since it was read.
+    """Acquires the leader lock, if nothing that the decision rests on has changed since it was read.
 
     This arms the fence; the next cycle compares again (`fence_armed` None). A handover that failed is over.
     """
@@ -78,8 +78,8 @@ def acquire_lock(view: View) -> Plan:
 
 
 def take_over(view: View) -> Plan:
-    """Takes the leader key and promotes the server. Creates the slots for the future standbys before they connect. No member
-    of a standby cluster is promoted.
+    """Acquires the leader lock and promotes the server. Creates the slots for the future standbys before they connect. No
+    member of a standby cluster is promoted.
     """
     if remote_primary.section(view) is not None:
         return standby_cluster_actions.take_over_standby_cluster(view)
@@ -94,7 +94,7 @@ def take_over(view: View) -> Plan:
 
 
 def adopt(view: View) -> Plan:
-    """Makes a running primary, or a standby cluster's first copy, the first leader: writes the key, then identifier and
+    """Makes a running primary, or a standby cluster's first clone, the first leader: writes the key, then identifier and
     settings.
 
     In this order, as a cluster that is known and has no leader may be taken over by a standby while its primary runs.
@@ -106,9 +106,9 @@ def adopt(view: View) -> Plan:
 
 
 def reclaim(view: View) -> Plan:
-    """Takes the key again. A standby leader takes no writes, so the fence has nothing to stop."""
+    """Reclaims the leader lock. A standby leader accepts no writes, so the fence has nothing to stop."""
     if failsafe.renewal_expected(view):
-        return replace(wait_soon(view), reason="once the store has renewed the lease")
+        return replace(wait_soon(view), reason="once the DCS has renewed the lease")
     harmless = view.server.phase is Phase.STANDBY and remote_primary.section(view) is not None
     writable = view.server.phase is Phase.PRIMARY
     claim = ReclaimLease(view.stored.revision("leader"), arm=not harmless, writable=writable)
@@ -116,7 +116,7 @@ def reclaim(view: View) -> Plan:
 
 
 def release(view: View) -> Plan:
-    """Gives up the lead. The server is stopped, or never was a primary of this cluster."""
+    """Releases the leader lock. The server is stopped, or never was a primary of this cluster."""
     effects = (ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
     return Plan(effects, view.memory.put(Handover()), wake_in=SOON, reason=view.recall(Retries).last_failure)
 
@@ -128,13 +128,13 @@ def close_failover_request(view: View) -> Plan:
 
 
 def lead(view: View) -> Plan:
-    """All is well: upkeep, and another look when a scheduled request is due."""
+    """All is well: reconciliation, and another cycle when a scheduled request is due."""
     plan = reconcile.leading(view)
     return replace(plan, wake_in=min(filter(None, (failover_requests.wait_for(view), plan.wake_in)), default=None))
 
 
 def lead_soon(view: View) -> Plan:
-    """The same, with another look in a moment."""
+    """The same, with another cycle in a moment."""
     reason = takeover.explain(view, view.stored.failover_request)
     return replace(reconcile.leading(view), wake_in=SOON, reason=reason)
 
@@ -146,7 +146,7 @@ def stop_fast(view: View) -> Plan:
     """Shuts the server down while the lease still lasts. The fence stays armed, and kills the server if this takes too long.
 
     If the fence would kill it by now, the server is stopped immediately. That happens when a pause ends and the lease was
-    not renewed: the fence, armed only now, may not look for a second.
+    not renewed: the fence, armed only now, may not poll for a second.
     """
     mode = StopMode.FAST if view.lease.left(view.now) > view.margin / 3 else StopMode.IMMEDIATE
     return start(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
@@ -166,7 +166,7 @@ def start_standby(view: View) -> Plan:
     upstream = upstreams.standby_conf(view)
     plan = start(view, StartStandby(conf=upstream))
     if sync_release.release_needed(view):
-        # Commits wait for this server: the leader is told at once that it is gone, not by a silence.
+        # Commits wait for this server: the leader is notified at once that it is gone, and not by a timeout.
         plan = replace(plan, effects=(*reconcile.publish(view), *plan.effects))
     return replace(plan, reason=f"following {upstream.upstream.name}" if upstream.upstream else "without an upstream")
 
@@ -174,7 +174,7 @@ def start_standby(view: View) -> Plan:
 def restart_in_place(view: View) -> Plan:
     """Starts a primary as such. Starts a standby's data in recovery first; a later cycle promotes it.
 
-    So does data that may be an older copy. It gets the WAL that the archive still has, and a timeline of its own.
+    So does data that may be stale. It gets the WAL that the archive still has, and a timeline of its own.
     """
     if divergence.was_primary(view.server.control) and not own_data.needs_new_timeline(view):
         return start_primary(view)
@@ -204,7 +204,7 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     return start(view, job, keep_fence=primary)
 
 
-# --- giving way: the server of the leader is no primary, and waits or lets another member lead ---
+# --- giving way: the server of the leader is no primary, and waits or yields to another member ---
 
 
 def wait_for_server(view: View) -> Plan:
@@ -213,7 +213,9 @@ def wait_for_server(view: View) -> Plan:
 
 
 def give_way(view: View) -> Plan:
-    """Gives up the lead, and does not take it again at once. If no member in `/sync` could take over, names others there."""
+    """Releases the leader lock, and does not acquire it again at once. If no member in `/sync` could take over, names others
+    there.
+    """
     plan = release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
     names = () if takeover.eligible(view) else takeover.substitutes(view)
@@ -222,7 +224,7 @@ def give_way(view: View) -> Plan:
 
 
 def name_candidates(view: View, names: tuple[str, ...]) -> WriteSync:
-    """Names them in `/sync`, which allows them to lead."""
+    """Names them in `/sync`, which makes them eligible."""
     return WriteSync(SyncState(view.me, tuple(sorted(names))), view.stored.revision("sync"))
 
 
@@ -237,13 +239,13 @@ def release_to_newer_data(view: View) -> Plan:
 
 
 def step_down(view: View) -> Plan:
-    """Stops a primary immediately, and gives up the lead once it is down. A standby gives up the lead now."""
+    """Stops a primary immediately, and releases the leader lock once it is down. A standby releases the leader lock now."""
     plan = stop_now(view) if view.server.phase is Phase.PRIMARY else release(view)
     return replace(plan, reason=view.host.watchdog_fault)
 
 
 def stop_stuck(view: View) -> Plan:
-    """Stops the server immediately. One that is still starting has acknowledged nothing, so another member may lead."""
+    """Stops the server immediately. One that is still starting has acknowledged nothing, so another member may take over."""
     plan = stop_now(view)
     if view.server.phase is Phase.STOPPING:
         return replace(plan, reason=f"it has been stopping for {show_seconds(view.since(view.recall(Progress).hung_since))}")
@@ -255,7 +257,7 @@ def stop_stuck(view: View) -> Plan:
 
 def cancel_to_give_way(view: View) -> Plan:
     return replace(
-        reconcile.add(reconcile.quiet(view), CancelJob("another member can lead")),
+        reconcile.add(reconcile.quiet(view), CancelJob("another member can take over")),
         reason=crash_recovery.why_give_way(view) or "",
     )
 
@@ -275,12 +277,12 @@ def interrupt(view: View) -> Plan:
 
 
 def cancel_bootstrap(view: View) -> Plan:
-    """The cluster exists: this member hung for long, or the store had lost everything. The new server here has no fence."""
+    """The cluster exists: this member hung for long, or the DCS had lost everything. The new server here has no fence."""
     return reconcile.add(reconcile.quiet(view), CancelJob("this cluster exists already"))
 
 
 def cancel_for_reinit(view: View) -> Plan:
-    return reconcile.add(reconcile.quiet(view), CancelJob("a reinitialize was ordered with force"))
+    return reconcile.add(reconcile.quiet(view), CancelJob("a forced reinitialize was requested"))
 
 
 def wait_ineligible(view: View) -> Plan:
@@ -290,7 +292,7 @@ def wait_ineligible(view: View) -> Plan:
 
 def wait_for_rivals(view: View) -> Plan:
     names, sync = ", ".join(candidates.rivals(view)), view.stored.sync
-    reason = f"{names} should lead instead" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
+    reason = f"{names} should take over instead" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
     return replace(reconcile.following(view), reason=reason, wake_in=SOON)
 
 

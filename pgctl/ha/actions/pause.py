@@ -50,7 +50,7 @@ def refuse_request(view: View) -> Plan:
 
 
 def close_failover_request(view: View) -> Plan:
-    """Outside a pause the server would be started again; here an operator who accepts the loss orders a failover."""
+    """Outside a pause the server would be started again; here an operator who accepts the loss requests a failover."""
     why = switchover.why_failed(view)
     return Plan(failover_requests.close(view, why), view.memory.put(Handover()), wake_in=0.0, reason=why)
 

@@ -45,7 +45,7 @@ from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan
 Effects = tuple[Request[Answer], ...]
 
 WATCH_EVERY = 1.0
-"""Seconds between two looks of a synchronous leader at its server, between cycles.
+"""Seconds between two probes of a synchronous leader's server, between cycles.
 
 Commits wait for synchronous standbys, and only the server knows soon that one of them is gone. Any news starts a cycle,
 which decides.
@@ -53,7 +53,7 @@ which decides.
 
 
 def publish(view: View) -> Effects:
-    """Writes the own member key if it differs from the store's, and once after each start of the agent, as the old key is on
+    """Writes the own member key if it differs from the DCS's, and once after each start of the agent, as the old key is on
     an older lease.
     """
     if view.cluster is None:
@@ -110,7 +110,7 @@ def leading(view: View) -> Plan:
 
 
 def report(view: View, role: str) -> tuple[Effects, Memory]:
-    """The last effects of a leader's cycle: positions in `/status`, its own key, the first callback, and the journal."""
+    """The last effects of a leader's cycle: `/status`, its own key, the first callback, and the event history."""
     status = member_key.status(view)
     written = () if status == view.stored.status else (WriteStatus(status),)
     memory = view.memory.put(wanted_slots.retained(view))
@@ -119,7 +119,7 @@ def report(view: View, role: str) -> tuple[Effects, Memory]:
 
 
 def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
-    """Whether a cycle with these effects wrote only positions. Then a look at the server each second is enough until the
+    """Whether a cycle with these effects wrote only positions. Then a probe of the server each second is enough until the
     next one is due.
     """
     return all(isinstance(effect, WriteStatus | PublishMember) for effect in effects)
@@ -141,7 +141,7 @@ def _standing(server: ServerState) -> tuple[object, ...]:
 
 
 def topology(view: View) -> Effects:
-    """Writes `/failsafe` while the mode is on, and once in each lead in any case: see `failover.failsafe`."""
+    """Writes `/failsafe` while the mode is on, and once in each term as the leader in any case: see `failover.failsafe`."""
     wanted = failsafe.topology(view)
     known = view.recall(Topology).stored is not None and view.stored.failsafe == wanted
     return () if known or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.stored.revision("failsafe")),)
@@ -173,7 +173,7 @@ def history(view: View) -> Effects:
 
 
 def repair_records(view: View) -> Effects:
-    """Writes the cluster's identifier and its settings into the store if they are missing."""
+    """Writes the cluster's identifier and its settings into the DCS if they are missing."""
     identifier, document = view.server.system_identifier, remote_primary.document(view)
     found: list[Request[Answer]] = []
     if view.stored.known_identifier is None and identifier:
@@ -184,14 +184,14 @@ def repair_records(view: View) -> Effects:
 
 
 def restore_settings(view: View) -> Plan:
-    """Writes the newer copy of the settings into the store, before the server starts with those of the store."""
+    """Writes the newer copy of the settings into the DCS, before the server starts with those of the DCS."""
     document = kept_settings.newer(view) or {}
     return Plan((WriteConfig(document, view.stored.revision("config")),), view.memory, wake_in=0.0)
 
 
 def close_fulfilled_request(view: View) -> Effects:
-    """Closes a request for another leader than the former one, as this member leads now, and says if it named another
-    candidate.
+    """Closes a request for another leader than the former one, as this member is the leader now, and says if it named
+    another candidate.
     """
     request = view.stored.failover_request
     if request is None or not failover_requests.fulfilled(view):
@@ -201,7 +201,7 @@ def close_fulfilled_request(view: View) -> Effects:
 
 
 def close_replaced_request(view: View) -> Effects:
-    """Closes a request for another leader together with taking the key.
+    """Closes a request for another leader together with acquiring the leader lock.
 
     Otherwise this member would hand over to that candidate later, and one request would cause two outages.
     """

@@ -1,7 +1,7 @@
 """What the leader of a standby cluster does.
 
-Its server is a standby of the remote primary, and the upstream of the other members. As it takes no writes, it needs no
-fence, and can give up the lead without a stop, a promotion or a new timeline.
+Its server is a standby of the remote primary, and the upstream of the other members. As it accepts no writes, it needs no
+fence, and can release the leader lock without a stop, a promotion or a new timeline.
 """
 
 from dataclasses import replace
@@ -34,17 +34,17 @@ STAND_DOWN_WITHIN = 300.0
 """Seconds for the shutdown of a primary whose cluster becomes a standby cluster. No client waits for writes."""
 
 EAGER = 10.0
-"""Seconds for which a silent remote primary is tried every second; after that, once in a loop_wait."""
+"""Seconds for which an unreachable remote primary is tried every second; after that, once in a loop_wait."""
 
 
 def take_over_standby_cluster(view: View) -> Plan:
-    """Takes the leader key, and does nothing else."""
+    """Acquires the leader lock, and does nothing else."""
     held = HoldLease(reconcile.guard(view), arm=False)
     return Plan((*reconcile.fence(view, armed=False), held, *reconcile.close_replaced_request(view)), wake_in=0.0)
 
 
 def stop_primary(view: View) -> Plan:
-    """Shuts down a primary in a standby cluster, so that the remote goes on where its log ends. Keeps lease and fence."""
+    """Shuts down a primary in a standby cluster, so that the remote continues where its WAL ends. Keeps lease and fence."""
     stop = Stop(mode=StopMode.FAST, checkpoint=True, timeout=STAND_DOWN_WITHIN)
     return Plan((StartJob(stop),), reason=f"to follow {_address(view)}")
 
@@ -58,7 +58,7 @@ def become_standby(view: View) -> Plan:
 def start(view: View) -> Plan:
     """Starts a standby, with or without the lease. Archives a former primary's last WAL segment before.
 
-    Disarms the fence, as the server takes no writes.
+    Disarms the fence, as the server accepts no writes.
     """
     conf = upstreams.standby_conf(view)
     job = StartStandby(conf=conf, archive_first=divergence.was_primary(view.server.control))
@@ -67,7 +67,7 @@ def start(view: View) -> Plan:
 
 
 def clone_remote(view: View) -> Plan:
-    """Removes the data and clones the remote primary again, with the WAL that the copy needs."""
+    """Removes the data and clones the remote primary again, with the WAL that the base backup needs."""
     conf = replace(upstreams.standby_conf(view), create_replica_methods=("basebackup",))
     why = _lacks_wal(view) or f"the data here has diverged from {_address(view)}"
     own_wal = divergence.holds_own_wal(view)
@@ -76,7 +76,7 @@ def clone_remote(view: View) -> Plan:
 
 
 def give_up(view: View) -> Plan:
-    """Gives up the key for a switchover. The server goes on streaming until it gets another upstream."""
+    """Releases the leader lock for a switchover. The server keeps streaming until it gets another upstream."""
     named = takeover.chosen(view)
     status = WriteStatus(member_key.status(view))
     given = ReleaseLease(view.stored.revision("leader"))
@@ -117,7 +117,7 @@ def _why_not_streaming(view: View) -> str:
 
 
 def keep(view: View) -> Plan:
-    """Keeps the cluster's keys, the upstream, and the slots of cascading standbys, and looks again when a request is due."""
+    """Keeps the cluster's keys, the upstream, and the slots of cascading standbys, and wakes when a request is due."""
     reported, memory = reconcile.report(view, callbacks.STANDBY_LEADER)
     effects = (
         *reconcile.fence(view, armed=False),
@@ -136,7 +136,7 @@ def keep(view: View) -> Plan:
 def _left_behind(view: View) -> reconcile.Effects:
     """`/history` without the timelines that this cluster left when it went back to its remote's.
 
-    No member is on them any more. If they stayed, a promoted cluster would take all of its members for too old to lead.
+    No member is on them any more. If they stayed, a promoted cluster would take all of its members for too old to take over.
     """
     history, timeline = view.stored.history, view.server.timeline
     if not timeline or view.server.replication_state != "streaming" or history.timeline <= timeline:
@@ -145,11 +145,11 @@ def _left_behind(view: View) -> reconcile.Effects:
 
 
 def _taken_back(view: View) -> reconcile.Effects:
-    """Closes a request for which this member gave up the lead, if no other member took it."""
+    """Closes a request for which this member released the leader lock, if no other member took it."""
     if not failover_requests.handing_over(view):
         return ()
     who = view.recall(Handover).target or "no member"
-    return failover_requests.close(view, f"{who} did not take over, and {view.me} leads again")
+    return failover_requests.close(view, f"{who} did not take over, and {view.me} is the leader again")
 
 
 def _address(view: View) -> str:

@@ -1,4 +1,4 @@
-"""Actions of a switchover, by the leader: it stops its server in order, then gives up the leader key to a member with all
+"""Actions of a switchover, by the leader: it stops its server cleanly, then releases the leader lock for a member with all
 WAL.
 
 `failover.switchover` says who that is, and why.
@@ -17,27 +17,28 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server_config import StopMode
 
 ASK_AGAIN_AFTER = 0.03
-"""Seconds until the members are asked again: enough for them to see the change in the store, and look at their server."""
+"""Seconds until the members are asked again: enough for them to see the change in the DCS, and probe their server."""
 POLL_AFTERWARDS = 0.5
-"""Seconds until the next look at who took the leader key."""
+"""Seconds until the next poll for who acquired the leader lock."""
 
 
 def step_aside(view: View) -> Plan:
-    """First half of a switchover: a checkpoint while writes go on, then a fast stop. Keeps the lease.
+    """First half of a switchover: a checkpoint while writes continue, then a fast stop. Keeps the lease.
 
-    A leader that was just promoted first writes its timeline into `/history`, so that its successor does not open it again.
+    A leader that was just promoted first writes its timeline into `/history`, so that the next leader does not open it
+    again.
     """
     request = view.stored.failover_request or FailoverRequest()
     timeout, back = view.settings.stop_timeout, request.restored_to
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, timeout=timeout, keep=bool(back))
     effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
-    # Without a candidate the successor is known only after the shutdown, so the journal names none here.
-    reason = f"for {request.candidate or 'the most advanced standby'}" + (f", back to {back}" if back else "")
+    # Without a candidate the next leader is known only after the shutdown, so the event names none.
+    reason = f"for {request.candidate or 'the most advanced standby'}" + (f", recovered to {back}" if back else "")
     return Plan(effects, view.memory.put(Handover(takeover.chosen(view))), reason=reason)
 
 
 def switch_to_preferred(view: View) -> Plan:
-    """Upkeep, and an order for a switchover that the next cycle carries out."""
+    """Reconciliation, and a request for a switchover that the next cycle carries out."""
     member = preferred.candidate(view)
     assert member is not None
     request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
@@ -46,7 +47,7 @@ def switch_to_preferred(view: View) -> Plan:
 
 
 def hand_over(view: View) -> Plan:
-    """Second half: gives up the leader key once another member has all of the WAL. Disarms the fence."""
+    """Second half: releases the leader lock once another member has all of the WAL. Disarms the fence."""
     if not switchover.complete_candidates(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
         return _offer(view)
     given = ReleaseLease(view.stored.revision("leader"))
@@ -56,7 +57,7 @@ def hand_over(view: View) -> Plan:
 
 
 def _offer(view: View) -> Plan:
-    """Publishes where the WAL ends, unless `/status` has it already. That makes every member look again."""
+    """Publishes where the WAL ends, unless `/status` has it already. That makes every member probe its server again."""
     final, handover = member_key.final_status(view), view.recall(Handover)
     reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsn.show(final.optime)}"
     memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))

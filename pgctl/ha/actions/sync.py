@@ -1,5 +1,5 @@
-"""The effects of rows about synchronous replication: to take the lead with `/sync`, and to be released from synchronous
-replication before a stop.
+"""The effects of rows about synchronous replication: to acquire the leader lock with `/sync`, and to be released from
+synchronous replication before a stop.
 """
 
 from dataclasses import replace
@@ -19,11 +19,11 @@ from pgctl.model.server_config import SlotPlan
 from pgctl.model.sync import SyncState
 
 AT_ONCE = 0.05
-"""Seconds until the next look: a server reads its configuration within a few milliseconds."""
+"""Seconds until the next cycle: a server reads its configuration within a few milliseconds."""
 
 
 def take_over_with_sync(view: View, hold: HoldLease, memory: Memory) -> Plan:
-    """Takes the key, then writes `/sync`; then promotes the server, or first sets the names that it needs."""
+    """Acquires the leader lock, then writes `/sync`; then promotes the server, or first sets the names that it needs."""
     state = sync_promotion.promotion_sync_state(view)
     names = next_step.names_for(view, state)
     taken = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.stored.revision("sync")))

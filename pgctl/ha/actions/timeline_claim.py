@@ -1,14 +1,14 @@
-"""The claim to a timeline's number, made in the store before a promotion's point of no return. Pure.
+"""The claim to a timeline's number, made in the DCS before a promotion's point of no return. Pure.
 
-Law: no two members of a cluster ever open a timeline of the same number.
+Invariant: no two members of a cluster ever open a timeline of the same number.
 
-Proof. PostgreSQL takes the next number that it has not heard of. A member that is promoted and dies before `/history`
-says so leaves a timeline unknown to the others: the next one to be promoted would open the same number again, and
-two logs of the same name cannot be told apart, neither by a standby nor by pg_rewind, if both began at the same position.
-So a member that is promoted first writes down, compared with what it has read, a number that is higher than every one it
-knows of: its own, those that members say, that of `/history`, and the last claim. The lease is held meanwhile, so claims are
-made one after another; one that was delayed on its way is refused by the comparison. A number that was claimed and never
-used is skipped by the next promotion (`postgresql.operations.promote`). Members that run Patroni ignore the key.
+Proof. PostgreSQL takes the next number that it has not heard of. A member that is promoted and dies before `/history` says
+so leaves a timeline unknown to the others: the next one to be promoted would open the same number again, and two timelines
+of the same number cannot be told apart, neither by a standby nor by pg_rewind, if both began at the same position. So a
+member that is promoted first writes down, compared with what it has read, a number that is higher than every one it knows
+of: its own, those that members say, that of `/history`, and the last claim. The lease is held meanwhile, so claims are made
+one after another; one that was delayed on its way is refused by the comparison. A number that was claimed and never used is
+skipped by the next promotion (`postgresql.operations.promote`). Members that run Patroni ignore the key.
 """
 
 from pgctl.ha import vacancy

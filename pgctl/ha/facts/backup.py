@@ -15,7 +15,8 @@ from pgctl.primitives.units import Instant
 
 
 def to_be_recovered(view: View) -> bool:
-    """Whether a restored backup needs recovery, and no other member leads. In a standby cluster it is only a standby's data.
+    """Whether a restored backup needs recovery, and no other member is the leader. In a standby cluster it is only a
+    standby's data.
 
     The key of a stopped leader may last for a ttl; that member does not count as a leader.
     """
@@ -35,17 +36,17 @@ def _show_members(view: View) -> str:
 
 @fact(
     "a backup was restored here, and needs recovery",
-    "no backup was restored here, as far as its files tell",
+    "no backup was restored here, as far as its files show",
 )
 def restored(view: View) -> bool:
     return bool(view.server.to_recover)
 
 
-@fact("no other member should lead instead", "another member may be meant to lead instead", _show_members)
+@fact("no other member should take over instead", "another member may be meant to take over instead", _show_members)
 def meant_to_lead(view: View) -> bool:
-    """With a target an operator wants the cluster back at that moment. Without one this may be a lost member, restored
-    just when the leader failed: then others go first. One that `/sync` lists has every commit, and may still be booting.
-    A store that does not know the cluster cannot tell who else there is.
+    """With a target an operator wants a point-in-time recovery of the cluster. Without one this may be a lost member,
+    restored just when the leader failed: then others go first. One that `/sync` lists has every commit, and may still be
+    booting. A DCS that does not know the cluster cannot show who else there is.
     """
     request = view.stored.failover_request
     requested = request is not None and request.candidate == view.me
@@ -58,13 +59,13 @@ def meant_to_lead(view: View) -> bool:
     "no member that `/sync` leaves out goes before the restored data",
 )
 def outlived(view: View) -> bool:
-    """The other member has two ttl to take the lead, once `/sync` names it."""
+    """The other member has two ttl to take over, once `/sync` names it."""
     turn = 0 < _overdue(view) <= 2 * view.settings.ttl
     return turn and not _has_target(view) and view.stored.synchronous and bool(takeover.substitutes_for_backup(view))
 
 
 def _overdue(view: View) -> float:
-    """Seconds since another member should have taken the lead: it has two ttl from when it could. One that `/sync` lists may
+    """Seconds since another member should have taken over: it has two ttl from when it could. One that `/sync` lists may
     still be booting.
     """
     waited, turn, boot = vacancy.duration(view), 2 * view.settings.ttl, view.settings.primary_start_timeout
@@ -74,7 +75,7 @@ def _overdue(view: View) -> float:
 
 
 def others_unready_at(view: View) -> Instant | None:
-    """The last moment at which another member could not take the lead yet: it recovered, or had to record the cluster.
+    """The last moment at which another member could not take over yet: it recovered, or had to record the cluster.
 
     None while no other member was seen. One whose key has ended since may be booting.
     """
@@ -87,7 +88,7 @@ def others_unready_at(view: View) -> Instant | None:
 
 
 def others_first(view: View) -> bool:
-    """This member took the lead before the restore. The others may have all WAL of the data that was here then."""
+    """This member was the leader before the restore. The others may have all WAL of the data that was here then."""
     return not _has_target(view) and not view.server.unfinished and bool(_members_first(view))
 
 
@@ -118,5 +119,5 @@ def recovery_due(view: View) -> bool:
     server_facts.show_start_failures,
 )
 def recovery_hopeless(view: View) -> bool:
-    """With a target an operator wants the cluster back at that moment, and corrects the settings."""
+    """With a target an operator wants a point-in-time recovery of the cluster, and corrects the settings."""
     return not _has_target(view) and view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS

@@ -45,7 +45,7 @@ def observe(view: View) -> Creation:
 
 def _show_initialize(view: View) -> str:
     if view.cluster is None:
-        return "the store cannot be read"
+        return "the DCS cannot be read"
     value = view.cluster.initialize
     if value is None:
         return "no member has begun to create it"
@@ -62,12 +62,12 @@ def why_no_bootstrap(view: View) -> str | None:
         return _show_members_with_data(view)
     left = _record_expected(view)
     return (
-        f"the store has lost this cluster, and a member may still record it: for {show_seconds(left)} more" if left else None
+        f"the DCS has lost this cluster, and a member may still record it: for {show_seconds(left)} more" if left else None
     )
 
 
 def _record_expected(view: View) -> float:
-    """Seconds in which a member whose host is down now may come up and record the cluster, which the store knew before."""
+    """Seconds in which a member whose host is down now may come up and record the cluster, which the DCS knew before."""
     known = view.recall(Creation).initialized_at
     return 0.0 if known is None else max(0.0, known + view.settings.primary_start_timeout + 2 * view.settings.ttl - view.now)
 
@@ -111,7 +111,7 @@ def bootstrap_unfinished(view: View) -> bool:
 
 @fact("another member has data", "no other member has data")
 def data_elsewhere(view: View) -> bool:
-    """A store that lost everything looks like that of a new cluster; members that run tell the difference."""
+    """A DCS that lost everything looks like that of a new cluster; members that run show the difference."""
     return bool(_members_with_data(view))
 
 
@@ -132,7 +132,7 @@ def bootstrap_failed(view: View) -> bool:
 
 @fact(
     "the member that began to create this cluster is gone",
-    "the member that began to create this cluster may still go on",
+    "the member that began to create this cluster may still continue",
     _show_bootstrapping_members,
 )
 def bootstrap_abandoned(view: View) -> bool:

@@ -1,4 +1,6 @@
-"""Facts about the job under way, and about what a person has ordered of this member. `facts.server` says how to add one."""
+"""Facts about the job under way, and about what an operator has requested of this member. `facts.server` says how to add
+one.
+"""
 
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
@@ -16,7 +18,7 @@ def busy(view: View) -> bool:
     return view.busy
 
 
-@fact("a promotion can still be called off", "no promotion can be called off")
+@fact("a promotion can still be cancelled", "no promotion can be cancelled")
 def promotion_revocable(view: View) -> bool:
     return view.job is not None and isinstance(view.job.job, Promote) and not view.job.irrevocable
 
@@ -40,39 +42,39 @@ def bootstrapping(view: View) -> bool:
     return view.job is not None and isinstance(view.job.job, Bootstrap)
 
 
-@fact("the job affects only this copy of the data", "the job must not be interrupted")
+@fact("the job affects only this member's data", "the job must not be interrupted")
 def job_interruptible(view: View) -> bool:
     job = view.job.job if view.job else None
     return job is not None and not isinstance(job, Bootstrap | Promote) and not server_facts.holds_lock(view)
 
 
-@fact("a forced reinitialize is ordered", "no forced reinitialize is ordered")
+@fact("a forced reinitialize is requested", "no forced reinitialize is requested")
 def reinit_forced(view: View) -> bool:
     return isinstance(view.member_request, ReinitRequest) and view.member_request.force
 
 
-@fact("a reinitialize is ordered", "no reinitialize is ordered")
+@fact("a reinitialize is requested", "no reinitialize is requested")
 def reinit_requested(view: View) -> bool:
     return isinstance(view.member_request, ReinitRequest)
 
 
-@fact("a restart is ordered", "no restart is ordered")
+@fact("a restart is requested", "no restart is requested")
 def restart_requested(view: View) -> bool:
     return isinstance(view.member_request, RestartRequest)
 
 
-# --- orders -----------------------------------------------------------------------------------------------------------
+# --- requests ----------------------------------------------------------------------------------------------------------
 
 
 @fact("the server serves no clients", "the server serves clients, or may still answer", server_facts.show_phase)
 def serves_nobody(view: View) -> bool:
-    """The server is down, is starting, or has been silent for too long."""
+    """The server is down, is starting, or has been unresponsive for too long."""
     return view.server.phase in (Phase.DOWN, Phase.STARTING) or server_facts.unresponsive(view)
 
 
 @fact("the server last ran as a primary", "the server did not last run as a primary", server_facts.show_control)
 def was_primary(view: View) -> bool:
-    """A copy that was never started has the pg_control of the primary, too."""
+    """A base backup that was never started has the pg_control of the primary, too."""
     return divergence.was_primary(view.server.control) and not view.server.standby_signal
 
 
@@ -84,9 +86,9 @@ def _why_in_doubt(view: View) -> str | None:
     if not (leads_next and server_facts.server_down(view) and was_primary(view)):
         return None
     if own_data.stale(view):
-        return "its data is an older copy, and lacks WAL that it wrote as the leader"
+        return "its data is stale, and lacks WAL that it wrote as the leader"
     unheard = ", ".join(peer.name for peer in awaited.awaited(view)) if view.stored.synchronous else ""
-    return f"its data may be an older copy, and {unheard} has not told how much WAL it has" if unheard else None
+    return f"its data may be stale, and {unheard} has not reported how much WAL it has" if unheard else None
 
 
 @fact("the data here must not be started as it is", "nothing speaks against a start of the data here", _why_in_doubt)
@@ -95,9 +97,9 @@ def data_in_doubt(view: View) -> bool:
 
 
 def why_impossible(view: View) -> str | None:
-    """Why an ordered restart or copy is not possible, and what to do instead; None if waiting may help."""
+    """Why a requested restart or reinitialization is not possible, and what to do instead; None if waiting may help."""
     if restart_requested(view) and (doubt := _why_in_doubt(view)):
-        return f"{doubt}; after `pgctl resume` the members find out which of them is to lead"
+        return f"{doubt}; after `pgctl resume` the members find out which of them is to be the leader"
     if view.cluster is None:
         return _why_impossible_without_dcs(view)
     reinit = f"`pgctl reinit {view.cluster.scope} {view.me}`"
@@ -106,22 +108,22 @@ def why_impossible(view: View) -> str | None:
     if not isinstance(view.member_request, RestartRequest):
         return None
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
-        return f"there is no data that a server could start on; {reinit} makes a copy"
+        return f"there is no data that a server could start on; {reinit} clones the leader"
     if cluster_facts.foreign_data(view):
         return "the data is another cluster's"
     if cluster_facts.diverged_from_leader(view):
-        return f"its data has diverged from the leader's; `pgctl resume` repairs it, {reinit} replaces it by a copy"
+        return f"its data has diverged from the leader's; `pgctl resume` repairs it, {reinit} replaces it by a clone"
     return None
 
 
 def _why_impossible_without_dcs(view: View) -> str | None:
-    """Only the start of a primary is refused. Other orders are carried out now, or once the store is back."""
+    """Only the start of a primary is refused. Other requests are carried out now, or once the DCS is back."""
     would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
     if not isinstance(view.member_request, RestartRequest) or not would_lead or view.lease.left(view.now) > 0:
         return None
-    return "it would start as a primary, and the store, which knows whether another member leads, cannot be read"
+    return "it would start as a primary, and the DCS, which knows whether there is another leader, cannot be read"
 
 
-@fact("what is ordered cannot be done now", "nothing is ordered that could not be done")
+@fact("the request cannot be carried out now", "nothing impossible is requested")
 def member_request_impossible(view: View) -> bool:
     return why_impossible(view) is not None

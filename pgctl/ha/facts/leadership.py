@@ -1,4 +1,4 @@
-"""Facts about who leads next: what is requested, who may take the lead, and who is ahead."""
+"""Facts about who is the next leader: what is requested, who may take over, and who is ahead."""
 
 from collections.abc import Callable
 
@@ -28,7 +28,7 @@ def _show_request(view: View) -> str:
     left = failover_requests.wait_for(view)
     if left > 0:
         return f"the switchover that is requested is due in {show_seconds(left)}"
-    what = f"the request is from {request.leader or 'the leader'} to {request.candidate or 'any fit member'}"
+    what = f"the request is from {request.leader or 'the leader'} to {request.candidate or 'any eligible member'}"
     over = vacancy.duration(view) > failover_requests.GRACE
     return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if over else what
 
@@ -69,12 +69,12 @@ def _show_preferred(view: View) -> str:
     return preferred.why_not_now(view) or view.activity or ""
 
 
-@fact("the preferred leader can have the lead back", "the lead does not return to a preferred leader now", _show_preferred)
+@fact("a switchover to the preferred leader is due", "no switchover to a preferred leader is due", _show_preferred)
 def preferred_leader_due(view: View) -> bool:
     return view.activity == "" and preferred.why_not_now(view) is None
 
 
-@fact("this member is asked to hand over the lead", "this member is not asked to hand over the lead", _show_request)
+@fact("this member is asked to hand over", "this member is not asked to hand over", _show_request)
 def asked_to_hand_over(view: View) -> bool:
     request = view.stored.failover_request
     to_leave = request is not None and request.leader in (None, "", view.me) and request.candidate != view.me
@@ -82,8 +82,8 @@ def asked_to_hand_over(view: View) -> bool:
 
 
 @fact(
-    "a standby is still catching up to take over the lead",
-    "there is no standby to wait for before the lead is handed over",
+    "a standby is still catching up to take over",
+    "there is no standby to wait for before the handover",
     _show_request,
 )
 def candidate_catching_up(view: View) -> bool:
@@ -113,15 +113,15 @@ def switchover_failed(view: View) -> bool:
     return planned and server_facts.server_down(view) and not arrives
 
 
-@fact("this member is asked to take the lead", "this member is not asked to take the lead", _show_request)
+@fact("this member is asked to take over", "this member is not asked to take over", _show_request)
 def asked_to_lead(view: View) -> bool:
     request = view.stored.failover_request
     return request is not None and request.candidate == view.me and failover_requests.due(view)
 
 
 @fact(
-    "another member is asked to take the lead, and has time left",
-    "no other member is asked to take the lead, or its time is over",
+    "another member is asked to take over, and has time left",
+    "no other member is asked to take over, or its time is over",
     _show_request,
 )
 def another_asked_to_lead(view: View) -> bool:
@@ -140,7 +140,7 @@ def eligible_on_request(view: View) -> bool:
     return candidates.own_blocker_on_request(view) is None
 
 
-# --- who may take the lead --------------------------------------------------------------------------------------------
+# --- who may take over --- ---------------------------------------------------------------------------------------------
 
 
 @fact("this member is eligible", "this member is not eligible", _shown(candidates.own_blocker))
@@ -148,13 +148,17 @@ def eligible(view: View) -> bool:
     return candidates.own_blocker(view) is None
 
 
-@fact("nothing forbids this member to lead", "this member must not lead", _shown(candidates.own_blocker_for_any_data))
+@fact(
+    "this member may be the leader with any data",
+    "this member must not be the leader",
+    _shown(candidates.own_blocker_for_any_data),
+)
 def free_to_lead(view: View) -> bool:
     return candidates.own_blocker_for_any_data(view) is None
 
 
 @fact(
-    "the store has lost its keys, and the former leader may still take writes",
+    "the DCS has lost its keys, and the former leader may still accept writes",
     "the lease of the former leader has ended",
 )
 def former_leader_may_accept_writes(view: View) -> bool:
@@ -167,8 +171,8 @@ def another_primary_answers(view: View) -> bool:
 
 
 @fact(
-    "a leader without the store has been promised the lead",
-    "no leader without the store has been promised the lead",
+    "a member has promised a leader in failsafe mode not to take over",
+    "no member has promised a leader in failsafe mode not to take over",
 )
 def led_in_failsafe_mode(view: View) -> bool:
     return failsafe.promised(view)
@@ -183,8 +187,8 @@ def members_unaware(view: View) -> bool:
 
 
 @fact(
-    "the promotion here is overdue, and another member could take writes at once",
-    "no promotion is overdue here, or no other member could take writes at once",
+    "the promotion here is overdue, and another member could accept writes at once",
+    "no promotion is overdue here, or no other member could accept writes at once",
     _show_blockers,
 )
 def promotion_overdue(view: View) -> bool:
@@ -202,8 +206,8 @@ def recovering_member_awaited(view: View) -> bool:
 
 
 @fact(
-    "the data here is an older copy, and a member that `/sync` does not name has more WAL",
-    "the data here is no older copy, or no member that `/sync` leaves out has more WAL",
+    "the data here is stale, and a member that `/sync` does not name has more WAL",
+    "the data here is not stale, or no member that `/sync` leaves out has more WAL",
     _show_positions,
 )
 def substitute_unlisted(view: View) -> bool:

@@ -45,9 +45,9 @@ def show_phase(view: View) -> str:
 
 def show_leader(view: View) -> str:
     if view.cluster is None:
-        return "the store cannot be read"
+        return "the DCS cannot be read"
     name = view.cluster.leader_name
-    return "there is no leader" if name is None else "this member leads" if name == view.me else f"{name} leads"
+    return "there is no leader" if name is None else f"{'this member' if name == view.me else name} is the leader"
 
 
 def show_lease(view: View) -> str:
@@ -68,7 +68,7 @@ def show_start_failures(view: View) -> str:
 
 def show_unresponsive(view: View) -> str:
     since = view.recall(Progress).hung_since
-    return show_phase(view) if since is None else f"it has been silent for {show_seconds(view.now - since)} only"
+    return show_phase(view) if since is None else f"it has been unresponsive for {show_seconds(view.now - since)} only"
 
 
 def show_divergence(view: View) -> str:
@@ -157,7 +157,7 @@ def nearly_stopped(view: View) -> bool:
     return view.server.phase in (Phase.STOPPING, Phase.DOWN) and control is not None and control.state == "shut down"
 
 
-@fact("the server has not answered for too long", "the server has not been silent for too long", show_unresponsive)
+@fact("the server has not answered for too long", "the server has not been unresponsive for too long", show_unresponsive)
 def unresponsive(view: View) -> bool:
     """A server that is stopping takes no new session. After a smart shutdown by hand it may wait for an old one for ever."""
     limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else max(view.settings.retry_timeout, 5.0)
@@ -209,12 +209,12 @@ def starting_too_long(view: View) -> bool:
 # --- the leader key and the lease -----------------------------------------------------------------------------------
 
 
-@fact("this member has the leader key", "this member does not have the leader key", show_leader)
+@fact("this member holds the leader lock", "this member does not hold the leader lock", show_leader)
 def holds_lock(view: View) -> bool:
     return view.leads
 
 
-@fact("there is no leader", "the leader key is not known to be free", show_leader)
+@fact("there is no leader", "the leader lock is not known to be free", show_leader)
 def leaderless(view: View) -> bool:
     return view.cluster is not None and view.cluster.leader is None
 
@@ -224,19 +224,19 @@ def restorable(view: View) -> bool:
     return view.server.restorable
 
 
-@fact("another member leads", "no other member is known to lead", show_leader)
+@fact("another member is the leader", "no other member is known to be the leader", show_leader)
 def another_leads(view: View) -> bool:
     return view.another_leads
 
 
 def lease_unconfirmed(view: View) -> bool:
-    """An earlier agent wrote the key, an answer was lost, or this member has led without the store meanwhile."""
+    """An earlier agent wrote the key, an answer was lost, or this member was the leader in failsafe mode meanwhile."""
     return holds_lock(view) and (not view.lease.held or view.lease.failsafe)
 
 
-@fact("the lease or the leader key is lost", "the lease is not known to be lost", show_lease)
+@fact("the lease or the leader lock is lost", "the lease is not known to be lost", show_lease)
 def lease_lost(view: View) -> bool:
-    """A lead that rests on the members' promises outlives the key: no other member may take it."""
+    """Leadership that rests on the members' promises outlives the lock: no other member may acquire it."""
     gone = another_leads(view) or (leaderless(view) and not view.lease.failsafe)
     return view.lease.left(view.now) <= 0 or gone
 
@@ -253,20 +253,20 @@ def watchdog_failed(view: View) -> bool:
 
 
 @fact(
-    "this member has promised a leader without the store not to take over",
-    "this member has promised nothing to a leader without the store",
+    "this member has promised a leader in failsafe mode not to take over",
+    "this member has promised nothing to a leader in failsafe mode",
 )
 def bound_by_promise(view: View) -> bool:
     return view.promise is not None and view.promise.ping is not None and view.now < view.promise.until
 
 
 @fact(
-    "failsafe mode allows this member to lead",
-    "failsafe mode does not allow this member to lead",
+    "failsafe mode allows this member to stay the leader",
+    "failsafe mode does not allow this member to stay the leader",
     _show_refusals,
 )
 def members_agree(view: View) -> bool:
-    """Every member that could take the lead has just promised not to: `failover.failsafe`."""
+    """Every member that could take over has just promised not to: `failover.failsafe`."""
     return (
         view.cluster is None and view.lease.held and view.failsafe_answers is not None and not view.failsafe_answers.refused
     )
@@ -290,7 +290,7 @@ def about_to_stop(view: View) -> bool:
 # --- the data -------------------------------------------------------------------------------------------------------
 
 
-@fact("the standby here may be an older copy of the last primary", "the server is not a standby that may be an older copy")
+@fact("the standby here may have stale data of the last primary", "the server is not a standby that may have stale data")
 def unverified_standby(view: View) -> bool:
     """Only under an earlier agent's lock."""
     starts = view.server.phase is Phase.STARTING and view.server.standby_signal
@@ -324,15 +324,15 @@ def rewind_due(view: View) -> bool:
     return view.server.can_rewind and view.now - retries.rewind_failed_at > wait
 
 
-@fact("the data may be replaced by a copy", "the data may not be replaced by a copy", _why_no_rebuild)
+@fact("this member may be reinitialized", "this member may not be reinitialized", _why_no_rebuild)
 def rebuild_allowed(view: View) -> bool:
     return _why_no_rebuild(view) is None
 
 
-# --- handing the lead over --------------------------------------------------------------------------------------------
+# --- handing over --------- --------------------------------------------------------------------------------------------
 
 
-@fact("this member is handing the lead over", "this member is not handing the lead over")
+@fact("this member is handing over", "this member is not handing over")
 def handing_over(view: View) -> bool:
     """Not while the server is down for a moment within another job, such as a restart."""
     job = view.job
@@ -340,8 +340,8 @@ def handing_over(view: View) -> bool:
 
 
 @fact(
-    "this member has just handed over the lead, and there is no new leader yet",
-    "this member is not waiting for a successor",
+    "this member has just handed over, and there is no new leader yet",
+    "this member is not waiting for the next leader",
     show_leader,
 )
 def handed_over_recently(view: View) -> bool:

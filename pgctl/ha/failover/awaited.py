@@ -1,19 +1,19 @@
-"""A member whose server still recovers: what it tells the others, and how long they wait for it. Pure.
+"""A member whose server still recovers: what it reports to the others, and how long they wait for it. Pure.
 
 After a power cut all hosts start together. The former leader has the last commits, and its server recovers longest.
 
-Law. Of the members that answer, one whose server recovers, and that has more WAL than this one, is waited for, as long as a
-crashed primary has to come up: `primary_start_timeout`. A member tells how far its WAL goes only while nothing speaks
-against its coming up and leading; one that does not tell holds up no other.
+Invariant. Of the members that answer, one whose server recovers, and that has more WAL than this one, is waited for, as long
+as a crashed primary has to come up: `primary_start_timeout`. A member reports how far its WAL goes only while nothing
+prevents it from coming up and taking over; one that does not report it holds up no other.
 
 Where `/sync` says who may be promoted there is no wait, for such a member has every commit that was acknowledged
-(`sync.planner`). If its data was replaced by an older copy since, it waits for each member that has more by any sign, and
-does not hold the lease meanwhile. A last leader whose host has just started cannot know whether its data is complete. So it
-waits for the synchronous standbys, unless a member answers that had all WAL of which the store knows.
+(`sync.planner`). If its data has become stale since, it waits for each member that has more by any sign, and does not hold
+the lease meanwhile. A last leader whose host has just started cannot know whether its data is complete. So it waits for the
+synchronous standbys, unless a member answers that had all WAL of which the DCS knows.
 
 The last leader is also waited for while its host is up and its agent is not, if this agent has seen no leader yet either:
-both have just started, as after a power cut. If only an agent has ended, the others have seen its lead, and take over.
-That member reports nothing and may never return, so it has only a ttl.
+both have just started, as after a power cut. If only an agent has ended, the others have seen it as the leader, and take
+over. That member reports nothing and may never return, so it has only a ttl.
 """
 
 from datetime import UTC, datetime
@@ -34,7 +34,7 @@ from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
 
 
 def own_end(view: View) -> WalEnd | None:
-    """How far the server here will get by its own WAL; None if it runs, failed to start, or must not lead then."""
+    """How far the server here will get by its own WAL; None if it runs, failed to start, or would be ineligible."""
     server, job = view.server, view.job
     busy = job is not None and not job.ended and not isinstance(job.job, StartStandby | StartPrimary | Restart)
     failed = view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS or view.recall(Downtime).gave_up_at is not None
@@ -66,13 +66,13 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
 
 
 def _lacks_witness(view: View) -> bool:
-    """Whether the data here may be an older copy, and no member answers that was up to date when the store was last told."""
+    """Whether the data here may be stale, and no member answers that was up to date at the last write of `/status`."""
     known = max(view.stored.status.optime, 1)
     return own_data.unverified(view) and not any(peer.position >= known for peer in view.peers or ())
 
 
 def _unheard_synchronous(view: View, peer: PeerStatus) -> bool:
-    """Whether `/sync` names that member, and it has data, but has not told how much.
+    """Whether `/sync` names that member, and it has data, but has not reported how much.
 
     If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
     """
@@ -95,7 +95,7 @@ def _time_left(view: View, peer: PeerStatus) -> float:
 
 
 def _has_newer_data(view: View, peer: PeerStatus) -> bool:
-    """Whether that member does not answer with a position, and has more WAL than the older copy here: as it says, as
+    """Whether that member does not answer with a position, and has more WAL than the stale data here: as it says, as
     `/status` does, or as `/sync` does, which names it.
     """
     end = own_data.wal_end(view)
@@ -132,7 +132,7 @@ def describe(view: View) -> str:
     peers = awaited(view)
     until = datetime.fromtimestamp(view.wall + max((_time_left(view, peer) for peer in peers), default=0), UTC)
     ends = (
-        f"{peer.name} has not told yet how much WAL it has"
+        f"{peer.name} has not reported yet how much WAL it has"
         if peer.wal_end in (None, UNKNOWN_END)
         else f"{peer.name} has WAL up to {lsns.show(peer.wal_end.lsn)}"
         for peer in peers

@@ -1,19 +1,19 @@
-"""How long a leader waits for its own server before another may lead, and when it has crashed too often. Pure.
+"""How long a leader waits for its own server before another may take over, and when it has crashed too often. Pure.
 
 A crashed primary that comes back in place loses nothing, and others can only take over what they have received. So it is
-started at once, and others get the lead when that has not helped:
+started at once, and others take over when that has not helped:
 
 * it failed to start MAX_STARTS times, or crashed CRASHES times within SPAN: another try would not help;
 * it is not up within `primary_start_timeout` (0: do not even try);
 * with synchronous replication nothing is lost by a failover, so there it has QUICK seconds at most;
-* the same limit holds for a copy that is not consistent yet, as after the promotion of a standby cluster whose leader was
+* the same limit holds for a clone that is not consistent yet, as after the promotion of a standby cluster whose leader was
   just rewound;
-* its data was replaced by an older copy, such as a snapshot of its host, and another member has more of its WAL.
+* its data is stale, as after a snapshot of its host was restored, and another member has more of its WAL.
 
-In each case the leader goes on waiting if no other member can take over.
+In each case the leader keeps waiting if no other member can take over.
 
 A promotion has the same time, but never less than QUICK seconds. It may have much to replay, and a server that is stopped
-begins that again; so it is given up only for a member that could take writes at once.
+begins that again; so it is given up only for a member that could accept writes at once.
 """
 
 from typing import NamedTuple
@@ -32,7 +32,7 @@ QUICK = 10.0
 DEFAULT = Settings().primary_start_timeout
 """For a promotion where `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 OTHERS_FIRST = 10.0
-"""Seconds that others have to take the lead that this member gave up, before it may take it again."""
+"""Seconds that others have to acquire the leader lock that this member released, before it may acquire it again."""
 NOT_UP = (Phase.DOWN, Phase.STARTING)
 
 
@@ -87,13 +87,15 @@ def overdue(view: View) -> bool:
 
 
 def promotion_overdue(view: View) -> bool:
-    """Whether this member leads, and its server should have been promoted by now, or cannot be."""
+    """Whether this member is the leader, and its server should have been promoted by now, or cannot be."""
     leads_standby = view.server.phase is Phase.STANDBY and view.recall(Downtime).since is not None
     return leads_standby and (overdue(view) or view.recall(Retries).start_failures >= MAX_STARTS)
 
 
 def lets_others_lead(view: View) -> bool:
-    """Whether this member has just given up the lead. Others see the tag nofailover meanwhile, and do not wait for it."""
+    """Whether this member has just released the leader lock. Others see the tag nofailover meanwhile, and do not wait for
+    it.
+    """
     since = view.recall(Downtime).gave_up_at
     return since is not None and view.now - since < OTHERS_FIRST
 

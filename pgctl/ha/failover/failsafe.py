@@ -1,41 +1,42 @@
-"""Leading on without the store: whom to ask, when, and what their answers allow. Pure.
+"""Failsafe mode, in which a leader continues without the DCS: whom to ask, when, and what their answers allow. Pure.
 
-Law: while a leader believes in a lead that rests on promises, no other member creates the leader key.
+Invariant: while a leader relies on leadership that rests on promises, no other member creates the leader key.
 
-Proof. The store's lease is a promise of one party: it gives the key to no other member before the lease ends. When the store
+Proof. The DCS's lease is a promise of one party: it gives the key to no other member before the lease ends. When the DCS
 cannot be reached, the same promise is asked of every party that could take the key: the members that `/failsafe` names.
 
-* Who may take the key. With `failsafe_mode` on, a member that a non-empty `/failsafe` does not name does not take the lead,
-  and the key is taken on the revision of `/failsafe` and `/config` that this was judged by. So at any instant the members
-  that may take the key are those that `/failsafe` names at that instant. The one exception (`topology_void`): there was no
-  leader for a ttl, and all that it names answer, none of them a primary and none bound by a promise. The holder of a lead
-  that rests on promises is named itself and would say so; without the store no other member can become one.
-* Who is asked. The holder of the lead alone writes `/failsafe`, each time on the revision that it has read, and once in each
-  lead in any case, which voids what a former leader may still have on its way. `Topology` holds the value in the DCS
-  after that, and every value written since whose answer is not known, until the key has moved past it: all of them are
-  asked. Before the first write is known to be in place no member is asked, and the lead ends with its lease.
+* Who may take the key. With `failsafe_mode` on, a member that a non-empty `/failsafe` does not name does not acquire the
+  lock, and the key is taken on the revision of `/failsafe` and `/config` that this was judged by. So at any instant the
+  members that may take the key are those that `/failsafe` names at that instant. The one exception (`topology_void`): there
+  was no leader for a ttl, and all that it names answer, none of them a primary and none bound by a promise. A leader whose
+  leadership rests on promises is named itself and would say so; without the DCS no other member can become one.
+* Who is asked. The leader alone writes `/failsafe`, each time on the revision that it has read, and once in each term as the
+  leader in any case, which voids what a former leader may still have on its way. `Topology` holds the value in the DCS after
+  that, and every value written since whose answer is not known, until the key has moved past it: all of them are asked.
+  Before the first write is known to be in place no member is asked, and leadership ends with the lease.
 * What is promised. A member that accepts at t does not create or take over the leader key before t + ttl; the ttl is the
   longer of its own and the leader's (which the leader sends along). A promise and an attempt at the key exclude each other
-  in one place (`agent.shared.failsafe_promise`): none is made while an attempt is under way or the lead is held, and no
-  attempt is made while it stands. An attempt whose answer was lost may put the key in place later, but the member does not
-  act on it: taking it over is an attempt too. The promise outlives the agent (a file in the run directory); after a boot,
-  when the file proves nothing, the member does not take the lead for a ttl. It need not wait when the last holder of the key
-  that this agent has seen answers that it leads no more (`gave_up`): what was promised to others had ended before that one
-  could take the key, its own lead is over, and every later leader has asked this agent since it started.
-* What is believed. If all accept in one round, each did at some t >= sent, so none takes the key before sent + ttl, and
-  that is the new deadline. One refusal, one silence, one reply that comes too late: the deadline stays. Replies that are
-  lost cost a member up to a ttl of waiting, and nothing else.
-* When the store comes back, the key may have expired there. The promises still stand, so the leader alone may create it
-  again (or put it on its present lease), and from that answer on its deadline is the store's. A renewal in between says
-  nothing: what it renews may be a new lease, which carries the member key alone.
+  in one place (`agent.shared.failsafe_promise`): none is made while an attempt is under way or the leader lock is held, and
+  no attempt is made while it stands. An attempt whose answer was lost may put the key in place later, but the member does
+  not act on it: taking it over is an attempt too. The promise outlives the agent (a file in the run directory); after a
+  boot, when the file proves nothing, the member does not acquire the leader lock for a ttl. It need not wait when the last
+  holder of the key that this agent has seen answers that it is no longer the leader (`gave_up`): what was promised to others
+  had ended before that one could take the key, its own term is over, and every later leader has asked this agent since it
+  started.
+* What is believed. If all accept in one round, each did at some t >= sent, so none takes the key before sent + ttl, and that
+  is the new deadline. One refusal, one unreachable member, one reply that comes too late: the deadline stays. Replies that
+  are lost cost a member up to a ttl of waiting, and nothing else.
+* When the DCS comes back, the key may have expired there. The promises still stand, so the leader alone may create it again
+  (or put it on its present lease), and from that answer on its deadline is the DCS's. A renewal in between says nothing:
+  what it renews may be a new lease, which carries the member key alone.
 * Clocks: only their rates must agree, as for every lease; the fence's margin pays for the difference.
 
-What it costs: one member that is silent ends the lead, for it may be the one that could take the key. A promise binds for at
-most a ttl after the last question, which is no longer than the key of a leader that is gone would have lasted; a member that
-is bound is no candidate for a switchover, so that no leader stops for one that has to wait.
+What it costs: one unreachable member ends the leadership, for it may be the one that could take the key. A promise binds for
+at most a ttl after the last question, which is no longer than the key of a leader that is gone would have lasted; a member
+that is bound is no candidate for a switchover, so that no leader stops for one that has to wait.
 
-The members are asked only once renewals have failed for a third of the ttl: a store that fails for a second binds no
-member. From then on they are asked once in a loop_wait, as the request brings them the positions of the slots.
+The members are asked only once renewals have failed for a third of the ttl: a DCS that fails for a second binds no member.
+From then on they are asked once in a loop_wait, as the request brings them the positions of the slots.
 """
 
 from collections.abc import Mapping
@@ -80,7 +81,7 @@ def observe(view: View) -> Topology:
 
 
 def after_failure(before: Topology, after: Topology) -> Topology:
-    """What is known when a cycle that wanted to go from `before` to `after` was cut short."""
+    """What is known when a cycle that wanted to go from `before` to `after` was interrupted."""
     tried = (after.stored or {}) if after.stored is not before.stored else {}
     return Topology(before.stored, {**before.tried, **tried}, after.written_upon)
 
@@ -93,14 +94,14 @@ def topology(view: View) -> dict[str, str]:
 
 
 def due(view: View) -> bool:
-    """Whether this member leads, the store cannot be read, and the lease runs out."""
+    """Whether this member is the leader, the DCS cannot be read, and the lease runs out."""
     left, settings = view.lease.left(view.now), view.settings
     below = max(DUE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
     return view.cluster is None and not settings.pause and 0 < left < below
 
 
 def usable(view: View) -> bool:
-    """Whether the mode is on, and `/failsafe` names this leader. A standby cluster's leader takes no writes and needs no
+    """Whether the mode is on, and `/failsafe` names this leader. A standby cluster's leader accepts no writes and needs no
     promise.
     """
     if remote_primary.section(view) is not None:
@@ -123,14 +124,14 @@ def members_to_ask(view: View) -> AskMembers | None:
 
 
 def extend_lease(view: View) -> tuple[ExtendLease, ...]:
-    """If all members accepted in one round, this member leads until a ttl after it was sent."""
+    """If all members accepted in one round, this member stays the leader until a ttl after it was sent."""
     return (
         (ExtendLease(Instant(view.failsafe_answers.sent + view.settings.ttl)),) if view.failsafe_answers is not None else ()
     )
 
 
 def renewal_expected(view: View) -> bool:
-    """Whether the store is back, but its lease ends soon unless the next renewal comes, while the promises last.
+    """Whether the DCS is back, but its lease ends soon unless the next renewal comes, while the promises last.
 
     A key taken over now would end with that lease, and the primary would be stopped. The next renewal comes within a quarter
     of the ttl.
@@ -159,7 +160,7 @@ def promised(view: View) -> bool:
 
 
 def promise_left(view: View) -> float:
-    """Seconds for which this member has promised not to take the lead, or may have before it started."""
+    """Seconds for which this member has promised not to take over, or may have before it started."""
     promise = view.promise
     if promise is None or (promise.ping is None and gave_up(view)):
         return 0.0
@@ -167,6 +168,6 @@ def promise_left(view: View) -> float:
 
 
 def gave_up(view: View) -> bool:
-    """Whether the last leader answers that it no longer leads, not even without the store."""
+    """Whether the last leader answers that it is no longer the leader, not even in failsafe mode."""
     former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
     return former is not None and former.state != "" and not former.primary and not former.failsafe

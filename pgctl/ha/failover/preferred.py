@@ -1,8 +1,8 @@
-"""The quiet return of the lead to the member that is tagged `preferred_leader`. Pure.
+"""The automatic switchover to the member that is tagged `preferred_leader`. Pure.
 
-A switchover refuses writes for a moment, and this one is never urgent. So the member has been fit for long, nothing runs
-on the leader that its stop would cut short, and it happens a few times a day at most. The leader writes an order as an
-operator would; from there on it is a switchover like any other, with the same objections.
+A switchover refuses writes for a moment, and this one is never urgent. So the member has been eligible for long, nothing
+runs on the leader that its stop would interrupt, and it happens a few times a day at most. The leader writes a request as an
+operator would; from there on it is a switchover like any other, with the same checks.
 """
 
 from typing import NamedTuple
@@ -20,15 +20,15 @@ from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, show_bytes, show_seconds
 
 REQUESTED_BY = "the tag preferred_leader"
-"""In the order, and so in the journal."""
+"""In the request, and so in the event history."""
 ELIGIBLE_FOR = 10
-"""How many `ttl` the member must have been fit without a break."""
+"""How many `ttl` the member must have been eligible without a break."""
 MOST_BEHIND = 1024 * 1024
 """Bytes of WAL that it may have yet to replay."""
 MOST_A_DAY = 3
 _DAY = 86400.0
 _ON_REQUEST = "race.40"
-"""The rule by which a member takes the lead that an order names."""
+"""The rule by which a member takes over when a request names it."""
 
 
 class Preferred(NamedTuple):
@@ -39,7 +39,9 @@ class Preferred(NamedTuple):
 
 
 def candidate(view: View) -> Member | None:
-    """The preferred member that should lead instead of this one; of several, the one with the highest failover_priority."""
+    """The preferred member that should be the leader instead of this one; of several, the one with the highest
+    failover_priority.
+    """
     members = view.stored.members
     tagged = [each for each in members if each.name != view.me and each.tags.preferred_leader and not each.tags.nofailover]
     best = max(tagged, key=lambda each: (each.tags.failover_priority, each.name), default=None)
@@ -76,18 +78,18 @@ def why_not_now(view: View) -> str | None:
         return f"{member.name} {found.text if found else 'has only just become eligible'}"
     waited, needed = view.now - since, ELIGIBLE_FOR * view.settings.ttl
     if waited < needed:
-        return f"{member.name} has been fit for {show_seconds(waited)}, of {show_seconds(needed)} to wait"
+        return f"{member.name} has been eligible for {show_seconds(waited)}, of {show_seconds(needed)} to wait"
     if view.stored.failover_request is not None:
-        return "another order is open"
+        return "another request is open"
     if view.stored.upgrade.keeper:
-        return f"the cluster could not go back to PostgreSQL {view.stored.upgrade.former} then"
+        return f"the cluster could not roll back to PostgreSQL {view.stored.upgrade.former} then"
     if _chosen(view):
         return f"an operator has chosen {view.me}"
     return f"it was tried {MOST_A_DAY} times within a day" if _tries(view) >= MOST_A_DAY else None
 
 
 def _chosen(view: View) -> bool:
-    """Whether an operator has ordered the last switchover to this member. That order wins."""
+    """Whether an operator has requested the last switchover to this member. That request wins."""
     events = view.stored.journal.events
     last = next((event for event in reversed(events) if event.what in ("switchover", "failover", "promotion")), None)
     if last is None or last.what != "switchover" or last.by == REQUESTED_BY:
@@ -96,7 +98,7 @@ def _chosen(view: View) -> bool:
 
 
 def _tries(view: View) -> int:
-    """How many switchovers the tag has ordered within a day, fulfilled or not."""
+    """How many switchovers the tag has requested within a day, fulfilled or not."""
     events = view.stored.journal.events
     mine = [event for event in events if event.by == REQUESTED_BY and event.what in ("switchover", "unfulfilled")]
     times = (json_values.timestamp(event.at)[0] for event in mine)

@@ -8,7 +8,7 @@ from pgctl.ha.types.view import View
 from pgctl.primitives.units import Instant
 
 GRACE = 10.0
-"""Seconds that the requested member has to take the lead, once there is no leader, before others may."""
+"""Seconds that the requested member has to acquire the leader lock, once there is no leader, before others may."""
 
 
 class DueRequest(NamedTuple):
@@ -71,7 +71,7 @@ def handover_near(view: View) -> bool:
 
 
 def fulfilled(view: View) -> bool:
-    """Whether a due request is fulfilled: the leader that it names no longer leads, or its candidate does."""
+    """Whether a due request is fulfilled: the leader that it names is no longer the leader, or its candidate is."""
     request = view.stored.failover_request
     if request is None or not due(view):
         return False

@@ -1,10 +1,11 @@
 """Whether a switchover can be completed: who may take over, and has all of the WAL of the leader that stopped for it. Pure.
 
-Law: a switchover loses nothing. A clean stop is not yet proof, for PostgreSQL sends its last record to the standbys that are
-connected, and one whose receiver broke a moment before is not. So the leader key is given up when a member that may take
-over says that it has all of the WAL. Where none does at once, `/status` says where that ends, which makes every member look
-and answer again. When still none does, the primary starts again: nothing is lost, and writes were refused for seconds, where
-the other members would wait for a successor that cannot come. A failover accepts losses, and is carried out all the same.
+Invariant: a switchover loses nothing. A clean stop is not yet proof, for PostgreSQL sends its last record to the standbys
+that are connected, and one whose receiver broke a moment before is not. So the leader lock is released when a member that
+may take over says that it has all of the WAL. Where none does at once, `/status` says where that ends, which makes every
+member probe its server and answer again. When still none does, the primary starts again: nothing is lost, and there were
+seconds of write downtime, where the other members would wait for a candidate that cannot come. A failover accepts losses,
+and is carried out all the same.
 Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean shutdown and its walsenders).
 """
 
@@ -20,15 +21,15 @@ ANSWER_WITHIN = 2.0
 
 
 def members_to_ask(view: View) -> AskPeers:
-    """All other members, or only the intended successor if there is one."""
+    """All other members, or only the intended candidate if there is one."""
     members, target = candidates.electorate(view), view.recall(Handover).target
     others = {name for name, _ in members if name != target}
     return AskPeers(members, frozenset(others) if target else frozenset())
 
 
 def complete_candidates(view: View) -> tuple[str, ...]:
-    """Members that may take over and report all WAL of this stopped leader, or that have the data of the earlier moment to
-    which the cluster goes back.
+    """Members that may take over and report all WAL of this stopped leader, or that are at the recovery target of a
+    point-in-time recovery.
     """
     request, control = view.stored.failover_request, view.server.control
     if control is None:
@@ -71,4 +72,4 @@ def why_failed(view: View) -> str:
 
 
 def target(view: View) -> str:
-    return view.recall(Handover).target or "its successor"
+    return view.recall(Handover).target or "the candidate"

@@ -72,9 +72,9 @@ def refusal(view: View) -> str | None:
     if request.schedule_fault:
         return f"its time cannot be read: {request.schedule_fault}"
     if request.leader and request.leader != view.me:
-        return f"it names {request.leader} as leader, and {view.me} leads"
+        return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:
-        return f"{view.me} leads already"
+        return f"{view.me} is the leader already"
     at = request.scheduled_at
     if at is not None and view.wall - at.timestamp() > 1.5 * view.settings.loop_wait:
         return "its time has passed"

@@ -60,7 +60,7 @@ def unproven(view: View) -> bool:
 
 
 def unseen_by_rewind(view: View) -> bool:
-    """Whether pg_rewind would take both histories for one, and miss differences. Then only a new copy helps."""
+    """Whether pg_rewind would take both histories for one, and miss differences. Then only a reinitialization helps."""
     return view.upstream_history is not None and view.upstream_history.parted in (Parting.UNSEEN, Parting.HALF_REWOUND)
 
 

@@ -1,10 +1,11 @@
-"""Whether a standby's data has left the cluster's line of timelines, by what the store tells. Pure.
+"""Whether a standby's data has left the cluster's line of timelines, by what the DCS shows. Pure.
 
-A copy that was promoted by hand, or that once followed a history in the archive, has rows that the cluster never had. While
-there is a leader, its own history tells (`replication.divergence`). Without a leader, such a member counts as no part
-of the cluster: it does not take the lead, and no other member waits for it. A member that streamed its present timeline from
-the last leader has that leader's data, whatever `/history` says by then. A server that takes writes already is another
-matter: if no other member leads, the person who promoted it meant it to lead, and then `/history` follows it.
+A standby that was promoted by hand, or that once followed a history in the archive, has rows that the cluster never had.
+While there is a leader, its own history decides (`replication.divergence`). Without a leader, such a member counts as no
+part of the cluster: it does not take over, and no other member waits for it. A member that streamed its present timeline
+from the last leader has that leader's data, whatever `/history` says by then. A server that accepts writes already is
+another matter: if no other member is the leader, the person who promoted it meant it to be the primary, and then `/history`
+follows it.
 """
 
 from dataclasses import replace
@@ -19,11 +20,11 @@ from pgctl.model.server import Phase
 
 
 def keep_out(view: View) -> View:
-    """The view of a member whose data is not the cluster's: with tags that keep it from leading."""
+    """The view of a member whose data is not the cluster's: with tags that make it ineligible."""
     problem = why(view)
     if problem is None:
         return view
-    hint = "if the cluster is to go on with it all the same, promote the server by hand (pg_ctl promote)"
+    hint = "if the cluster is to continue with it all the same, promote the server by hand (pg_ctl promote)"
     said = view.memory._replace(needs_operator=f"its data {problem}; {hint}")
     return replace(view, host=view.host.holding(problem), memory=said)
 

@@ -1,8 +1,8 @@
-"""Finds the newest copy of the cluster's settings after the store lost them. Pure.
+"""Finds the newest copy of the cluster's settings after the DCS lost them. Pure.
 
-Each member keeps a copy beside its data, and the first leader gives its own to an empty store. That may be a member that
-was away when the settings were changed last. So the leader says how old its copy is, and a member that comes back with a
-newer one writes that in its place.
+Each member keeps a copy beside its data, and the first leader gives its own to an empty DCS. That may be a member that was
+down when the settings were changed last. So the leader says how old its copy is, and a member that comes back with a newer
+one writes that in its place.
 
 The clocks of two hosts are compared, so there is a margin. The leader names the revision of its copy, and the comparison
 ends once the settings change.
@@ -29,7 +29,7 @@ def of_leader(view: View) -> SettingsCopy | None:
 
 
 def newer(view: View) -> Mapping[str, object] | None:
-    """The copy here, if the store has older settings from the leader's copy."""
+    """The copy here, if the DCS has older settings from the leader's copy."""
     cluster, server = view.stored, view.server
     leader = cluster.leader_member
     if cluster.config is None or leader is None or leader.settings_copy is None:

@@ -1,7 +1,8 @@
 """The remote primary that a standby cluster follows: whether this is a standby cluster, and the remote as an upstream. Pure.
 
-Law. A server that was a primary becomes a standby only of a remote that `/config` names. What bootstrap.dcs says counts
-for a cluster that is yet to be made; else a promoted cluster whose store was wiped would turn back into what it once was.
+Invariant. A server that was a primary becomes a standby only of a remote that `/config` names. What bootstrap.dcs says
+counts for a cluster that is yet to be made; else a promoted cluster whose DCS was wiped would turn back into what it once
+was.
 """
 
 from dataclasses import replace
@@ -18,7 +19,7 @@ _METHODS = ("basebackup",)
 
 
 def section(view: View) -> StandbyCluster | None:
-    """`standby_cluster`, if it is in force."""
+    """`standby_cluster`, if it is in effect."""
     found = view.settings.standby_cluster
     if found is None or view.stored.config is not None:
         return found
@@ -27,7 +28,7 @@ def section(view: View) -> StandbyCluster | None:
 
 
 def upstream(view: View, *, slot: bool = False) -> Upstream | None:
-    """The remote as a server to connect to, with its slot for the member that leads; None without an address."""
+    """The remote as a server to connect to, with its slot for the standby leader; None without an address."""
     found = section(view)
     if found is None or not (found.host or found.port):
         return None
@@ -53,7 +54,7 @@ def with_archive_settings(view: View, conf: ServerConfig) -> ServerConfig:
 
 def document(view: View) -> dict[str, object] | None:
     """What to write into a missing `/config`: the copy beside the data, or else bootstrap.dcs, with the `standby_cluster`
-    that is in force.
+    that is in effect.
     """
     last = view.host.bootstrap if view.server.kept_settings is None else view.server.kept_settings
     if last is None:

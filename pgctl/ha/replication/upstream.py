@@ -44,7 +44,7 @@ def target(view: View) -> Member | None:
 def source(view: View) -> Upstream | None:
     """The server to clone from: a running member tagged `clonefrom`, the one with the most WAL first, or else the leader.
 
-    In a standby cluster without a leader it is the remote, whose slot the copying member uses, as it will lead.
+    In a standby cluster without a leader it is the remote, whose slot the cloning member uses, as it will be the leader.
     """
     cluster = view.cluster
     if cluster is None:
@@ -88,7 +88,7 @@ def standby_conf(view: View) -> ServerConfig:
 
 
 def known_timelines(view: View) -> KnownTimelines | None:
-    """The cluster's timelines, as far as the store shows or last showed them.
+    """The cluster's timelines, as far as the DCS shows or last showed them.
 
     `/history` may lack the newest one: a leader has it, or a standby that streams. Without `/history` the cluster is on its
     first timeline, if a leader says so. After a major upgrade `/history` is the former version's until the new leader has
@@ -122,7 +122,7 @@ def _upstream(view: View) -> Upstream | None:
 
 
 def primary_conf(view: View) -> ServerConfig:
-    """The desired configuration of a server that takes writes."""
+    """The desired configuration of a server that accepts writes."""
     conf = _conf(view, standby=False, sync_names=next_step.names_at_start(view))
     return logical_slots.with_slot_settings(view, conf, None)
 

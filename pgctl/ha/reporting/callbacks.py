@@ -4,7 +4,7 @@ The state that callbacks last heard of is compared with the present one, so no r
 twice.
 
 A callback is the first effect of its cycle, as addresses, poolers and clients wait for it. So it also runs before the leader
-key is given up, and `ReleaseLease` gives the script a moment to end: two members never hold one address.
+lock is released, and `ReleaseLease` gives the script a moment to end: two members never hold one address.
 """
 
 from typing import NamedTuple
@@ -45,7 +45,7 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
     gives_up = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, gives_up=gives_up)
     if not last.role and (view.cluster is not None or role != REPLICA):
-        return (), memory  # see `first`, which needs the store
+        return (), memory  # see `first`, which needs the DCS
     if role:
         now = Notified(role, _run(view))
         return ((), memory) if now == last else ((RunCallback(_action(view, last, role), role),), memory.put(now))
@@ -68,7 +68,7 @@ def at_exit(memory: Memory) -> Callbacks:
 
 
 def _role(view: View, *, gives_up: bool) -> str:
-    """The role of a server that is up; empty before a promotion or a stop, and for data of an earlier moment."""
+    """The role of a server that is up; empty before a promotion or a stop, and for data at a recovery target."""
     leads = view.lease.left(view.now) > 0 and (view.cluster is None or view.cluster.leader_name == view.me)
     if view.server.phase is Phase.PRIMARY:
         return DEMOTED if gives_up else PRIMARY if leads else ""

@@ -1,8 +1,9 @@
-"""What the event journal lacks of this view. The leader writes it, and no other member. Pure.
+"""What the event history lacks of this view. The leader writes it, and no other member. Pure.
 
-`model.events` says what the journal promises. The leader writes it last, after everything that a client or member waits for.
-Members report in their own keys what the leader cannot see, such as a new copy (`own_events`). Only the member that stopped
-the primary knows when writes ended. Until it reports that, the event has the bounds that its successor saw.
+`model.events` says what the event history guarantees. The leader writes it last, after everything that a client or member
+waits for. Members report in their own keys what the leader cannot see, such as a reinitialization (`own_events`). Only the
+member that stopped the primary knows when writes ended. Until it reports that, the event has the bounds that the next leader
+saw.
 """
 
 import hashlib
@@ -36,7 +37,7 @@ class RecordedConfig(NamedTuple):
 
 
 def update(view: View, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
-    """The write that brings the journal up to this view, if one is needed; and the memory of the settings in it."""
+    """The write that brings the event history up to this view, if one is needed; and the memory of the settings in it."""
     cluster = view.stored
     if not view.server.timeline:
         return (), memory
@@ -50,11 +51,11 @@ def update(view: View, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory
 
 
 def completed(view: View, cluster: Cluster, settings: str) -> Journal:
-    """The journal with all events that it lacks; `settings` is the digest of the present ones."""
+    """The event history with all events that it lacks; `settings` is the digest of the present ones."""
     before = cluster.journal
     news = [*_leadership(view, cluster), *_pause(view, cluster), *_config(view, cluster, settings), *_members(view, cluster)]
     news += _member_events(view, cluster)
-    # Sorted by time: a member that was cut off reports its earlier promotion only when it is back.
+    # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
     known = _settle(tuple(sorted((*before.events, *news), key=lambda event: event.at)))
     last = before.reported.members
     members = {name: recent[-1].at if recent else last.get(name, "") for name, recent in _all_member_events(view, cluster)}
@@ -71,15 +72,17 @@ def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tupl
 
 
 def _changed(view: View, cluster: Cluster) -> bool:
-    """Whether the leader or the timeline is another than the journal's."""
+    """Whether the leader or the timeline is another than the event history's."""
     seen = cluster.journal.reported
     return not cluster.journal.known or (seen.leader, seen.timeline) != (view.me, view.server.timeline)
 
 
 def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> list[Event]:
-    """Own events that brought the lead on the present timeline, newest first; a bootstrap before what followed it.
+    """Own events that made this member the leader on the present timeline, newest first; a bootstrap before what followed
+    it.
 
-    Events in the journal are left out: a standby cluster may return to a timeline on which this member led before.
+    Events in the event history are left out: a standby cluster may return to a timeline on which this member was the leader
+    before.
     """
     there = (event for event in reversed(view.recall(OwnEvents).recent_events) if event.timeline == view.server.timeline)
     mine = [event for event in there if event.what in LEADER_CHANGES and (view.me, event.at, event.what) not in recorded]
@@ -87,12 +90,12 @@ def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> li
 
 
 def _recorded(cluster: Cluster) -> set[tuple[str, str, str]]:
-    """(member, time, what) of each event in the journal."""
+    """(member, time, what) of each event in the event history."""
     return {(event.member, event.at, event.what) for event in cluster.journal.events}
 
 
 def _leadership(view: View, cluster: Cluster) -> list[Event]:
-    """How this member came to lead, and how others did since the journal was last written."""
+    """How this member became the leader, and how others did since the event history was last written."""
     if not _changed(view, cluster):
         return []
     seen, timeline = cluster.journal.reported, view.server.timeline or 0
@@ -100,11 +103,15 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
     if not cluster.journal.known:
         if promotions and promotions[0].what == "bootstrap":
             return [promotions[0]]
-        return [Event(own_events.stamp(view), "recorded", view.me, "", view.me, timeline, why="the journal begins here")]
-    # A standby cluster goes back to its remote's timeline after one of its own, which is in the journal already.
+        return [
+            Event(own_events.stamp(view), "recorded", view.me, "", view.me, timeline, why="the event history begins here")
+        ]
+    # A standby cluster goes back to its remote's timeline after one of its own, which is in the event history already.
     old = {event.timeline for event in cluster.journal.events if event.what in LEADER_CHANGES}
     missed = [
-        Event(line.timestamp, "lead", line.leader, "", line.leader, line.timeline + 1, why="as the timeline history tells")
+        Event(
+            line.timestamp, "lead", line.leader, "", line.leader, line.timeline + 1, why="according to the timeline history"
+        )
         for line in cluster.history.lines
         if line.timestamp and line.leader and seen.timeline < line.timeline + 1 < timeline and line.timeline + 1 not in old
     ]
@@ -115,14 +122,14 @@ def _leadership(view: View, cluster: Cluster) -> list[Event]:
         followed = "as the remote primary has moved to it"
         return [*missed, Event(own_events.stamp(view), "timeline", view.me, timeline=timeline, why=followed)]
     if seen.leader == view.me and cluster.upgrade.new == view.server.system_identifier:
-        counted = f"as PostgreSQL {cluster.upgrade.to} goes on from there"
+        counted = f"as PostgreSQL {cluster.upgrade.to} continues from there"
         return [*missed, Event(own_events.stamp(view), "timeline", view.me, timeline=timeline, why=counted)]
     what = "lead" if seen.timeline == timeline or standby_leader else "promotion" if seen.leader == view.me else "failover"
     return [*missed, Event(own_events.stamp(view), what, view.me, seen.leader, view.me, timeline)]
 
 
 def _until_open(view: View, event: Event) -> Event:
-    """After a live upgrade writes begin in this cycle, and not when the member took the lead."""
+    """After a live upgrade writes begin in this cycle, and not when the member acquired the leader lock."""
     if event.what != "upgrade" or event.refused is None or event.refused.most is not None:
         return event
     now = own_events.stamp(view)
@@ -131,7 +138,7 @@ def _until_open(view: View, event: Event) -> Event:
 
 
 def _requested_by(view: View, cluster: Cluster) -> str:
-    """Who ordered the present settings, if this agent took that order."""
+    """Who requested the present settings, if this agent received that request."""
     request = view.config_request
     return request.by if request is not None and request.document == cluster.config else ""
 
@@ -159,7 +166,7 @@ def _members(view: View, cluster: Cluster) -> list[Event]:
 
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
-    """What members did and the journal lacks, except how this one came to lead (`_leadership`)."""
+    """What members did and the event history lacks, except how this one became the leader (`_leadership`)."""
     before, recorded = cluster.journal, _recorded(cluster)
     covered = _own_promotions(view, recorded) if _changed(view, cluster) else []
     found: list[Event] = []
@@ -184,7 +191,7 @@ def _settle(known: tuple[Event, ...]) -> tuple[Event, ...]:
 
 
 def _exact(event: Event, known: tuple[Event, ...]) -> Refused | None:
-    """For how long writes were refused: exact, once the former leader has said when it stopped."""
+    """The write downtime: exact, once the former leader has said when it stopped."""
     refused = event.refused
     if refused is None or refused.least == refused.most:
         return refused

@@ -18,7 +18,7 @@ from pgctl.model.server import Phase
 from pgctl.primitives.units import show_bytes
 
 ARCHIVE_FAILING_FOR = 300.0
-"""Seconds: an archive may be away for a moment."""
+"""Seconds: an archive may be unavailable for a moment."""
 
 _OF_PHASE = {
     Phase.PRIMARY: State.RUNNING,
@@ -57,11 +57,11 @@ def problems(view: View) -> tuple[str, ...]:
 
 
 def _far_behind(view: View) -> str | None:
-    """The problem of a standby that has much WAL to replay: it could not take writes soon."""
+    """The problem of a standby that has much WAL to replay: it could not accept writes soon."""
     size = replay.left(view.server.lsn, view.server.replay_lsn) if view.server.phase is Phase.STANDBY else 0
     if size < replay.FAR_BEHIND or view.host.tags.nofailover:
         return None
-    return f"it has {show_bytes(size)} of the log to replay, and could take writes only after that ({replay.forecast(size)})"
+    return f"it has {show_bytes(size)} of WAL to replay, and could accept writes only after that ({replay.forecast(size)})"
 
 
 def _restored(view: View) -> str | None:
@@ -73,7 +73,7 @@ def _restored(view: View) -> str | None:
 
 
 def state(view: View) -> State:
-    """The state in the member key. A server that is to be stopped goes on until its checkpoint is done.
+    """The state in the member key. A server that is to be stopped keeps running until its checkpoint is done.
 
     In a pause a killed server is not started again, so it counts as stopped.
     """
@@ -176,7 +176,7 @@ def status(view: View) -> Status:
 
 
 def final_status(view: View) -> Status:
-    """`/status` after a clean stop: the shutdown checkpoint is what a successor must have received."""
+    """`/status` after a clean stop: the shutdown checkpoint is what a candidate must have received."""
     before = view.stored.status
     control = view.server.control
     return Status(control.checkpoint_lsn if control else before.optime, before.slots, before.retain_slots)

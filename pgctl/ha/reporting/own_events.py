@@ -1,6 +1,7 @@
-"""What this member did, as events: kept in memory, and in the member key until the leader has put them in the journal. Pure.
+"""What this member did, as events: kept in memory, and in the member key until the leader has put them in the event history.
+Pure.
 
-A job is recorded when it ends, with the rule that ordered it and the person who asked for it. One that keeps failing is
+A job is recorded when it ends, with the rule that started it and the person who asked for it. One that keeps failing is
 recorded once. A new agent continues with the events in its own key.
 """
 
@@ -73,7 +74,7 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
 
 
 def _of_upgrade(view: View, taken: Event) -> Event:
-    """The event of taking the lead, which after a live upgrade is that of the upgrade."""
+    """The event of acquiring the leader lock, which after a live upgrade is that of the upgrade."""
     plan = view.stored.upgrade
     if (plan.way, plan.step, plan.first) != (LIVE, Step.UPGRADED, view.me):
         return taken
@@ -126,7 +127,7 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
 
 
 def _refused(view: View, ended: JobState, open_event: OpenEvent) -> Refused | None:
-    """The time for which this job, or the failure that it ended, kept the cluster from taking writes."""
+    """The time for which this job, or the failure that it ended, kept the cluster from accepting writes."""
     job = ended.job
     if not ended.ok:
         return None

@@ -1,8 +1,8 @@
-"""The data directory belongs to another cluster: its system identifier is not the one that the store has.
+"""The data directory belongs to another cluster: its system identifier is not the one in the DCS.
 
-The agent was started with the wrong `scope`, data directory or store, or the cluster was created again while this member was
-away. Correct the configuration. If you do not need the data, remove the directory and start the agent again: it copies the
-leader.
+The agent was started with the wrong `scope`, data directory or DCS, or the cluster was created again while this member was
+down. Guards first stop its server if that accepts writes, and release the leader lock. Correct the configuration. If you do
+not need the data, remove the directory and start the agent again: it clones the leader.
 """
 
 from pgctl.ha.actions import bootstrap

@@ -1,9 +1,9 @@
-"""An operator restored a backup into the data directory, and no other member leads.
+"""An operator restored a backup into the data directory, and no other member is the leader.
 
-The recovery runs as configured, closed to clients. This member holds the lease meanwhile, and then leads on a new timeline;
-the others are rewound or copied. If the recovery fails, the server's log says why: often the archive lacks WAL. Without a
-target another member leads then, if one can. Otherwise correct the settings in `postgresql.auto.conf`, or remove
-`recovery.signal` to start the data as it is.
+The recovery runs as configured, closed to clients. This member holds the leader lock meanwhile, and then is the primary on a
+new timeline; the others are rewound or reinitialized. If the recovery fails, the server's log says why: often the archive
+lacks WAL. Without a target another member takes over then, if one can. Otherwise correct the settings in
+`postgresql.auto.conf`, or remove `recovery.signal` to start the data as it is.
 """
 
 from dataclasses import replace
@@ -46,25 +46,27 @@ def wait(view: View) -> Plan:
 
 
 BACKUP = (
+    # Before backup.10: by now this member could acquire the lock itself, and the newer data would be lost.
     rule(
         "backup.05",
-        "no member that `/sync` names has come up, and another has newer data than the backup: let it lead",
+        "no member that `/sync` names has come up, and another has newer data than the backup: let it take over",
         [backup_facts.outlived],
         yield_to_others,
     ),
     rule(
         "backup.10",
-        "there is no leader, and a backup was restored here: take the lead, to recover it",
+        "there is no leader, and a backup was restored here: acquire the leader lock, to recover it",
         [server.leaderless, backup_facts.meant_to_lead, leadership.free_to_lead],
         acquire_lock_to_recover,
     ),
     rule(
         "backup.25",
-        "the backup cannot be recovered to the end of its WAL, and another member can take over: give up the lead",
+        "the backup cannot be recovered to the end of its WAL, and another member can take over: release the leader lock",
         [server.holds_lock, backup_facts.recovery_hopeless, leadership.candidate_available],
         lead.give_way,
     ),
     common.wait_after_failure("backup.30"),
+    # The recovery ends as a primary, which the fence would stop at once.
     rule(
         "backup.35",
         "the lease is about to end: wait until it is renewed or lost",
@@ -73,13 +75,13 @@ BACKUP = (
     ),
     rule(
         "backup.40",
-        "this member leads, and a backup was restored here: recover it as configured",
+        "this member is the leader, and a backup was restored here: recover it as configured",
         [server.holds_lock, backup_facts.recovery_due],
         recover,
     ),
     rule(
         "backup.90",
-        "a backup was restored here: wait until it is recovered, or another member leads",
+        "a backup was restored here: wait until it is recovered, or another member is the leader",
         [],
         wait,
     ),

@@ -20,12 +20,12 @@ def release_backup(id: str) -> Rule:
 
 
 def reinitialize(id: str) -> Rule:
-    sentence = "a reinitialize is ordered: replace the data by a new copy"
+    sentence = "a reinitialize is requested: replace the data by a new clone"
     return rule(id, sentence, [jobs.reinit_requested, cluster.leader_can_be_cloned], data.rebuild)
 
 
 def restart(id: str) -> Rule:
-    return rule(id, "a restart is ordered: restart the server", [jobs.restart_requested, server.up], lead.restart)
+    return rule(id, "a restart is requested: restart the server", [jobs.restart_requested, server.up], lead.restart)
 
 
 def finish_bootstrap(id: str) -> Rule:
@@ -34,7 +34,7 @@ def finish_bootstrap(id: str) -> Rule:
 
 
 def hand_over(id: str) -> Rule:
-    sentence = "the server was stopped to hand over the lead: give it up once another member has all WAL"
+    sentence = "the server was stopped to hand over: release the leader lock once another member has all WAL"
     when = [server.handing_over, server.cleanly_stopped, leadership.candidate_expected]
     return rule(id, sentence, when, switchover.hand_over)
 

@@ -1,7 +1,7 @@
-"""The store cannot be read, so no member can prove that it still leads.
+"""The DCS cannot be read, so no member can prove that it is still the leader.
 
-No member is promoted. A primary shuts down before its lease ends, as another member may lead from then on, unless
-`failsafe_mode` lets it go on. Standbys stay up for reading.
+No member is promoted. A guard shuts the primary down before its lease ends, as another member may take over from then on,
+unless `failsafe_mode` lets it continue. Standbys stay up for reading.
 """
 
 from pgctl.ha.actions import failsafe, lead, pause
@@ -9,15 +9,16 @@ from pgctl.ha.facts import backup, cluster, jobs, server
 from pgctl.ha.types.rule import rule
 
 CUT = (
+    # Only a standby: a primary's restart waits for the DCS, which knows whether there is another leader.
     rule(
         "cut.05",
-        "a restart of the standby here is ordered: restart the server",
+        "a restart of the standby here is requested: restart the server",
         [jobs.restart_requested, server.standby, ~jobs.data_in_doubt],
         lead.restart,
     ),
     rule(
         "cut.07",
-        "a restart is ordered in a pause, and the standby serves no clients: start it again",
+        "a restart is requested in a pause, and the standby serves no clients: start it again",
         [
             cluster.paused,
             jobs.restart_requested,
@@ -30,37 +31,39 @@ CUT = (
     ),
     rule(
         "cut.08",
-        "the order cannot be carried out in a pause without the store: say why",
+        "the request cannot be carried out in a pause without the DCS: say why",
         [cluster.paused, jobs.member_request_impossible],
         pause.refuse_request,
     ),
+    # Before the rows that start a server: in a pause none is started unless an operator asks.
     rule(
         "cut.10",
-        "the cluster was paused when the store was last read: leave everything as it is",
+        "the cluster was paused when the DCS was last read: leave everything as it is",
         [cluster.paused],
         lead.wait_soon,
     ),
+    # Before cut.30: only these three extend the lease, by the members' promises.
     rule(
         "cut.12",
-        "failsafe mode allows this member to lead: go on",
+        "failsafe mode allows this member to stay the leader: continue",
         [server.members_agree, server.primary],
         failsafe.stay_primary,
     ),
     rule(
         "cut.14",
-        "failsafe mode allows this member to lead, and its server is not ready: wait",
+        "failsafe mode allows this member to stay the leader, and its server is not ready: wait",
         [server.members_agree, server.start_pending],
         failsafe.stay_primary_and_wait,
     ),
     rule(
         "cut.16",
-        "failsafe mode allows this member to lead, and its server is down: start it",
+        "failsafe mode allows this member to stay the leader, and its server is down: start it",
         [server.members_agree, server.server_down, ~cluster.foreign_data],
         failsafe.restart_primary,
     ),
     rule(
         "cut.30",
-        "the lease of this primary still lasts: go on, and soon read the store again",
+        "the lease of this primary still lasts: continue, and soon read the DCS again",
         [server.primary],
         failsafe.report_refusals,
     ),
@@ -70,6 +73,7 @@ CUT = (
         [server.stopped, server.failed_recently],
         lead.wait_for_retry,
     ),
+    # Another member may be the primary by now, so even a former primary comes up read-only.
     rule(
         "cut.50",
         "the lease is lost or about to end, and the server is down: start it as a standby for reading",
@@ -78,9 +82,9 @@ CUT = (
     ),
     rule(
         "cut.60",
-        "the leader goes on without the store: advance the slots here as it reports",
+        "the leader continues in failsafe mode: advance the slots here as it reports",
         [server.standby, server.bound_by_promise],
         failsafe.advance_slots,
     ),
-    rule("cut.90", "nothing to do until the store can be read", [], lead.wait_soon),
+    rule("cut.90", "nothing to do until the DCS can be read", [], lead.wait_soon),
 )

@@ -1,8 +1,8 @@
-"""The server does not run, and this member does not hold the lease: it is to follow the leader.
+"""The server does not run, and this member does not hold the leader lock: it is to follow the leader.
 
-The agent starts it. Data that has diverged from the leader's is rewound first, or replaced by a new copy if that is allowed.
-If the server does not start, the agent keeps its data and tries again, after longer and longer waits. `pgctl list` and the
-server's log say why it failed.
+The agent starts it. Data that has diverged from the leader's is rewound first, or reinitialized if that is allowed. If the
+server does not start, the agent keeps its data and tries again, after longer and longer waits. `pgctl list` and the server's
+log say why it failed.
 """
 
 from pgctl.ha.actions import data, lead, reconcile
@@ -12,20 +12,24 @@ from pgctl.ha.types.rule import rule
 
 DOWN = (
     common.finish_bootstrap("down.05"),
+    # Before any start, which would use the older settings.
     rule(
         "down.07",
-        "the store has older settings than the copy here: write the copy back",
+        "the DCS has older settings than the copy here: write the copy back",
         [cluster.newer_settings_here],
         reconcile.restore_settings,
     ),
+    # Before the wait: an operator's request does not sit out the back-off.
     common.reinitialize("down.22"),
     common.wait_after_failure("down.25"),
+    # Without a leader there is no timeline to compare with, and no upstream.
     rule(
         "down.40",
-        "this member has just handed over the lead: wait for the new leader",
+        "this member has just handed over: wait for the new leader",
         [server.handed_over_recently],
         lead.wait_soon,
     ),
+    # The cheapest repair first: rewind, then find out whether any is needed, then a new clone.
     common.rewind("down.50"),
     rule(
         "down.55",
@@ -35,7 +39,7 @@ DOWN = (
     ),
     rule(
         "down.60",
-        "the data has diverged from the leader's, and cannot be rewound: replace it by a new copy",
+        "the data has diverged from the leader's, and cannot be rewound: reinitialize this member",
         [cluster.diverged_from_leader, server.rebuild_allowed, cluster.leader_can_be_cloned],
         data.rebuild,
     ),
@@ -48,7 +52,7 @@ DOWN = (
     common.release_backup("down.66"),
     rule(
         "down.67",
-        "a backup was restored here, and another member leads: start it as a standby, without the configured recovery",
+        "a backup was restored here, and there is another leader: start it as a standby, without the configured recovery",
         [server.server_down, backup.restored],
         lead.start_standby,
     ),

@@ -1,4 +1,4 @@
-"""There is no data directory: this member creates the cluster, or copies the existing one.
+"""There is no data directory: this member creates the cluster, or clones the existing one.
 
 It creates a cluster only if no member ever has, and if its configuration has a `bootstrap` section. If it waits for long,
 the data may be on a member whose agent does not run: start that one first.
@@ -10,6 +10,7 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 EMPTY = (
+    # Before the wait, so that the other members need not sit out this one's back-off.
     rule(
         "empty.15",
         "this member failed to create the cluster: let any member try again",
@@ -17,9 +18,10 @@ EMPTY = (
         bootstrap.drop_bootstrap_lock,
     ),
     common.wait_after_failure("empty.20"),
+    # Before empty.30, which would run initdb.
     rule(
         "empty.25",
-        "this standby cluster does not exist yet: copy the remote primary",
+        "this standby cluster does not exist yet: clone the remote primary",
         [
             server.leaderless,
             creation.never_initialized,
@@ -34,7 +36,7 @@ EMPTY = (
         [server.leaderless, creation.never_initialized, creation.may_bootstrap],
         bootstrap.bootstrap,
     ),
-    rule("empty.40", "there is a leader: copy its data", [cluster.leader_can_be_cloned], data.clone),
+    rule("empty.40", "there is a leader: clone it", [cluster.leader_can_be_cloned], data.clone),
     rule(
         "empty.45",
         "the member that began to create this cluster is gone: let any member try again",
@@ -49,7 +51,7 @@ EMPTY = (
     ),
     rule(
         "empty.55",
-        "this standby cluster has no leader: copy the remote primary",
+        "this standby cluster has no leader: clone the remote primary",
         [cluster.standby_cluster_abandoned],
         data.clone,
     ),
@@ -61,9 +63,9 @@ EMPTY = (
     ),
     rule(
         "empty.60",
-        "the leader's data cannot be copied yet: wait for it",
+        "the leader cannot be cloned yet: wait for it",
         [server.another_leads],
         lead.wait_soon,
     ),
-    rule("empty.90", "there is nothing to copy from: wait for a leader", [], bootstrap.wait_for_source),
+    rule("empty.90", "there is nothing to clone: wait for a leader", [], bootstrap.wait_for_source),
 )

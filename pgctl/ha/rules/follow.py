@@ -1,7 +1,7 @@
-"""Another member leads: the server here is its standby.
+"""Another member is the leader: the server here is its standby.
 
-A healthy standby is always here. The agent points it at the leader, and carries out orders: a restart, or a new copy. It
-rewinds or replaces data that can no longer follow. An operator only has to act if a rule says so.
+A healthy standby is always here. The agent points it at the leader, and carries out requests: a restart, or a
+reinitialization. It rewinds or replaces data that can no longer follow. An operator only has to act if a rule says so.
 """
 
 from pgctl.ha.actions import data, lead
@@ -11,14 +11,16 @@ from pgctl.ha.types.rule import rule
 
 FOLLOW = (
     rule("follow.15", "the server does not answer: stop it", [server.unresponsive], lead.stop_now),
+    # Before the rows that stop the server: commits on the primary would hang meanwhile.
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),
     common.restart("follow.30"),
+    # After the requests, which do not sit out the back-off, and before the agent's own repairs, which do.
     common.wait_after_failure("follow.35"),
     common.rewind("follow.40"),
     rule(
         "follow.50",
-        "the data can no longer follow the leader: replace it by a new copy",
+        "the data can no longer follow the leader: reinitialize this member",
         [cluster.cannot_follow, server.rebuild_allowed, cluster.leader_can_be_cloned],
         data.rebuild,
     ),
@@ -40,5 +42,5 @@ FOLLOW = (
         [server.slots_need_restart],
         data.copy_slots,
     ),
-    rule("follow.90", "another member leads: follow it", [], lead.follow),
+    rule("follow.90", "another member is the leader: follow it", [], lead.follow),
 )

@@ -1,7 +1,7 @@
-"""A job is under way: the server is being started, stopped, promoted, rewound or copied.
+"""A job is under way: the server is being started, stopped, promoted, rewound or cloned.
 
-The agent begins nothing else until the job ends. It interrupts a job if the lease that it needs is lost, if it delays a
-failover, and for `pgctl reinit --force`. `pgctl explain` shows how far the job is.
+The guards still apply, but the agent begins no other job until this one ends. It interrupts a job if the lease that it needs
+is lost, if it delays a failover, and for `pgctl reinit --force`. `pgctl explain` shows how far the job is.
 
 A job that runs beside the server, such as the preparation of an upgrade, gets these rules too, except the last. If none
 applies, the member's situation decides as it would without the job. If its rule needs a job of its own, the one under way is
@@ -13,9 +13,10 @@ from pgctl.ha.facts import creation, jobs, leadership, server
 from pgctl.ha.types.rule import rule
 
 JOB = (
+    # First: no other row extends the lease by the members' promises while a job owns the server.
     rule(
         "job.05",
-        "failsafe mode allows this member to lead: let the job go on",
+        "failsafe mode allows this member to stay the leader: let the job continue",
         [server.members_agree, jobs.busy],
         failsafe.stay_primary_and_wait,
     ),
@@ -51,13 +52,14 @@ JOB = (
     ),
     rule(
         "job.26",
-        "the promotion takes too long, and another member could take writes at once: cancel it",
+        "the promotion takes too long, and another member could accept writes at once: cancel it",
         [leadership.promotion_overdue],
         lead.cancel_to_give_way,
     ),
+    # The stop may still wait for the archiver. The next leader need not.
     rule(
         "job.27",
-        "the server is shut down to hand over the lead: give it up once another member has all WAL",
+        "the server is shut down to hand over: release the leader lock once another member has all WAL",
         [
             server.handing_over,
             server.nearly_stopped,
@@ -68,10 +70,11 @@ JOB = (
     ),
     rule(
         "job.30",
-        "a forced reinitialize is ordered: interrupt the job",
+        "a forced reinitialize is requested: interrupt the job",
         [jobs.reinit_forced, jobs.job_interruptible],
         lead.cancel_for_reinit,
     ),
+    # This row and the next keep a feature's rule in `lead` or `follow` from starting its job a second time.
     rule(
         "job.80",
         "a job runs beside the primary: continue as the leader",

@@ -1,8 +1,8 @@
-"""This member holds the lease, and its server does not run: the cluster takes no writes.
+"""This member holds the leader lock, and its server does not run: the cluster accepts no writes.
 
 After a crash the agent starts the server again. If that does not help [in
-time](failsafe-and-watchdog.md#a-primary-that-crashes), another member takes over. In a switchover the lead goes to a member
-that has all WAL. A standby that was started while the store was away is stopped first, as its data may be an older copy.
+time](failsafe-and-watchdog.md#a-primary-that-crashes), another member takes over. In a switchover the leader lock goes to a
+member that has all WAL. Before that, a guard releases the leader lock if the data here cannot serve the cluster.
 """
 
 from pgctl.ha.actions import data, lead, standby_cluster
@@ -11,22 +11,25 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 LAME = (
+    # First: the server is down on purpose, and every row below would start it or give up.
     common.hand_over("lame.10"),
     rule(
         "lame.17",
-        "the required watchdog cannot be used: give up the lead",
+        "the required watchdog cannot be used: release the leader lock",
         [server.watchdog_failed],
         lead.release,
     ),
+    # Before any start: a primary on stale data would write other WAL at positions that a standby already has.
     rule(
         "lame.19",
-        "the data here may be an older copy, and a member that is not up yet may have more WAL: give up the lead",
+        "the data here may be stale, and a member that is not up yet may have more WAL: release the leader lock",
         [leadership.recovering_member_awaited],
         lead.release_to_newer_data,
     ),
+    # Before the wait: a failover does not sit out the back-off.
     rule(
         "lame.20",
-        "the server does not come up, or not for long, and another member can take over: give up the lead",
+        "the server does not come up, or not for long, and another member can take over: release the leader lock",
         [server.recovery_failed, leadership.candidate_available],
         lead.give_way,
     ),
@@ -45,15 +48,16 @@ LAME = (
     ),
     rule(
         "lame.60",
-        "this member leads a standby cluster, and its server is down: start it",
+        "this member is the leader of a standby cluster, and its server is down: start it",
         [cluster.standby_cluster],
         standby_cluster.start,
     ),
+    # The fence would stop a primary that starts now.
     rule(
         "lame.80",
         "the lease is about to end: wait until it is renewed or lost",
         [server.lease_nearly_out],
         lead.wait_soon,
     ),
-    rule("lame.90", "this member holds the lease, and its server is down: start it", [], lead.restart_in_place),
+    rule("lame.90", "this member holds the leader lock, and its server is down: start it", [], lead.restart_in_place),
 )

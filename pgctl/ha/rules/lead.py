@@ -1,7 +1,7 @@
-"""This member holds the lease: its server is the primary, or is about to be promoted.
+"""This member holds the leader lock: its server is the primary, or is about to be promoted.
 
-A healthy primary is always here. The agent renews the lease, keeps the cluster's records in the store, and hands over the
-lead on request. It shuts the server down if it cannot renew the lease.
+A healthy primary is always here. The agent renews the lease, keeps the cluster's records in the DCS, and hands over on
+request. If it cannot renew the lease, a guard shuts the primary down.
 """
 
 from pgctl.ha.actions import lead, switchover, sync
@@ -22,24 +22,27 @@ LEAD = (
         [leadership.server_stuck],
         lead.stop_stuck,
     ),
+    # Before the promotion: the member that `/sync` names may have acknowledged commits that are missing here.
     rule(
         "lead.36",
-        "the server is still a standby, and `/sync` names another leader: give up the lead",
+        "the server is still a standby, and `/sync` names another leader: release the leader lock",
         [server.standby, leadership.sync_names_another_leader],
         lead.release,
     ),
     rule(
         "lead.40",
-        "this member holds the lease, and its server is still a standby: promote it",
+        "this member holds the leader lock, and its server is still a standby: promote it",
         [server.standby, ~server.failed_recently],
         sync.prepare_and_promote,
     ),
+    # Every row below needs a running primary.
     rule(
         "lead.50",
         "the server is not ready, or the last attempt just failed: wait",
         [~server.primary],
         lead.wait_for_server,
     ),
+    # Before the handover, so that the primary stops only for a request that can be fulfilled.
     common.close_request("lead.60"),
     rule(
         "lead.65",
@@ -53,10 +56,11 @@ LEAD = (
         [leadership.asked_to_hand_over],
         switchover.step_aside,
     ),
-    rule("lead.80", "a restart is ordered: restart the server", [jobs.restart_requested], lead.restart),
+    rule("lead.80", "a restart is requested: restart the server", [jobs.restart_requested], lead.restart),
+    # Last: it is never urgent.
     rule(
         "lead.85",
-        "the preferred leader has been fit for long, and nothing here would be interrupted: order a switchover to it",
+        "the preferred leader has been eligible for long, and nothing here would be interrupted: request a switchover to it",
         [leadership.preferred_leader_due],
         switchover.switch_to_preferred,
     ),

@@ -1,7 +1,7 @@
-"""The data here are of a major version that the cluster has left in an upgrade, or has not taken up yet.
+"""The data here is of a major version that the cluster has left in an upgrade, or has not taken up yet.
 
-One write to the store makes the upgraded data the cluster's. Standbys with a copy of them change over to it; all others copy
-the leader, also a member that was away during the upgrade.
+One write to the DCS makes the upgraded data the cluster's. Standbys with a clone of it change over to that; all others clone
+the leader, also a member that was down during the upgrade. All rules here but the last are those of `pgctl.upgrade`.
 """
 
 from pgctl.ha.actions import lead as lead_actions

@@ -1,8 +1,8 @@
-"""There is no leader, and the server here runs: one of the members has to take the lead.
+"""There is no leader, and the server here runs: one of the members has to take over.
 
-Each member asks the others how far their WAL goes, and the one with the most takes the lead within seconds. If it takes
-longer, `pgctl explain` says what holds each member back. `pgctl failover` promotes a member by name, and accepts the loss of
-what it lacks.
+Each member asks the others how far their WAL goes, and the one with the most acquires the leader lock within seconds. If it
+takes longer, `pgctl explain` says what holds each member back. `pgctl failover` promotes a member by name, and accepts the
+loss of what it lacks.
 """
 
 from pgctl.ha.actions import failsafe, lead, standby_cluster
@@ -10,6 +10,7 @@ from pgctl.ha.facts import cluster, leadership, server
 from pgctl.ha.types.rule import rule
 
 RACE = (
+    # Before race.20: a primary that was replaced meanwhile must not get the lock back.
     rule(
         "race.15",
         "the server is a primary, and another member was promoted meanwhile: stop it",
@@ -24,37 +25,39 @@ RACE = (
     ),
     rule(
         "race.20",
-        "there is no leader, and the server here is a primary: take the lead",
+        "there is no leader, and the server here is a primary: acquire the leader lock",
         [server.primary],
         lead.acquire_lock,
     ),
+    # Before the requests: not even a manual failover may promote while the former leader can accept writes.
     rule(
         "race.25",
-        "a leader without the store has been promised the lead: wait",
+        "a member has promised a leader in failsafe mode not to take over: wait",
         [server.standby, leadership.led_in_failsafe_mode],
         failsafe.report_promise,
     ),
     rule(
         "race.27",
-        "the store has lost its keys, and the former leader may still take writes: wait until its lease ends",
+        "the DCS has lost its keys, and the former leader may still accept writes: wait until its lease ends",
         [leadership.former_leader_may_accept_writes],
         lead.follow_soon,
     ),
     rule(
         "race.30",
-        "another member is asked to lead, and still has time: wait",
+        "another member is asked to take over, and still has time: wait",
         [leadership.another_asked_to_lead],
         lead.follow_soon,
     ),
+    # Before the automatic election: a request has its own conditions, and names the winner.
     rule(
         "race.40",
-        "this member is asked to lead, and is fit: take the lead",
+        "this member is asked to take over, and is eligible: acquire the leader lock",
         [leadership.asked_to_lead, server.standby, leadership.eligible_on_request],
         lead.take_over,
     ),
     rule(
         "race.50",
-        "this member may not take the lead",
+        "this member is not eligible: wait",
         [server.standby, ~leadership.eligible],
         lead.wait_ineligible,
     ),
@@ -64,6 +67,7 @@ RACE = (
         [server.standby, leadership.another_primary_answers],
         lead.follow_soon,
     ),
+    # A position that was read while WAL still arrived says nothing about who is ahead.
     rule(
         "race.70",
         "a member has not yet noticed that the leader is gone: ask again",
@@ -78,7 +82,7 @@ RACE = (
     ),
     rule(
         "race.77",
-        "the data here is an older copy, and a member that `/sync` does not name has more WAL: let it lead",
+        "the data here is stale, and a member that `/sync` does not name has more WAL: let it take over",
         [leadership.substitute_unlisted],
         lead.yield_to_substitutes,
     ),
@@ -90,7 +94,7 @@ RACE = (
     ),
     rule(
         "race.85",
-        "no candidate has more WAL, and the quorum agrees: take the lead",
+        "no candidate has more WAL, and the quorum agrees: acquire the leader lock",
         [server.standby],
         lead.take_over,
     ),

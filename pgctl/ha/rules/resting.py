@@ -1,7 +1,8 @@
-"""The cluster is paused, and this member does not hold the lease.
+"""The cluster is paused, and this member does not hold the leader lock.
 
-The agent leaves the server as it is, running or not, and carries out orders: a restart, which also starts a server that is
-down and rewinds data, a new copy, or a failover to this member. Without a leader, a running primary takes the lead.
+The agent leaves the server as it is, running or not, and carries out requests: a restart, which also starts a server that is
+down and rewinds data, a reinitialization, or a failover to this member. Without a leader, a running primary acquires the
+leader lock.
 """
 
 from pgctl.ha.actions import data, lead, pause
@@ -10,21 +11,22 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 RESTING = (
+    # An operator has promoted or started it by hand.
     rule(
         "resting.30",
-        "there is no leader, and the server here is a primary: take the lead",
+        "there is no leader, and the server here is a primary: acquire the leader lock",
         [server.leaderless, server.primary, ~cluster.foreign_data],
         lead.acquire_lock,
     ),
     rule(
         "resting.40",
-        "there is no leader, and this member is asked to: take the lead",
+        "there is no leader, and this member is asked to take over: acquire the leader lock",
         [server.leaderless, leadership.asked_to_lead, server.standby, leadership.eligible_on_request],
         lead.take_over,
     ),
     rule(
         "resting.50",
-        "a restart of the primary is ordered, and there is no leader: take the lead, then start it",
+        "a restart of the primary is requested, and there is no leader: acquire the leader lock, then start it",
         [
             jobs.restart_requested,
             server.leaderless,
@@ -38,17 +40,18 @@ RESTING = (
         ],
         lead.acquire_lock,
     ),
+    # Before the rows that stop or start the server: commits on the primary would hang meanwhile.
     common.release_from_commits("resting.72"),
     common.release_backup("resting.73"),
     rule(
         "resting.75",
-        "a restart is ordered: restart the server",
+        "a restart is requested: restart the server",
         [jobs.restart_requested, server.up, ~jobs.data_in_doubt],
         lead.restart,
     ),
     rule(
         "resting.77",
-        "a restart is ordered, and the data has diverged from the leader's: rewind it, and start the server",
+        "a restart is requested, and the data has diverged from the leader's: rewind it, and start the server",
         [
             jobs.restart_requested,
             cluster.diverged_from_leader,
@@ -59,7 +62,7 @@ RESTING = (
     ),
     rule(
         "resting.78",
-        "a restart is ordered, and the server serves no clients: start it again",
+        "a restart is requested, and the server serves no clients: start it again",
         [
             jobs.restart_requested,
             jobs.serves_nobody,
@@ -70,15 +73,17 @@ RESTING = (
         pause.start_again,
     ),
     common.reinitialize("resting.80"),
+    # The second half of a switchover that was requested in the pause.
     rule(
         "resting.85",
         "the primary here was stopped, and another member has taken over: start it as a standby",
         [server.another_leads, server.cleanly_stopped, ~cluster.foreign_data, ~server.failed_recently],
         lead.start_standby,
     ),
+    # After every row that could fulfil the request: otherwise it would wait until the pause ends.
     rule(
         "resting.88",
-        "the order cannot be carried out now: say why",
+        "the request cannot be carried out now: say why",
         [jobs.member_request_impossible],
         pause.refuse_request,
     ),

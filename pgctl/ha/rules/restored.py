@@ -1,8 +1,8 @@
-"""The data here is that of an earlier moment, or is ordered to be.
+"""The data here is at the target of a point-in-time recovery, or such a recovery is requested.
 
-The server is recovered to that moment and stays there for reading. This member has no upstream, and cannot take the lead by
-itself. `pgctl reinit` makes it a standby again. `pgctl recover` without `--only` gives it the lead, and the whole cluster
-goes back.
+The server is recovered to that target and stays there for reading. This member has no upstream, and cannot take over by
+itself. `pgctl reinit` makes it a standby again. `pgctl recover` without `--only` makes it the leader, and the whole cluster
+continues from there. The rules that start or finish such a recovery are those of `pgctl.backup`.
 """
 
 from dataclasses import replace
@@ -22,7 +22,7 @@ def start(view: View) -> Plan:
 
 
 def keep(view: View) -> Plan:
-    """Leaves the server at its moment for reading, and keeps its configuration up to date."""
+    """Leaves the server at its recovery target for reading, and keeps its configuration up to date."""
     effects = (*reconcile.fence(view, armed=False), *reconcile.conf(view, conf(view)), *reconcile.publish(view))
     return Plan(effects, reason=view.server.restored_to)
 
@@ -38,5 +38,5 @@ RESTORED = (
     common.wait_after_failure("restored.50"),
     common.restart("restored.60"),
     rule("restored.70", "the server is down: start it", [server.server_down], start),
-    rule("restored.90", "the data is of an earlier moment: leave the server there for reading", [], keep),
+    rule("restored.90", "the data is at a recovery target: leave the server there for reading", [], keep),
 )

@@ -1,4 +1,4 @@
-"""This member holds the lease of a standby cluster: its server is a standby of the remote primary.
+"""This member holds the leader lock of a standby cluster: its server is a standby of the remote primary.
 
 The cluster's other members follow this one. If the remote primary sends nothing, the server stays up for reading.
 """
@@ -29,10 +29,11 @@ STANDBY_LEAD = (
     ),
     rule(
         "standby_lead.45",
-        "the data can no longer follow the remote primary: replace it by a new copy",
+        "the data can no longer follow the remote primary: reinitialize this member",
         [cluster.cannot_follow, server.rebuild_allowed],
         standby_cluster.clone_remote,
     ),
+    # Every row below needs a running standby.
     rule("standby_lead.50", "the server is not ready: wait", [~server.standby], standby_cluster.wait_for_server),
     rule(
         "standby_lead.60",
@@ -42,11 +43,11 @@ STANDBY_LEAD = (
     ),
     rule(
         "standby_lead.70",
-        "another leader is requested, and can take over: give up the lead",
+        "another leader is requested, and can take over: release the leader lock",
         [leadership.asked_to_hand_over],
         standby_cluster.give_up,
     ),
-    rule("standby_lead.75", "a restart is ordered: restart the server", [jobs.restart_requested], lead.restart),
+    rule("standby_lead.75", "a restart is requested: restart the server", [jobs.restart_requested], lead.restart),
     rule(
         "standby_lead.80",
         "replay waits for a restart with the remote primary's higher setting: restart the server",

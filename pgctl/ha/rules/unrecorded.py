@@ -1,8 +1,8 @@
-"""There is no leader, the server here runs, and the store does not know which cluster this is.
+"""There is no leader, the server here runs, and the DCS does not know which cluster this is.
 
-This is so when pgctl takes over running servers, or when the store has lost its data. The primary records the cluster's
-system identifier and takes the lead. If no primary is left, a standby records it after two lease times: before that, start
-every member whose data may be newer.
+This is so when pgctl takes over running servers, or when the DCS has lost its data. The primary records the cluster's system
+identifier and acquires the leader lock. If no primary is left, a standby records it after two lease times: before that,
+start every member whose data may be newer.
 """
 
 from pgctl.ha.actions import bootstrap, lead
@@ -14,13 +14,13 @@ UNRECORDED = (
     common.finish_bootstrap("unrecorded.05"),
     rule(
         "unrecorded.10",
-        "the server is a primary, and the store does not know the cluster: record it, and take the lead",
+        "the server is a primary, and the DCS does not know the cluster: record it, and acquire the leader lock",
         [server.primary, creation.free_to_bootstrap],
         lead.adopt,
     ),
     rule(
         "unrecorded.20",
-        "a copy of the remote primary, and the store does not know the standby cluster: record it, and take the lead",
+        "the server is a standby, and the DCS does not know this standby cluster: record it, and acquire the leader lock",
         [
             server.standby,
             cluster.standby_cluster,
@@ -31,7 +31,7 @@ UNRECORDED = (
     ),
     rule(
         "unrecorded.90",
-        "the store does not know the cluster: wait for its primary to record it",
+        "the DCS does not know the cluster: wait for its primary to record it",
         [],
         bootstrap.await_record,
     ),

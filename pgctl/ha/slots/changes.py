@@ -1,6 +1,6 @@
 """The steps from the replication slots that exist here to those wanted. Pure.
 
-Law. Nothing is dropped in pause, or if `ignore_slots` matches it or cannot be read, or while it is in use, or if it is
+Invariant. Nothing is dropped in pause, or if `ignore_slots` matches it or cannot be read, or while it is in use, or if it is
 wanted and sound. No slot is moved past what this server has replayed, or backwards.
 
 A physical slot retains WAL. PostgreSQL advances it only on the server from which its member streams. Elsewhere it would

@@ -1,6 +1,6 @@
 """Permanent logical slots: how each comes to a standby, how far it is moved there, and whether it may be relied upon. Pure.
 
-Law. A standby's logical slot is never moved past what the standby has replayed, nor past what its consumer has
+Invariant. A standby's logical slot is never moved past what the standby has replayed, nor past what its consumer has
 confirmed to the leader: behind that a consumer could ask for changes that the slot no longer gives.
 
 PostgreSQL 17 and later have failover slots: a standby synchronizes them itself, and the agent only sets the parameters
@@ -56,7 +56,7 @@ def copy_method(view: View) -> LogicalSlotMethod:
 
 
 def _switched_off(view: View) -> bool:
-    """Whether the operator has told PostgreSQL not to synchronize slots."""
+    """Whether the operator has configured PostgreSQL not to synchronize slots."""
     parameters = view.settings.postgresql.get("parameters")
     given = parameters.get("sync_replication_slots") if isinstance(parameters, Mapping) else None
     return str(given).lower() in ("off", "false", "no", "0")

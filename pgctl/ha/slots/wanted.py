@@ -1,9 +1,9 @@
 """Replication slots wanted on this member, and what is said of them in `/status`. Pure.
 
-Every member keeps a physical slot for every other one, so that the next leader still has the WAL that the others lack;
-one tagged nofailover keeps those of its own followers alone. Members gone less than member_slots_ttl ago keep theirs: the
-leader names them, and itself, in `/status`. Permanent slots of the operator are kept by the leader and its possible
-successors; what `ignore_slots` matches is never touched. `changes` has the steps from the slots that exist to these.
+Every member keeps a physical slot for every other one, so that the next leader still has the WAL that the others lack; one
+tagged nofailover keeps those of its own followers alone. Members gone less than member_slots_ttl ago keep theirs: the leader
+names them, and itself, in `/status`. Permanent slots of the operator are kept by the leader and the possible candidates;
+what `ignore_slots` matches is never touched. `changes` has the steps from the slots that exist to these.
 """
 
 from collections.abc import Mapping
@@ -108,7 +108,9 @@ def _for_members(view: View, *, leading: bool) -> set[str]:
 
 
 def keeps_logical(view: View, *, leading: bool = False) -> bool:
-    """Whether this member keeps permanent logical slots: it leads, or streams and may lead. Not in a standby cluster."""
+    """Whether this member keeps permanent logical slots: it is the leader, or streams and may take over. Not in a standby
+    cluster.
+    """
     may_lead = leading or not (view.host.tags.nofailover or _without_stream(view))
     return may_lead and view.settings.standby_cluster is None
 

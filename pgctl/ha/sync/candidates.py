@@ -14,9 +14,10 @@ from pgctl.model.settings import SyncMode
 from pgctl.model.sync import PLACEHOLDER
 
 RETURN = 3.0
-"""Seconds that synchronous standbys have to connect again after a start of the primary, before commits go on without them.
+"""Seconds that synchronous standbys have to connect again after a start of the primary, before commits continue without
+them.
 
-They try every second. Without them only this member could lead, and would have the latest commits alone.
+They try every second. Without them only this member could be the leader, and would have the latest commits alone.
 """
 
 _RANK = {"sync": 0, "quorum": 0, "potential": 1}

@@ -1,12 +1,12 @@
 """What is known of the names that PostgreSQL runs with: since when, and which standbys have caught up under them. Pure.
 
-Law. A member is proven once it has flushed all that may have been acknowledged under other names. Three looks at least:
-one sees the names in force; one at which every process has taken them up marks the place in the log; a later one finds
-the member past it. Any change in between starts the three looks again.
+Invariant. A member is proven once it has flushed all that may have been acknowledged under other names. Three probes at
+least: one sees the names in effect; one at which every process has taken them up marks the position in the WAL; a later one
+finds the member past it. Any change in between starts the three probes again.
 
 Not every process of a server reads its configuration at once. A walsender goes by the names that it has read, which its
-sync_priority tells. That commits wait at all is switched on by the checkpointer, which may be busy with a checkpoint: so
-where nothing waited before, it must have been seen idle after the names were in force.
+sync_priority shows. That commits wait at all is switched on by the checkpointer, which may be busy with a checkpoint: so
+where nothing waited before, it must have been seen idle after the names were in effect.
 Source: PostgreSQL 15, src/backend/replication/syncrep.c (SyncRepUpdateSyncStandbysDefined), postmaster/checkpointer.c.
 """
 
@@ -39,7 +39,7 @@ class SyncEvidence(NamedTuple):
 
 
 def observe(view: View) -> SyncEvidence:
-    """The evidence with the news of this look."""
+    """The evidence with the news of this probe."""
     server, last = view.server, view.recall(SyncEvidence)
     if not view.settings.synchronous or server.phase not in (Phase.PRIMARY, Phase.STANDBY):
         return SyncEvidence()

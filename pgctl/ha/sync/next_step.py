@@ -1,15 +1,15 @@
 """A leader's synchronous replication: from a view to the one next write of `/sync` or of the names. Pure.
 
-Law: first PostgreSQL, then `/sync`. A step is decided only while PostgreSQL runs with the names that were last written to
-its configuration, and each step ends the matter for this cycle; the next look, a moment later, decides on the next one.
+Invariant: first PostgreSQL, then `/sync`. A step is decided only while PostgreSQL runs with the names that were last written
+to its configuration, and each step ends the matter for this cycle; the next cycle, a moment later, decides on the next one.
 `/sync` is written with the revision that was read: if another wrote in between, the cycle ends. `planner` has the proof.
 
-A server that refuses its agent cannot confirm its names. Then the names last written count as in force, and no standby
+A server that refuses its agent cannot confirm its names. Then the names last written count as in effect, and no standby
 counts as proven. Every step that needs no proof is also safe under the names before.
 
-A store that lags may show `/sync` as it was before the last write. The leader would then remove names that the present
-`/sync` needs. So a revision that this leader has overwritten is not trusted: the leader writes it back first, which fails if
-it is old.
+A DCS that lags may show `/sync` as it was before the last write. The leader would then remove names that the present `/sync`
+needs. So a revision that this leader has overwritten is not trusted: the leader writes it back first, which fails if it is
+old.
 """
 
 from typing import NamedTuple
@@ -27,11 +27,11 @@ from pgctl.model.server import Phase
 from pgctl.model.sync import SyncNames, SyncState, parse_sync_names, show_sync_names
 
 SOON = 0.05
-"""Seconds until the next look while a step is under way: a server reads its configuration within milliseconds."""
+"""Seconds until the next cycle while a step is under way: a server reads its configuration within milliseconds."""
 REMEMBERED_WRITES = 16
-"""How many writes of `/sync` are remembered, with the revision before each: far more than a store lags behind."""
+"""How many writes of `/sync` are remembered, with the revision before each: far more than a DCS lags behind."""
 NUDGES = 2
-"""The first when the names are seen in force, the second because a walsender may read its configuration a moment later."""
+"""The first when the names are seen in effect, the second because a walsender may read its configuration a moment later."""
 
 
 class SyncStep(NamedTuple):
@@ -72,7 +72,7 @@ def choose(view: View) -> SyncStep:
         return SyncStep(written.sync_names, None, True, reason, rewrite=True)
     if revision in view.recall(OwnSyncWrites).upon:
         return SyncStep(
-            written.sync_names, WriteSync(cluster.sync, revision), True, "the store may not show the last write yet"
+            written.sync_names, WriteSync(cluster.sync, revision), True, "the DCS may not show the last write yet"
         )
     return _step(view, written.sync_names, revision)
 
@@ -105,10 +105,10 @@ def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
 
 
 def rewrite_sync(view: View) -> tuple[WriteSync, ...]:
-    """`/sync` as it was read, written before a server takes writes with names that enforce it.
+    """`/sync` as it was read, written before a server accepts writes with names that enforce it.
 
-    If the reading is old, the write is refused and ends the cycle. If it succeeds, the store refuses every earlier write
-    that is still on its way, also one of an earlier agent.
+    If the reading is old, the write is refused and ends the cycle. If it succeeds, the DCS refuses every earlier write that
+    is still on its way, also one of an earlier agent.
     """
     if not view.settings.synchronous or view.cluster is None:
         return ()
@@ -122,7 +122,7 @@ def nudge_standbys(view: View) -> tuple[NudgeStandbys, ...]:
 
 
 def running_names(view: View) -> str:
-    """The names in force. If the server cannot be asked: those last written, or else those that `/sync` needs."""
+    """The names in effect. If the server cannot be asked: those last written, or else those that `/sync` needs."""
     if not view.server.problem:
         return view.server.sync_names
     written = view.memory.conf
@@ -154,8 +154,8 @@ def names_for(view: View, state: SyncState) -> str:
 
 
 def names_at_start(view: View) -> str | None:
-    """The names for a server that is about to take writes: those that enforce what is published. A running primary keeps its
-    names.
+    """The names for a server that is about to accept writes: those that enforce what is published. A running primary keeps
+    its names.
     """
     if not view.settings.synchronous:
         return None

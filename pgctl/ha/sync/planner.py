@@ -1,6 +1,6 @@
 """The next safe step between what `/sync` promises and what PostgreSQL waits for. Pure; knows no view and no rule.
 
-Law. Any member that may be promoted by what `/sync` says has every commit that was ever acknowledged to a client.
+Invariant. Any member that may be promoted by what `/sync` says has every commit that was ever acknowledged to a client.
 
 Proof. P is the primary and the leader that `/sync` names. V: published voters, q: votes that a racing member needs from
 others; so a winner and those it hears are q + 1 members of V + P, and it is behind none of them. S and k: PostgreSQL
@@ -8,17 +8,17 @@ acknowledges a commit once P and k of S have flushed it. Two things make a publi
 
   commits to come    any q + 1 of V + P meet any k of S, or P: |V + S| <= q + k (`overlap`)
   commits of before  any q + 1 of V + P meet R, or P: |V - R| <= q, where R are members proven to have flushed all that
-                     was acknowledged before (S, k) came into force
+                     was acknowledged before (S, k) came into effect
 
-Priority mode is the same law with q = 0: each of V may be promoted alone, so all of S must confirm. Hence the steps:
+Priority mode is the same invariant with q = 0: each of V may be promoted alone, so all of S must confirm. Hence the steps:
 
-  any (S, k) that overlaps with what is published may be put into force, at any time
-  (V, q) may be published when it overlaps with the (S, k) in force, and R enforces it; R need not be asked when the member
+  any (S, k) that overlaps with what is published may be put into effect, at any time
+  (V, q) may be published when it overlaps with the (S, k) in effect, and R enforces it; R need not be asked when the member
   that wins by it could have won before: q' >= q + |V' - V|
   no voters, q = 0: may always be published, for then only P itself may win, and P has everything
 
-The last one makes the planner total: from any state, a broken or interrupted one too, it leads to the goal in three
-steps, at the price of a moment without a successor. So it is taken only where no other way is open. Worked sequences are in
+The last one makes the planner total: from any state, a broken or interrupted one too, it leads to the goal in three steps,
+at the price of a moment without a candidate. So it is taken only where no other way is open. Worked sequences are in
 tests/unit/ha/test_sync_planner.py.
 """
 
@@ -43,7 +43,7 @@ class RequiredStandbys(NamedTuple):
 
 
 class CurrentSync(NamedTuple):
-    """The present state: what is published, what is in force, R, and the streaming standbys, which can confirm."""
+    """The present state: what is published, what is in effect, R, and the streaming standbys, which can confirm."""
 
     published: PublishedVoters
     required: RequiredStandbys
@@ -65,13 +65,13 @@ def goal_for(chosen: Names, count: int, *, quorum: bool) -> Goal:
 
 
 def required_for(published: PublishedVoters) -> RequiredStandbys:
-    """Names that overlap with `published`, for a server that is about to take writes before anything was chosen."""
+    """Names that overlap with `published`, for a server that is about to accept writes before anything was chosen."""
     voters = published.voters
     return RequiredStandbys(voters, max(1, len(voters) - published.quorum)) if voters else RequiredStandbys()
 
 
 def next_step(now: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
-    """What to publish or to put into force next; None at the goal, or while what is in force must be proven first."""
+    """What to publish or to put into effect next; None at the goal, or while what is in effect must be proven first."""
     if now == CurrentSync(*goal, now.proven, now.streaming):
         return None
     if now.published != goal.published and may_publish(goal.published, now):
@@ -86,13 +86,13 @@ def next_step(now: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandby
 
 
 def overlap(published: PublishedVoters, confirming: RequiredStandbys) -> bool:
-    """The law for commits to come. The leader is the primary, so neither half names it. No voters promise nothing."""
+    """The invariant for commits to come. The leader is the primary, so neither half names it. No voters promise nothing."""
     voters, quorum = published
     return not voters or len(voters | confirming.names) <= quorum + confirming.needed
 
 
 def may_publish(wanted: PublishedVoters, now: CurrentSync) -> bool:
-    """Whether `wanted` is safe, given what is in force and what is proven."""
+    """Whether `wanted` is safe, given what is in effect and what is proven."""
     if not wanted.voters:
         return True
     before = now.published
@@ -102,7 +102,7 @@ def may_publish(wanted: PublishedVoters, now: CurrentSync) -> bool:
 
 
 def _publish_proven(now: CurrentSync, goal: Goal) -> PublishedVoters | None:
-    """The goal's names are in force and not all proven: publishes the proven ones, if each may win alone."""
+    """The goal's names are in effect and not all proven: publishes the proven ones, if each may win alone."""
     if goal.published.quorum == 0:
         some = PublishedVoters(goal.published.voters & now.proven)
         if some.voters and some != now.published and may_publish(some, now):

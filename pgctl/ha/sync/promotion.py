@@ -1,13 +1,15 @@
 """What a member writes into `/sync`, and waits for, before it is promoted. Pure.
 
-Law: before the promotion's point of no return `/sync` names this member as leader, and PostgreSQL waits for the standbys
-that it lists. If the write is refused, the lead is given up: what was read when it was taken no longer holds.
+Invariant: before the promotion's point of no return `/sync` names this member as leader, and PostgreSQL waits for the
+standbys that it lists. If the write is refused, the leader lock is released: what was read when it was acquired no longer
+holds.
 
-Priority mode publishes no standby, so that writes go on at once. Strict and quorum mode keep the voters and the quorum, with
-the old leader in the place of this member. So a member that could win before still can, and has all that this one has.
+Priority mode publishes no standby, so that writes continue at once. Strict and quorum mode keep the voters and the quorum,
+with the old leader in the place of this member. So a member that could win before still can, and has all that this one has.
 During a checkpoint PostgreSQL cannot begin to wait for standbys, and a server that refuses its agent cannot say that it
-does. Then quorum mode publishes none, so as not to delay the promotion. Only this member may lead after that, and it has
-everything. A member that was not listed publishes none either: an operator chose it, and no other member has its data.
+does. Then quorum mode publishes none, so as not to delay the promotion. Only this member may be the leader after that, and
+it has everything. A member that was not listed publishes none either: an operator chose it, and no other member has its
+data.
 """
 
 from pgctl.ha.sync import candidates as sync_candidates

@@ -1,8 +1,8 @@
 """Requests as values: what a cycle may ask of the world, each typed by its answer. No I/O.
 
-Readings bring something into the view. Effects change something; each may be repeated, and stopping after any of them
-is safe. An effect on the store carries the revision that the view had, and is answered `Answer`: applied, rejected or
-unknown. A rejected or unknown effect ends the cycle: the next snapshot tells.
+Readings bring something into the view. Effects change something; each may be repeated, and stopping after any of them is
+safe. An effect on the DCS carries the revision that the view had, and is answered `Answer`: applied, rejected or unknown. A
+rejected or unknown effect ends the cycle: the next reading shows what happened.
 """
 
 from collections.abc import Mapping
@@ -60,17 +60,17 @@ class Request(Generic[A]):
 
 @dataclass(frozen=True, slots=True)
 class Unreadable:
-    """The store could not be read."""
+    """The DCS could not be read."""
 
     reason: str
 
 
 class ReadCluster(Request[Cluster | Unreadable]):
-    """The store, at one instant."""
+    """The DCS, at one instant."""
 
 
 class ReadServer(Request[ServerState]):
-    """One look at the local server."""
+    """One probe of the local server."""
 
 
 class ReadJobOwnership(Request[Owns]):
@@ -95,7 +95,7 @@ class FindMissingWal(Request[str]):
 
 
 class ReadActivity(Request[str]):
-    """What runs on this primary that its stop would cut short: a backup, or a long transaction; empty if nothing does."""
+    """What runs on this primary that its stop would interrupt: a backup, or a long transaction; empty if nothing does."""
 
 
 class ReadUpstreamHistory(Request[TimelineHistory | None]):
@@ -108,9 +108,9 @@ class ReadUpstreamHistory(Request[TimelineHistory | None]):
 
 @dataclass(frozen=True, slots=True)
 class FailsafeAnswers:
-    """What members said when a leader without the store asked all of them at once, `sent` at this instant.
+    """What members said when a leader without the DCS asked all of them at once, `sent` at this instant.
 
-    `accepted`: (name, its position in bytes or None); `refused`: (name, why), the silent ones among them.
+    `accepted`: (name, its position in bytes or None); `refused`: (name, why), the unreachable ones among them.
     """
 
     sent: Instant
@@ -119,20 +119,21 @@ class FailsafeAnswers:
 
 
 class AskMembers(Request[FailsafeAnswers]):
-    """Asks each (name, api_url) at once to let this member lead on for a TTL; an answer after the budget is none."""
+    """Asks each (name, api_url) at once to let this member stay the leader for a TTL; an answer after the budget is none."""
 
     members: tuple[tuple[str, str], ...]
     ping: Ping
 
 
-# --- effects on the store -------------------------------------------------------------------------------------------
+# --- effects on the DCS ------------------------------------------------------------------------------------------------
 
 
 class HoldLease(Request[Answer]):
     """Creates the leader key under this member's lease, if absent and `guard` (key → revision) still holds.
 
-    The fence is armed at once; not for a standby leader (`arm` False), whose server takes no writes. For a server that takes
-    writes (`writable`) it is armed before: an agent that is stopped between question and answer arms nothing."""
+    The fence is armed at once; not for a standby leader (`arm` False), whose server accepts no writes. For a server that
+    accepts writes (`writable`) it is armed before: an agent that is stopped between question and answer arms nothing.
+    """
 
     guard: Mapping[str, Revision] = field(default_factory=dict)
     arm: bool = True
@@ -193,14 +194,14 @@ class WriteConfig(Request[Answer]):
 
 
 class WriteFailsafe(Request[Answer]):
-    """`/failsafe`: whom a leader without the store must ask, name → api_url."""
+    """`/failsafe`: whom a leader without the DCS must ask, name → api_url."""
 
     members: Mapping[str, str]
     revision: Revision
 
 
 class RequestSwitchover(Request[Answer]):
-    """Writes `/failover`, as an operator's order does."""
+    """Writes `/failover`, as an operator's request does."""
 
     request: FailoverRequest
     revision: Revision
@@ -221,8 +222,8 @@ class PublishMember(Request[Answer]):
 
 
 class WriteJournal(Request[Answer]):
-    """The event journal. Always answered applied: a write that was lost is made up for by the next cycle, and the journal
-    must not keep anything else from being done.
+    """The event history. Always answered applied: a write that was lost is made up for by the next cycle, and the event
+    history must not keep anything else from being done.
     """
 
     journal: Journal
@@ -251,7 +252,7 @@ class WriteConf(Request[Answer]):
 
 
 class NudgeStandbys(Request[Answer]):
-    """Writes a little WAL: commits that wait are looked at again only when a standby answers."""
+    """Writes a little WAL: commits that wait are checked again only when a standby answers."""
 
 
 class SetSlots(Request[Answer]):
@@ -289,7 +290,7 @@ class MoveFence(Request[Answer]):
 
 
 class ExtendLease(Request[Answer]):
-    """Every member has promised not to lead before `deadline`: until then this member leads on without the store.
+    """Every member has promised not to take over before `deadline`: until then this member continues without the DCS.
 
     Moves the lease and all guards; refused when the lease is over by the own clock, or the fence has begun to act.
     """
@@ -298,12 +299,12 @@ class ExtendLease(Request[Answer]):
 
 
 class RefuseRequest(Request[Answer]):
-    """Refuses an order to this member at once, with the reason, and drops it."""
+    """Refuses a request to this member at once, with the reason, and drops it."""
 
     reason: str
 
 
 class Quit(Request[Answer]):
-    """The agent ends with exit code 1 and this reason, leaving the server as it is."""
+    """The agent exits with status 1 and this reason, leaving the server as it is."""
 
     reason: str

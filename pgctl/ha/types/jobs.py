@@ -23,7 +23,7 @@ class Owns(IntEnum):
 @dataclass_transform(frozen_default=True, kw_only_default=True)
 @dataclass(frozen=True, kw_only=True)
 class Job:
-    """`rule` is the rule that ordered it: the log names it beside what the job did.
+    """`rule` is the rule that started it: the log names it beside what the job did.
 
     Each kind of job is a frozen dataclass with a `name`, what it `owns` at first, the `event` under which the event history
     records it, if it does, and the `state` that the member key shows meanwhile, if it is another than the server's.
@@ -54,7 +54,7 @@ class Job:
 
     @property
     def serves_at_first(self) -> bool:
-        """Whether the server keeps its clients until the job cuts them off, as during a checkpoint."""
+        """Whether the server keeps its clients until the job disconnects them, as during a checkpoint."""
         return False
 
     @property
@@ -90,11 +90,11 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
     own_wal: bool = False
     """The data may hold what no other member has: it is renamed, not removed."""
     ordered: bool = False
-    """An operator ordered it: data that cannot be renamed is removed."""
+    """An operator requested it: data that cannot be renamed is removed."""
     identifier: str = ""
     """The system identifier of the source, if its data is another version's."""
     former: bool = False
-    """The data are the former version's, and all in them was carried over: they are kept until the upgrade is finished."""
+    """The data is the former version's, and all of it was carried over: it is kept until the upgrade is finished."""
 
 
 class Rewind(Job, name="rewind", owns=Owns.DATA, event="rewind", state=State.STOPPED):

@@ -28,7 +28,7 @@ class Memory(NamedTuple):
     published: Member | None = None
     """The member key last written by this agent."""
     fence_armed: bool | None = None
-    """What the fence was last told; None: not yet told by this agent."""
+    """The state last sent to the fence; None: this agent has sent none yet."""
     needs_operator: str = ""
     """What only an operator can do for the data here, as the present cycle found."""
     parts: Mapping[type, Any] = MappingProxyType({})

@@ -1,7 +1,7 @@
 """What a table of rules consists of: facts about a view, rules that need them, and the plan that a rule gives.
 
-A table is a tuple of rules. The first whose facts all hold decides; the last needs none. Ids are numbered by tens and never
-reused: they are in logs, in metrics and in the stored journal.
+A table is a tuple of rules. The first whose facts all hold decides; the last needs none. Ids are numbered with gaps, so that
+a feature's rule can stand between two, and are never reused: they are in logs, in metrics and in the stored event history.
 """
 
 from collections.abc import Callable
@@ -50,7 +50,7 @@ def fact(
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What a row returns: effects in order, the next memory, seconds until the next look, and words for this view."""
+    """What a row returns: effects in order, the next memory, seconds until the next cycle, and words for this view."""
 
     effects: tuple[Request[Answer], ...] = ()
     memory: Memory | None = None
@@ -60,7 +60,7 @@ class Plan:
     alarm: bool = False
     """The reason is worth a warning."""
     watch_server: bool = False
-    """Meanwhile the server is looked at more often, briefly: `actions.reconcile.unchanged`."""
+    """Meanwhile the server is probed more often, briefly: `actions.reconcile.unchanged`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,12 +32,12 @@ class Lease:
     margin: float | None = None
     """The fence's margin, by the TTL that was granted: a TTL just raised must not make this lease look nearly out."""
     failsafe: bool = False
-    """It rests on the members' promises; whether the key in the store is still there is not known."""
+    """It rests on the members' promises; whether the key in the DCS is still there is not known."""
     session: Instant | None = None
-    """With `failsafe`: until when the store keeps this member's keys, by its last answer; None: it does not know them."""
+    """With `failsafe`: until when the DCS keeps this member's keys, by its last answer; None: it does not know them."""
 
     def left(self, now: Instant) -> float:
-        """Seconds of lead left; 0 when there is none."""
+        """Seconds left of the lease; 0 when there is none."""
         return max(0.0, self.deadline - now) if self.held else 0.0
 
 
@@ -54,15 +54,15 @@ class JobState:
     irrevocable: bool = False
     """A promotion past its point of no return."""
     cut_off: Instant | None = None
-    """When a stop or restart told the server to refuse writes."""
+    """When a stop or restart made the server refuse writes."""
     lost: LostWal | None = None
-    """What a promotion, a rewind or a new copy gave up."""
+    """What a promotion, a rewind or a reinitialization gave up."""
     state: State | None = None
-    """What the member key says while it runs, where the kind of job does not tell."""
+    """What the member key says while it runs, where the kind of job does not determine it."""
     poolers: str = ""
     """What became of the poolers whose clients were to wait for this job, in words."""
     not_begun: bool = False
-    """It failed before it touched the data: the server to copy or to rewind from did not answer, or refused."""
+    """It failed before it touched the data: the server to clone or to rewind from did not answer, or refused."""
     taken: Owns = Owns.NOTHING
     """What it has taken over since it began."""
 
@@ -98,7 +98,7 @@ class ReinitRequest(MemberRequest):
 
 
 class ConfigRequest(NamedTuple):
-    """The settings that this agent was last ordered to store, and by whom."""
+    """The settings that this agent was last asked to store, and by whom."""
 
     document: Mapping[str, object]
     by: str
@@ -119,7 +119,7 @@ class Host:
     database: str = "postgres"
     scheduled_restart: ScheduledRestart | None = None
     watchdog_fault: str = ""
-    """Why a watchdog that is required does not guard, or could not if this member led."""
+    """Why a watchdog that is required does not guard, or could not if this member were the leader."""
     port: int = 0
     """The configured port, which the server uses from its next start."""
     two_passwords: bool = False
@@ -134,7 +134,7 @@ class Host:
         return replace(self, conn_url=self.conn_url.replace(f":{self.port}/", f":{port}/"))
 
     def holding(self, restored_to: str) -> "Host":
-        """The host while its data is of an earlier moment, with tags that keep other members away."""
+        """The host while its data is at a recovery target, with tags that keep other members away."""
         return replace(self, tags=self.tags.apart()) if restored_to else self
 
 
@@ -143,7 +143,7 @@ _UNREAD = Cluster("")
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """All that one cycle knows. `cluster` is None if the store could not be read; `store_problem` says why."""
+    """All that one cycle knows. `cluster` is None if the DCS could not be read; `store_problem` says why."""
 
     now: Instant
     wall: Wall
@@ -162,14 +162,14 @@ class View:
     lease: Lease = Lease()
     member_request: MemberRequest | None = None
     promise: Promise | None = None
-    """What this member has promised a leader without the store."""
+    """What this member has promised a leader without the DCS."""
     failsafe_answers: FailsafeAnswers | None = None
-    """What the members answered this leader, which cannot reach the store."""
+    """What the members answered this leader, which cannot reach the DCS."""
     logical: LogicalResult | None = None
     """What the work on logical slots has found so far."""
     config_request: ConfigRequest | None = None
     forgotten: frozenset[str] = frozenset()
-    """Members that an operator has told this leader to forget: it keeps nothing for them."""
+    """Members that an operator has asked this leader to forget: it keeps nothing for them."""
     memory: Memory = Memory()
 
     @property
@@ -178,7 +178,7 @@ class View:
 
     @property
     def stored(self) -> Cluster:
-        """The cluster as the store has it; an empty one while it cannot be read."""
+        """The cluster as the DCS has it; an empty one while it cannot be read."""
         return self.cluster or _UNREAD
 
     @property
@@ -207,7 +207,7 @@ class View:
 
     @property
     def settings(self) -> Settings:
-        """The settings in the store, or the last known ones while it cannot be read."""
+        """The settings in the DCS, or the last known ones while it cannot be read."""
         return self.cluster.settings if self.cluster else self.memory.settings
 
     @property
@@ -248,7 +248,7 @@ class Decision:
     wake_on_members: bool = False
     alarm: bool = False
     watch_server: bool = False
-    """Until `wake_at` the server is looked at every second, and what is new there wakes too (`reconcile.unchanged`)."""
+    """Until `wake_at` the server is probed every second, and what is new there wakes too (`reconcile.unchanged`)."""
 
 
 class ShowView(Request[None]):

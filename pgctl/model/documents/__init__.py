@@ -1,1 +1,1 @@
-"""Converts the documents in the store to values, and back."""
+"""Converts the documents in the DCS to values, and back."""

@@ -11,7 +11,7 @@ _TWINS = {"nofailover": "failover_priority", "nosync": "sync_priority"}
 
 
 def read(written: Mapping[str, object]) -> Tags:
-    """The tags in force. `published` omits a flag that is off, unless the matching priority is given."""
+    """The tags in effect. `published` omits a flag that is off, unless the matching priority is given."""
     nofailover, failover_priority = _pair(written, "nofailover")
     nosync, sync_priority = _pair(written, "nosync")
     return Tags(
@@ -37,7 +37,7 @@ def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
     )
     found = read(written)
     in_vain = found.preferred_leader and found.nofailover
-    return (*twins, "preferred_leader has no effect on a member that never leads") if in_vain else twins
+    return (*twins, "preferred_leader has no effect on a member that is never promoted") if in_vain else twins
 
 
 def _flag(value: object) -> bool:

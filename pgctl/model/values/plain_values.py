@@ -1,6 +1,6 @@
 """Values that every program can use: valid Unicode and finite numbers. Pure.
 
-Any other value, such as half an emoji or 1e400, can stop a member: the server's files, the store or another program fail on
+Any other value, such as half an emoji or 1e400, can stop a member: the server's files, the DCS or another program fail on
 it. So it is refused when it is written, and ignored when it is read.
 """
 

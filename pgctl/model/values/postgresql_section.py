@@ -24,7 +24,7 @@ SHAPES: dict[str, tuple[type, ...]] = {
 
 
 class PostgresqlKey(NamedTuple):
-    """`scope`: L local file only, D in the store only, B both (the local one wins)."""
+    """`scope`: L local file only, D in the DCS only, B both (the local one wins)."""
 
     name: str
     scope: str
@@ -42,10 +42,10 @@ TABLE: tuple[PostgresqlKey, ...] = (
     PostgresqlKey("data_dir", "L", "text", "the data directory"),
     PostgresqlKey("config_dir", "L", "text", "where postgresql.conf lives; else where the server has it"),
     PostgresqlKey("config_base_name", "B", "text", "name of the main configuration file without .conf"),
-    PostgresqlKey("bin_dir", "B", "text", "directory of PostgreSQL's programs; the search path unless said otherwise"),
-    PostgresqlKey("bin_name", "B", "mapping", "other names for PostgreSQL's programs"),
+    PostgresqlKey("bin_dir", "B", "text", "directory of the PostgreSQL binaries; the search path unless said otherwise"),
+    PostgresqlKey("bin_name", "B", "mapping", "other names for the PostgreSQL binaries"),
     PostgresqlKey("database", "B", "text", "the database that the agent connects to"),
-    PostgresqlKey("pgpass", "L", "text", "the password file that the agent writes for PostgreSQL's programs"),
+    PostgresqlKey("pgpass", "L", "text", "the password file that the agent writes for the PostgreSQL binaries"),
     PostgresqlKey("krbsrvname", "B", "text", "Kerberos service name"),
     PostgresqlKey("use_unix_socket", "B", "boolean", "connect to the local server through its socket"),
     PostgresqlKey("use_unix_socket_repl", "B", "boolean", "the same for replication connections"),
@@ -143,7 +143,7 @@ def shape_error(value: object, shape: str) -> str | None:
 
 
 def faults(written: Mapping[str, object], *, local: bool, settings: Collection[str] = ()) -> tuple[tuple[str, str], ...]:
-    """(key, what is wrong) for a section of the local file, or (`local` False) of the store, in the order written.
+    """(key, what is wrong) for a section of the local file, or (`local` False) of the DCS, in the order written.
 
     `settings` are the names of the cluster's settings, which people often write here by mistake.
     """

@@ -1,6 +1,6 @@
 """The kinds of settings, and a lenient reader for each kind. `settings` gives them their names. Pure.
 
-A reader returns (value, its fault or ""), or raises ValueError if the value cannot be used at all.
+A reader returns (value, its error or ""), or raises ValueError if the value cannot be used at all.
 """
 
 import math

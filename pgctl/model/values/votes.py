@@ -1,4 +1,4 @@
-"""The voting members of etcd on the cluster's own hosts: how many may fail, and which version each may run next. Pure."""
+"""The etcd members on the cluster's own hosts: how many may fail, and which version each may run next. Pure."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -7,7 +7,7 @@ from pgctl.primitives.units import show_bytes
 
 
 class Vote(NamedTuple):
-    """One voting member. `problem` says why it does not answer. `size` is its database in bytes."""
+    """One etcd member. `problem` says why it does not answer. `size` is its database in bytes."""
 
     name: str
     url: str
@@ -28,7 +28,7 @@ class EtcdHost(NamedTuple):
     leads: bool = False
     problem: str = ""
     older: tuple[str, ...] = ()
-    """The voting hosts that run an older version than the one installed here."""
+    """The etcd members that run an older version than the one installed here."""
 
 
 def verdict(votes: Sequence[Vote]) -> str:
@@ -38,7 +38,7 @@ def verdict(votes: Sequence[Vote]) -> str:
     more = "no other" if unreachable else "none"
     may = f"{more} may fail" if spare < 1 else "any one may fail" if spare == 1 else f"any {spare} may fail"
     without = f"{', '.join(unreachable)} {'does' if len(unreachable) == 1 else 'do'} not answer, " if unreachable else ""
-    return f"{len(votes)} {'vote' if len(votes) == 1 else 'votes'}, {without}{may}"
+    return f"{len(votes)} {'member' if len(votes) == 1 else 'members'}, {without}{may}"
 
 
 def describe(votes: Sequence[Vote]) -> str:

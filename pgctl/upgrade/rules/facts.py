@@ -11,7 +11,7 @@ from pgctl.upgrade.rules.jobs import CopyUpgrade, HandOverUpgrade
 def show_plan(view: View) -> str:
     found = view.stored.upgrade
     if not found.to:
-        return "none was ever ordered"
+        return "none was ever requested"
     return f"that to PostgreSQL {found.to} is {found.step}" + (f": {found.fault}" if found.fault else "")
 
 
@@ -21,15 +21,15 @@ def upgrade_revocable(view: View) -> bool:
 
 
 @fact(
-    "the data here are upgraded, but not yet the cluster's",
-    "the data here are not those of an upgrade under way",
+    "the data here is upgraded, but not yet the cluster's",
+    "the data here is not that of an upgrade under way",
     show_plan,
 )
 def upgraded_here(view: View) -> bool:
     return view.stored.upgrade.awaits_commit(view.server.system_identifier)
 
 
-# --- a live upgrade, and the way back from one ------------------------------------------------------------------------
+# --- a live upgrade, and the rollback from one -------------------------------------------------------------------------
 
 
 @fact("this member is to get the new major version first", "this member is not about to get a new major version", show_plan)
@@ -51,31 +51,31 @@ def live_upgrade_failed(view: View) -> bool:
     return (live.is_first(view) or live.clones_here(view)) and live.failure(view) is not None
 
 
-@fact("the new major version is being copied here", "no new major version is being copied here")
+@fact("the new major version is being cloned here", "no new major version is being cloned here")
 def cloning_new_version(view: View) -> bool:
     return view.job is not None and isinstance(view.job.job, CopyUpgrade)
 
 
 @fact(
-    "the copy is needed, and another member leads",
-    "the copy is no longer needed, there is no leader, or the server does not run",
+    "the clone is needed, and another member is the leader",
+    "the clone is no longer needed, there is no leader, or the server does not run",
     show_plan,
 )
 def clone_wanted(view: View) -> bool:
-    """True while the store cannot be read: nothing is known to have changed."""
+    """True while the DCS cannot be read: nothing is known to have changed."""
     if view.cluster is None:
         return True
     return live.clones_here(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
 
 
-@fact("there is a copy of the new major version here", "there is no copy of the new major version here")
+@fact("there is a clone of the new major version here", "there is no clone of the new major version here")
 def has_clone_of_new_version(view: View) -> bool:
     return live.has_clone(view)
 
 
 @fact(
-    "a copy of a new major version is due, has failed, or is left over",
-    "no copy of a new major version is due here, and none is left over",
+    "a clone of a new major version is due, has failed, or is left over",
+    "no clone of a new major version is due here, and none is left over",
     show_plan,
 )
 def clone_needs_a_step(view: View) -> bool:
@@ -97,19 +97,19 @@ def handed_over_to_new_version(view: View) -> bool:
 
 
 @fact(
-    "the new version's data here count, but the former leader still has the key",
-    "no member is giving up the lead for a new major version here",
+    "the upgraded data here is authoritative, but the former leader still holds the leader lock",
+    "no member is releasing the leader lock for a new major version here",
     show_plan,
 )
 def about_to_lead_new_version(view: View) -> bool:
-    """This lasts only a moment: the former leader has stopped its server, and its data are no longer the cluster's."""
+    """This lasts only a moment: the former leader has stopped its server, and its data is no longer the cluster's."""
     found = live.open_plan(view)
     return found.step == Step.UPGRADED and found.first == view.me and view.stored.leader_name == found.leader
 
 
 @fact(
-    "the cluster can go back to the former major version here",
-    "the cluster cannot go back to a former major version here",
+    "the cluster can roll back to the former major version here",
+    "the cluster cannot roll back to a former major version here",
     show_plan,
 )
 def keeps_former_version(view: View) -> bool:
@@ -118,8 +118,8 @@ def keeps_former_version(view: View) -> bool:
 
 
 @fact(
-    "a major upgrade is under way, or the way back from one has ended or stalled",
-    "no major upgrade is under way, and a way back from one works",
+    "a major upgrade is under way, or the rollback from one has ended or stalled",
+    "no major upgrade is under way, and a rollback from one is possible",
     show_plan,
 )
 def upgrade_needs_a_step(view: View) -> bool:

@@ -1,12 +1,12 @@
-"""An upgrade in place: what the plan in the store means for this member, and what stands in its way. Pure.
+"""An upgrade in place: what the plan in the DCS means for this member, and what stands in its way. Pure.
 
-Law. One version serves, and the plan comes to an end.
+Invariant. One version serves, and the plan comes to an end.
 
-Proof. The leader stops its server before its data are upgraded. One compared write to the plan (UPGRADED) makes the new data
-the cluster's, and no server starts on them before. A member that is promoted on the old data first closes the plan, also by
-a compared write. So one of the two writes is refused. Until UPGRADED the old data are complete, here and on every standby,
-because the shutdown was clean. After it every other member copies the new data. A member that finds the plan halfway goes on
-by the state of its own data.
+Proof. The leader stops its server before its data is upgraded. One compared write to the plan (UPGRADED) makes the new data
+the cluster's, and no server starts on it before. A member that is promoted on the old data first closes the plan, also by a
+compared write. So one of the two writes is refused. Until UPGRADED the old data is complete, here and on every standby,
+because the shutdown was clean. After it every other member clones the new data. A member that finds the plan halfway
+continues by the state of its own data.
 """
 
 from dataclasses import replace
@@ -51,7 +51,7 @@ def blocker(view: View) -> str | None:
 def general_blocker(view: View, found: UpgradePlan) -> str | None:
     """What prevents an upgrade to another major version, live or in place."""
     if found.leader != view.me:
-        return f"{view.me} leads now, not {found.leader}"
+        return f"{view.me} is the leader now, not {found.leader}"
     if remote_primary.section(view) is not None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.stored.failover_request is not None:
@@ -93,14 +93,14 @@ def give_up(view: View) -> Plan:
 
 
 def give_up_and_start(view: View) -> Plan:
-    """The old version's data are whole, and nothing was written meanwhile. The next cycle starts the server."""
+    """The old version's data is intact, and nothing was written meanwhile. The next cycle starts the server."""
     why = view.recall(Retries).last_failure or "the agent ended meanwhile"
     return Plan(_closed(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
 def take_next_step(view: View) -> Plan:
-    """Finds the step by what is there: whether data are prepared, whether the plan names them, and which data the server
-    has.
+    """Finds the step by what is there: whether a data directory is prepared, whether the plan names it, and which data the
+    server has.
     """
     found, ready = view.stored.upgrade, view.server.prepared_upgrade
     if found.step == Step.UPGRADED:
@@ -118,9 +118,9 @@ def _prepare(view: View) -> Plan:
 
 
 def _announce(view: View) -> Plan:
-    """Writes into the plan which data will count, before anything stops."""
+    """Writes into the plan which data will be authoritative, before anything stops."""
     known = view.stored.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
-    return reconcile.add(reconcile.leading(view), write(view, known), wake_in=0.0, reason="its data are prepared")
+    return reconcile.add(reconcile.leading(view), write(view, known), wake_in=0.0, reason="its data directory is prepared")
 
 
 def _upgrade(view: View) -> Plan:
@@ -131,7 +131,7 @@ def _upgrade(view: View) -> Plan:
 
 
 def commit(view: View) -> Plan:
-    """From here on the new version's data count. A later cycle starts the server on them."""
+    """From here on the new version's data is authoritative. A later cycle starts the server on it."""
     found = view.stored.upgrade
     counted = write(view, found._replace(step=Step.UPGRADED))
     return Plan((counted, WriteInitialize(found.new, view.stored.revision("initialize"))), view.memory, wake_in=0.0)
@@ -159,7 +159,7 @@ def _show_leader(view: View) -> str:
     return server_facts.show_leader(view) if leader is None else f"{leader.name} is {leader.state or 'unknown'}"
 
 
-@fact("the leader takes writes, and can be copied", "there is no leader yet that can be copied", _show_leader)
+@fact("the leader accepts writes, and can be cloned", "there is no leader yet that can be cloned", _show_leader)
 def leader_serves(view: View) -> bool:
     leader = view.stored.leader_member
     return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
@@ -172,15 +172,16 @@ def made_live(view: View) -> bool:
 
 
 def never_served(view: View) -> bool:
-    """Whether this member's data were made for a live upgrade that was given up: all of them came from the leader."""
+    """Whether this member's data was made for a live upgrade that was given up: all of it came from the leader."""
     found = view.stored.upgrade
     return made_live(view) and (found.step == Step.GIVEN_UP or found.revocable)
 
 
 def handed_over_here(view: View) -> bool:
-    """Whether this member's data led until the other version had all of them, in a live upgrade: nothing was written since.
+    """Whether this member was the primary until the other version had all its data, in a live upgrade: nothing was written
+    since.
 
-    Not data that followed for a way back: they may have what a failover has lost.
+    Not data that followed for a rollback: it may have what a failover has lost.
     """
     found, control = view.stored.upgrade, view.server.control
     if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me:
@@ -190,18 +191,18 @@ def handed_over_here(view: View) -> bool:
 
 
 def _rollback_ended_here(view: View) -> bool:
-    """Whether an operator ended the way back that was kept here: its data are no longer needed."""
+    """Whether an operator ended the rollback that was kept here: its data is no longer needed."""
     found = view.stored.upgrade
     return found.leader == view.me and found.back_step == Step.GIVEN_UP and not found.fault
 
 
 def clone_leader(view: View) -> Plan:
-    """Copies the leader, as other members may have data of the former version. Keeps the data of a former primary, which may
+    """Clones the leader, as other members may have data of the former version. Keeps the data of a former primary, which may
     have what no other member has.
     """
     leader = view.stored.leader_member
     origin = upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
-    why = "its data are of a major version that the cluster has left"
+    why = "its data is of a major version that the cluster has left"
     identifier = view.stored.known_identifier or ""
     needless = never_served(view) or _rollback_ended_here(view)
     own_wal = divergence.holds_own_wal(view) and not needless

@@ -6,13 +6,14 @@ from pgctl.model.server_config import ServerConfig, Upstream
 
 
 class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Makes an empty data directory of the major version `to` beside the present one. The server goes on meanwhile."""
+    """Makes an empty data directory of the major version `to` beside the present one. The server keeps running meanwhile."""
 
     to: int = 0
 
 
 class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=State.RESTARTING, backs_off=False):
-    """Checkpoint, stop, pg_upgrade to what was prepared. Starts nothing: the new data get no writes before they count.
+    """Checkpoint, stop, pg_upgrade to what was prepared. Starts nothing: the new data gets no writes before it is
+    authoritative.
 
     `timeline`: the number of the one on which the new version begins.
     """
@@ -31,7 +32,7 @@ class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event="upgrade", state=St
 
 
 class PublishUpgrade(Job, name="publish for upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Keeps all changes from now on for a server of the new major version. The server goes on meanwhile."""
+    """Keeps all changes from now on for a server of the new major version. The server keeps running meanwhile."""
 
 
 class UnpublishUpgrade(Job, name="clear up after upgrade", owns=Owns.NOTHING, backs_off=False):
@@ -39,7 +40,7 @@ class UnpublishUpgrade(Job, name="clear up after upgrade", owns=Owns.NOTHING, ba
 
 
 class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
-    """Stops the standby, which follows `source` with `conf`, and makes its data those of the major version `to`."""
+    """Stops the standby, which follows `source` with `conf`, and upgrades its data to the major version `to`."""
 
     to: int = 0
     source: Upstream = Upstream("", "", 0)
@@ -52,7 +53,7 @@ class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=
     source: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
     former: bool = False
-    """The server has the former version, and led until now."""
+    """The server has the former version, and was the primary until now."""
     timeline: int = 0
     """The number of the timeline that the former version begins first; 0: it stays on its own."""
 
@@ -72,18 +73,18 @@ class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, even
 
 
 class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Copies the server of the major version `to` that follows, `source`, beside the data here. The server goes on."""
+    """Clones `source`, the server of the major version `to`, beside the data here. The server keeps running."""
 
     to: int = 0
     source: Upstream = Upstream("", "", 0)
 
 
 class DropUpgradeCopy(Job, name="remove copy of upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Removes such a copy, of an upgrade that was given up."""
+    """Removes such a clone, of an upgrade that was given up."""
 
 
 class ChangeOver(Job, name="change over", owns=Owns.DATA):
-    """Stops the standby, puts such a copy in the place of its data, and starts it with `conf`."""
+    """Stops the standby, puts such a clone in the place of its data, and starts it with `conf`."""
 
     conf: ServerConfig = ServerConfig()
 

@@ -1,18 +1,18 @@
-"""A live upgrade: what the plan in the store means for this member, and which step is its next. Pure.
+"""A live upgrade: what the plan in the DCS means for this member, and which step is its next. Pure.
 
 The leader has a standby, `first`, become a server of the new version that follows by logical replication. The other standbys
-that have room copy its data beside their own, and stay standbys of the leader. Then, once `first` has all, the leader stops,
-says so in the plan, and gives up the lead, which `first` takes. Members with a copy change over to it, and stream what was
-written since; all others copy the new version's data then.
+that have the disk space clone it beside their own data, and stay standbys of the leader. Then, once `first` has all, the
+leader stops, says so in the plan, and releases the leader lock, which `first` acquires. Members with a clone change over to
+it, and stream what was written since; all others clone the new version then.
 
-Law. One version serves, nothing acknowledged is lost, and the plan comes to an end.
+Invariant. One version serves, nothing acknowledged is lost, and the plan comes to an end.
 
-Proof. Until the plan says UPGRADED the old version's data count, and `first` may not lead: its data are not the cluster's.
-The leader writes UPGRADED only after a stop before which `first` had all, and starts no server afterwards, for its own data
-count no longer. A member promoted on the old version's data writes a fault into the plan first. Both writes are compared
-with what was read, so one of them is refused. Any other failure becomes a fault as well: the leader then removes what it
-keeps for the new version and closes the plan, and `first` copies the leader's data. An agent that is killed finds by the
-plan, and by the data here, where to go on.
+Proof. Until the plan says UPGRADED the old version's data is authoritative, and `first` is ineligible: its data is not the
+cluster's. The leader writes UPGRADED only after a stop before which `first` had all, and starts no server afterwards, for
+its own data is no longer authoritative. A member promoted on the old version's data writes an error into the plan first.
+Both writes are compared with what was read, so one of them is refused. Any other failure becomes an error as well: the
+leader then removes what it keeps for the new version and closes the plan, and `first` clones the leader. An agent that is
+killed finds by the plan, and by the data here, where to continue.
 """
 
 from dataclasses import replace
@@ -64,18 +64,18 @@ def is_first(view: View) -> bool:
 
 
 def clones_here(view: View) -> bool:
-    """Whether this standby is to copy the new version's data beside its own before the lead moves."""
+    """Whether this standby is to clone the new version beside its own data before the handover."""
     found = open_plan(view)
     return found.step == Step.FOLLOWING and not found.fault and view.me in found.copies
 
 
 def has_clone(view: View) -> bool:
-    """Whether this member has a copy of the data that the last plan names."""
+    """Whether this member has a clone of the data that the last plan names."""
     return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.stored.upgrade.new
 
 
 def clone_left_over(view: View) -> bool:
-    """Whether a copy is left that no upgrade needs; not right after its removal failed."""
+    """Whether a clone is left that no upgrade needs; not right after its removal failed."""
     return view.server.upgraded_copy != "" and not clones_here(view) and not failure(view)
 
 
@@ -91,21 +91,23 @@ def done(view: View, kind: type[Job]) -> bool:
 
 
 def blocker(view: View) -> str | None:
-    """Why the leader cannot go on with the upgrade; None if it can."""
+    """Why the leader cannot continue the upgrade; None if it can."""
     found, cluster = open_plan(view), view.stored
     if why := in_place.general_blocker(view, found):
         return why
     if (first := cluster.member(found.first)) is None:
         return f"{found.first}, which was to get the new version, is gone"
     if found.returns and (first.timeline or 0) <= (view.server.timeline or 0):
-        return f"{found.first} does not yet run on a later timeline than {view.me}, and could not lead; try again shortly"
+        return (
+            f"{found.first} does not yet run on a later timeline than {view.me}, and could not take over; try again shortly"
+        )
     if gone := [name for name in found.copies if cluster.member(name) is None]:
-        return f"{', '.join(gone)}, which was to copy the new version, is gone"
+        return f"{', '.join(gone)}, which was to clone the new version, is gone"
     return failure(view)
 
 
 def next_job(view: View) -> Job | None:
-    """The leader's next job; None while it waits for `first` or for the copies."""
+    """The leader's next job; None while it waits for `first` or for the clones."""
     found = open_plan(view)
     if found.fault:
         return UnpublishUpgrade()
@@ -128,7 +130,7 @@ def with_error(view: View, why: str) -> WriteUpgrade:
 
 
 def next_step(view: View) -> Plan:
-    """The leader's next step, beside its upkeep."""
+    """The leader's next step, beside its reconciliation."""
     plan, found = reconcile.leading(view), view.stored.upgrade
     if found.step == Step.UPGRADED:
         return in_place.close(view)
@@ -141,13 +143,13 @@ def next_step(view: View) -> Plan:
         return reconcile.add(plan, in_place.write(view, found._replace(step=Step.PUBLISHED)))
     job = next_job(view)
     if job is None or failure(view):
-        waits_for = f"{', '.join(found.copying)} copies" if found.copying else f"{found.first} gets"
+        waits_for = f"{', '.join(found.copying)} clones" if found.copying else f"{found.first} gets"
         return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {found.to}")
     return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
 
 
 def hand_over(view: View) -> Plan:
-    """Writes that from now on only the new version's data count, and gives up the lead."""
+    """Writes that from now on only the new version's data is authoritative, and releases the leader lock."""
     found = view.stored.upgrade
     written: list[Request[Answer]] = [
         in_place.write(view, found._replace(step=Step.UPGRADED)),
@@ -191,14 +193,14 @@ def give_up(view: View) -> Plan:
 
 
 def reconcile_clone(view: View) -> Plan:
-    """Makes the copy, removes it, or gives the upgrade up because it could not be made."""
+    """Makes the clone, removes it, or gives the upgrade up because it could not be made."""
     if clone_left_over(view):
         return reconcile.add(reconcile.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
     return give_up(view) if failure(view) else _copy(view)
 
 
 def _copy(view: View) -> Plan:
-    """Copies while the server goes on as a standby. The plan says whether there is a copy."""
+    """Clones while the server keeps running as a standby. The plan says whether there is a clone."""
     found, plan = view.stored.upgrade, reconcile.following(view)
     if (having := has_clone(view)) != (view.me in found.copied):
         others = tuple(name for name in found.copied if name != view.me)
@@ -217,5 +219,5 @@ def stop_cloning(view: View) -> Plan:
 
 
 def change_over(view: View) -> Plan:
-    """Changes over to the copy. The leader sends what was written since."""
+    """Changes over to the clone. The leader sends what was written since."""
     return lead_actions.start(view, ChangeOver(conf=upstreams.standby_conf(view)))

@@ -9,17 +9,18 @@ from pgctl.model.member import MemberName
 
 
 class Parts(NamedTuple):
-    """`first` gets the new version, and leads afterwards; `copies` copy its data before the lead moves."""
+    """`first` gets the new version, and is the leader afterwards; `copies` clone it before the handover."""
 
     first: MemberName | None
     copies: tuple[str, ...] = ()
 
 
 def assign(cluster: Cluster, leader: str, roomy: Collection[str] = (), among: Collection[str] | None = None) -> Parts:
-    """Assigns the parts. `roomy` have room for a copy beside their data. Only `among` may be first; None allows all.
+    """Assigns the parts. `roomy` have the disk space for a clone beside their data. Only `among` may be first; None allows
+    all.
 
-    The first member must be able to lead afterwards. One without room is preferred, because it needs none, and then one that
-    no commit waits for. `first` is None if no standby is fit.
+    The first member must be eligible afterwards. One without that space is preferred, because it needs none, and then one
+    that no commit waits for. `first` is None if no standby is eligible.
     """
     standbys = [member for member in cluster.members if member.name != leader and health.is_streaming(member)]
     able = [member for member in standbys if among is None or member.name in among]
@@ -31,17 +32,17 @@ def assign(cluster: Cluster, leader: str, roomy: Collection[str] = (), among: Co
 
 
 def able_to_copy(cluster: Cluster, others: Collection[str], roomy: Collection[str]) -> tuple[str, ...]:
-    """The streaming standbys with room for a copy, except `others`: the present and the next leader."""
+    """The streaming standbys with the disk space for a clone, except `others`: the present and the next leader."""
     able = (member for member in cluster.members if member.name in roomy and member.name not in others)
     return tuple(member.name for member in able if health.is_streaming(member))
 
 
 def stops_writes(cluster: Cluster, copies: Collection[str] = ()) -> str | None:
-    """Why the new version takes no writes until a standby is copied, which may take long; None if it takes them.
+    """Why the new version accepts no writes until a standby is cloned, which may take long; None if it accepts them.
 
-    In strict mode commits wait for a synchronous standby. `copies`: the members that have a copy before the lead moves.
+    In strict mode commits wait for a synchronous standby. `copies`: the members that have a clone before the handover.
     """
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     if not strict or any(member.name in copies and not member.tags.nosync for member in cluster.members):
         return None
-    return "with synchronous_mode_strict writes would wait until a standby is copied again"
+    return "with synchronous_mode_strict writes would wait until a standby is cloned again"

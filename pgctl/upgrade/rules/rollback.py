@@ -1,14 +1,15 @@
-"""The way back from a live upgrade: who keeps the former version, and for how long the cluster can return to it. Pure.
+"""The rollback from a live upgrade: who keeps the former version, and for how long the cluster can return to it. Pure.
 
-The former leader's server starts again on its own data, closed to clients, and follows the new version. Going back is a live
+The former leader's server starts again on its own data, closed to clients, and follows the new version. A rollback is a live
 upgrade whose `first` has its version already: `live` has its steps.
 
-Law. The former version never keeps the new one from serving, and never takes writes before its data count again.
+Invariant. The former version never keeps the new one from serving, and never accepts writes before its data is authoritative
+again.
 
-Proof. Its member has other data than the cluster's, so no rule lets it lead, and its tags keep the others from waiting for
-it. The new leader retains WAL for it, and ends the way back when that WAL is larger than the free space. Any other leader
-has not retained the WAL, and ends the way back too. An order to go back that fails restores the plan as it was.
-Only data on the latest timeline may lead. So the former version begins a later timeline whenever the leader has reached its
+Proof. Its member has other data than the cluster's, so no rule makes it the leader, and its tags keep the others from
+waiting for it. The new leader retains WAL for it, and gives up the rollback when that WAL is larger than the free space. Any
+other leader has not retained the WAL, and gives up the rollback too. A rollback that fails restores the plan as it was. Only
+data on the latest timeline is eligible. So the former version begins a later timeline whenever the leader has reached its
 own, and the leader hands over only then.
 """
 
@@ -65,19 +66,19 @@ def stalled(view: View) -> bool:
 
 
 def is_over(view: View) -> bool:
-    """Whether this leader has to end the way back, or to remove what it kept for it."""
+    """Whether this leader has to end the rollback, or to remove what it kept for it."""
     found = view.stored.upgrade
     to_clear_up = found.step == Step.DONE and found.back != "" and found.back_step == Step.GIVEN_UP
     return to_clear_up or blocker(view) is not None
 
 
 def blocker(view: View) -> str | None:
-    """Why this leader can no longer keep the way back; None if it can, or if there is none."""
+    """Why this leader can no longer keep a rollback possible; None if it can, or if there is none."""
     found = view.stored.upgrade
     if not found.keeper or found.step != Step.DONE:
         return None
     if found.first != view.me:
-        return f"{view.me} leads now, and has not kept the changes that {found.first} kept for {found.keeper}"
+        return f"{view.me} is the leader now, and has not kept the changes that {found.first} kept for {found.keeper}"
     return _too_much(view, found)
 
 
@@ -93,7 +94,9 @@ def _too_much(view: View, found: UpgradePlan) -> str | None:
     kept = lag(view.server.lsn, begins) if begins and view.server.lsn else 0
     free = view.server.disk.wal_free if view.server.disk else MOST_KEPT
     return (
-        f"{found.keeper} is {show_bytes(kept)} behind, and {view.me} has no room for as much again" if kept > free else None
+        f"{found.keeper} is {show_bytes(kept)} behind, and {view.me} lacks the disk space for as much again"
+        if kept > free
+        else None
     )
 
 
@@ -123,7 +126,7 @@ def keep(view: View) -> Plan:
 
 
 def _drop_slots(view: View) -> tuple[SetSlots, ...]:
-    """Drops the slots of standbys that were to copy this server for a cancelled way back: they would fill its disk."""
+    """Drops the slots of standbys that were to clone this server for a cancelled rollback: they would fill its disk."""
     physical = (slot for slot in view.server.slots if slot.type == PHYSICAL)
     left = tuple(slot.name for slot in physical if changes.step(view, slot, None, leading=False) is changes.Step.DROP)
     return (SetSlots(SlotPlan(drop=left)),) if left else ()
@@ -152,7 +155,7 @@ def doubt(view: View) -> Plan:
 
 
 def end(view: View) -> Plan:
-    """For the leader, beside its upkeep: writes down the reason, then removes what was kept."""
+    """For the leader, beside its reconciliation: writes down the reason, then removes what was kept."""
     plan, found = reconcile.leading(view), view.stored.upgrade
     if why := blocker(view):
         ended = found._replace(back_step=Step.GIVEN_UP, fault=why)

@@ -1,4 +1,4 @@
-"""The rules of major upgrades. Each joins the table of the situation that its id names."""
+"""The rules of major upgrades. Each joins the table that its id names, at the place of its number."""
 
 from pgctl.ha.actions import lead
 from pgctl.ha.facts import server
@@ -26,52 +26,54 @@ def take_next_step(view: View) -> Plan:
 RULES = (
     rule(
         "job.28",
-        "the copy of the new major version is no longer needed, or this member may have to lead: stop copying",
+        "the clone of the new major version is no longer needed, or this member may have to take over: stop cloning",
         [facts.cloning_new_version, ~facts.clone_wanted],
         live.stop_cloning,
     ),
     _give_up("upgrade.03"),
     rule(
         "upgrade.05",
-        "the server here has the new major version: follow the primary until it may lead",
+        "the server here has the new major version: follow the primary until it may take over",
         [facts.follows_former_version],
         live.follow,
     ),
     rule(
         "upgrade.07",
-        "the server here has the former major version: follow the new one, so that the cluster can go back",
+        "the server here has the former major version: follow the new one, so that the cluster can roll back",
         [facts.keeps_former_version],
         rollback.keep,
     ),
     rule(
         "upgrade.20",
-        "the data here have been upgraded, and there is no leader: take the lead",
+        "the data here has been upgraded, and there is no leader: acquire the leader lock",
         [facts.upgraded_here, server.leaderless],
         lead.acquire_lock,
     ),
     # With any other data of another version a guard has released the lock.
     rule(
         "upgrade.40",
-        "this member leads, and its data have been upgraded: make them the cluster's",
+        "this member is the leader, and its data has been upgraded: make it the cluster's",
         [server.holds_lock],
         in_place.commit,
     ),
     common.wait_after_failure("upgrade.60"),
+    # Before upgrade.70: changing over takes seconds, and a new clone as long as a base backup.
     rule(
         "upgrade.65",
-        "there is a copy of the new version's data here: change over to it, and follow the leader",
+        "there is a clone of the new major version here: change over to it, and follow the leader",
         [facts.has_clone_of_new_version, in_place.leader_serves],
         live.change_over,
     ),
     rule(
         "upgrade.70",
-        "the cluster has data of another version: copy them from the leader",
+        "the cluster has data of another version: clone the leader",
         [in_place.leader_serves],
         in_place.clone_leader,
     ),
+    # Before the core's rows that would start the server again.
     rule(
         "lame.12",
-        "the server was shut down for the new major version, which has all changes: let that lead",
+        "the server was shut down for the new major version, which has all changes: hand over to it",
         [facts.handed_over_to_new_version],
         live.hand_over,
     ),
@@ -82,15 +84,17 @@ RULES = (
         in_place.give_up_and_start,
     ),
     _give_up("down.03"),
+    # Before the requests: a switchover gives the upgrade up first, and a restart waits for its end.
     rule(
         "lead.55",
-        "a major upgrade, or the way back from one, needs a step here: take it, or give up and say why",
+        "a major upgrade, or the rollback from one, needs a step here: take it, or give up and say why",
         [facts.upgrade_needs_a_step],
         take_next_step,
     ),
+    # Before the core's rows, which would treat this server as a standby.
     rule(
         "follow.05",
-        "the server here has the new major version, and the former leader is giving up the lead: wait",
+        "the server here has the new major version, and the former leader is releasing the leader lock: wait",
         [facts.about_to_lead_new_version],
         lead.wait_soon,
     ),
@@ -102,7 +106,7 @@ RULES = (
     ),
     rule(
         "follow.87",
-        "a copy of a new major version is due here, or left over: make or remove it, and go on following",
+        "a clone of a new major version is due here, or left over: make or remove it, and keep following",
         [facts.clone_needs_a_step],
         live.reconcile_clone,
     ),
