@@ -23,8 +23,8 @@ trap 'exit 143' TERM HUP
 install() { on "$1" 'cat >pgctl.deb && dpkg -i pgctl.deb >/dev/null' <"$package"; }
 
 healthy() { # N [VOTES]: asked on that host
-    on "$1" "for _ in \$(seq 180); do pgctl list --check 2>/dev/null | grep -q '${2:-3 votes, any one}' && break; sleep 1; done
-    pgctl list --check | grep -C 9 '${2:-3 votes, any one}'"
+    on "$1" "for _ in \$(seq 180); do pgctl list --check 2>/dev/null | grep -q '${2:-3 members, any one}' && break; sleep 1; done
+    pgctl list --check | grep -C 9 '${2:-3 members, any one}'"
 }
 
 join() { # N LINE: host N runs the line that another one has printed
@@ -115,7 +115,7 @@ take_newer_etcd() {
     say "etcd gets a later minor version"
     for n in 1 2 3; do on $n 'cat >/usr/local/bin/etcd && chmod 755 /usr/local/bin/etcd' <"$newer"; done
     on 1 pgctl upgrade --force
-    on 1 pgctl list | grep "etcd $("$newer" --version | sed -n 's/^etcd Version: //p'): 3 votes"
+    on 1 pgctl list | grep "etcd $("$newer" --version | sed -n 's/^etcd Version: //p'): 3 members"
     writes_continue
 }
 
@@ -131,7 +131,7 @@ lose_two() {
     say "they come back at once after all, follow it, and join again"
     scripts/hosts.sh power 1
     scripts/hosts.sh power 3
-    healthy 2 "1 vote, none"
+    healthy 2 "1 member, none"
     join 1 "$(on 2 pgctl token new)"
     join 3 "$(on 2 pgctl token new)"
     healthy 2

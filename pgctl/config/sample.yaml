@@ -160,20 +160,20 @@ bootstrap:
         - host replication replicator samenet scram-sha-256
     ttl: 10  # how long a leader's lease lasts without renewal
     loop_wait: 4  # the longest time between two cycles of an agent
-    retry_timeout: 3  # how long one operation on the store or the server may be retried
+    retry_timeout: 3  # how long one operation on the DCS or the server may be retried
     # maximum_lag_on_failover: 1048576  # WAL that a standby may miss and still be promoted unasked
     # maximum_lag_on_syncnode: -1  # WAL a synchronous standby may miss and stay one; 0, -1: any
     # check_timeline: false  # refuse candidates on an older timeline than the cluster's
     # max_timelines_history: 0  # lines kept in the history of leaders; 0: all
-    # primary_start_timeout: 300  # time a primary has to come up after a crash, or to be promoted, then others lead; 0: none after a crash
+    # primary_start_timeout: 300  # time a primary has to come up after a crash, or to be promoted, then others take over; 0: none after a crash
     # primary_stop_timeout: 0  # time to stop, after a checkpoint, before it is forced; 0: 30 s, and 60 s when the agent ends
     # primary_race_backoff: 0  # wait before a race while WAL still arrives
     # synchronous_mode: off  # keep synchronous standbys, and promote only them
     # synchronous_mode_strict: false  # block commits when there is no synchronous standby
     # synchronous_node_count: 1  # how many synchronous standbys to keep
-    failsafe_mode: true  # stay primary without the store while all members agree
+    failsafe_mode: true  # stay primary without the DCS while all members agree
     # pause: false  # maintenance: touch nothing, do not fail over
-    # member_slots_ttl: 1800  # how long the slot of a member that went away is kept; 0: not at all
+    # member_slots_ttl: 1800  # how long the slot of a member that is gone is kept; 0: not at all
     # maximum_backup_age: 691200  # the last base backup is reported when it is older; 0: any age will do
   initdb:
     - encoding: UTF8

@@ -104,7 +104,7 @@ def test_a_host_that_joins_becomes_an_etcd_member_and_a_later_run_finds_it(two):
     first, second = two
     joined = join_both(first, second)
     assert {(member.name, member.learner) for member in joined} == {("db1", False), ("db2", False)}
-    assert etcd_members.fault_tolerance(joined) == "2 votes, none may fail"
+    assert etcd_members.fault_tolerance(joined) == "2 members, none may fail"
     second.start = Command(("true",))
     assert {member.id for member in second.join()} == {member.id for member in joined}
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
@@ -118,7 +118,7 @@ def test_a_host_that_was_removed_from_etcd_joins_again_over_its_old_data(two):
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
     members.remove(mine, within=services.PATIENCE)
     joined = second.join()
-    assert etcd_members.fault_tolerance(joined) == "2 votes, none may fail" and mine.id not in {
+    assert etcd_members.fault_tolerance(joined) == "2 members, none may fail" and mine.id not in {
         member.id for member in joined
     }
     members.close()

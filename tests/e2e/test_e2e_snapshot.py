@@ -65,7 +65,7 @@ def test_so_does_one_that_started_its_server_while_the_store_was_away(build: Bui
 
 def test_a_leader_that_is_back_alone_waits_for_its_synchronous_standby(build: Build) -> None:
     cluster, _, standby = waiting_alone(build)
-    assert f"{standby} has not told yet" in cluster.pgctl("explain").stdout
+    assert f"{standby} has not reported yet" in cluster.pgctl("explain").stdout
     cluster.start_agent(standby)
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
     cluster.wait_healthy()
@@ -124,7 +124,7 @@ def test_a_restart_in_a_pause_does_not_let_an_older_copy_lead(build: Build) -> N
     cluster.start_agent(leader)
     cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
     refused = cluster.pgctl("restart", leader, "--force")
-    assert refused.returncode == 1 and "its data is an older copy" in refused.stdout + refused.stderr
+    assert refused.returncode == 1 and "its data is stale" in refused.stdout + refused.stderr
     assert cluster.pgctl("resume").returncode == 0
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
 

@@ -174,7 +174,7 @@ def test_somebody_can_take_over_at_every_moment(ready: Cluster, to: int) -> None
         ready.lose_host(leader)
         assert ready.wait_leader(other_than=leader) == second
         said = command.communicate(timeout=200)[0]
-    assert command.returncode == 1 and f"{second} took the lead" in said, said + ready.last_words(40)
+    assert command.returncode == 1 and f"{second} became the leader" in said, said + ready.last_words(40)
     ready.start_agent(leader)
     ready.wait_healthy(120)
     ready.wait("what is left of the copy is removed", lambda: not copy.exists())

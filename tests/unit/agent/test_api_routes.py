@@ -270,7 +270,7 @@ def test_cluster_document_tells_what_is_wrong_and_with_whom() -> None:
     silent = cluster(None)._replace(members=(), settings=Settings(failsafe_mode=True), failsafe={"c": "http://c"})
     assert body(snapshot(standby(), silent), "/cluster")["problems"] == [
         {"member": "", "problem": "the cluster has no leader"},
-        {"member": "c", "problem": "c is silent"},
+        {"member": "c", "problem": "c is unreachable"},
     ]
 
 

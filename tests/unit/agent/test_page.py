@@ -126,7 +126,7 @@ def test_who_has_a_vote_in_etcd_and_does_not_answer(page: Browser, agent: Agent)
     page.open(f"http://{agent.address}/ui")
     page.wait_for(HEADLINE, lambda text: text == "Writes: yes")
     shown = page.evaluate(TEXT)
-    assert "etcd 3.4.23: 3 votes, c does not answer, no other may fail" in shown
+    assert "etcd 3.4.23: 3 members, c does not answer, no other may fail" in shown
     assert "etcd on c does not answer" in shown and page.errors == []
 
 

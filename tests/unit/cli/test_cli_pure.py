@@ -210,10 +210,10 @@ def test_health() -> None:
     archive = Member(MemberName("c"), state="running", role="replica", tags=Tags(nostream=True))
     assert health.problems(cluster("a", primary("a"), archive)) == ()
     assert health.problems(cluster("a", standby("a"), standby("b", state="crashed"))) == (
-        "a holds the leader key and runs as replica",
+        "a holds the leader lock and runs as replica",
         "b is crashed",
     )
-    assert health.problems(cluster("x", standby("b"))) == ("x holds the leader key and is silent",)
+    assert health.problems(cluster("x", standby("b"))) == ("x holds the leader lock and is unreachable",)
 
 
 # --- following --------------------------------------------------------------------------------------------------------

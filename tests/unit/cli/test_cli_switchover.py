@@ -318,10 +318,10 @@ def test_a_dry_run_forecasts_a_long_replay(prod: FakeCluster) -> None:
     prod.member("b", lag=OPTIME - at, replay_lsn=OPTIME)
     prod.member("c", lag=OPTIME - at)
     result = prod.run("switchover", "--candidate", "b", "--dry-run")
-    expected = "writes would wait: 7.9s to 79s, for b has 750 MB of the log to replay first\n"
+    expected = "writes would wait: 7.9s to 79s, for b has 750 MB of WAL to replay first\n"
     assert result.exit_code == 0 and expected in result.stdout, result.stdout
-    assert "of the log to replay first" not in prod.run("switchover", "--dry-run").stdout  # c has nothing to replay
-    assert "of the log to replay first" not in prod.run("switchover", "--candidate", "c", "--dry-run").stdout
+    assert "of WAL to replay first" not in prod.run("switchover", "--dry-run").stdout  # c has nothing to replay
+    assert "of WAL to replay first" not in prod.run("switchover", "--candidate", "c", "--dry-run").stdout
 
 
 def test_a_dry_run_meets_the_objections_of_the_order(prod: FakeCluster) -> None:

@@ -49,16 +49,16 @@ def test_the_contrary_has_the_words_of_its_own_answer() -> None:
     ("fact", "said"),
     [
         ("primary", "the server is not a primary: it runs as a standby"),
-        ("leaderless", "the leader key is not known to be free: a leads"),
+        ("leaderless", "the leader lock is not known to be free: a is the leader"),
         ("lease_nearly_out", "the lease is not about to end: it lasts 20s more"),
         (
             "outvoted",
             "no member that answers is ahead, and no vote is missing: c at 0/5000000, d does not answer; here 0/5000060",
         ),
-        ("asked_to_lead", "this member is not asked to take the lead: the request is from a to c"),
+        ("asked_to_lead", "this member is not asked to take over: the request is from a to c"),
         (
             "leader_can_be_cloned",
-            "the leader's data cannot be copied: a reports the role demoted and the state stopped",
+            "the leader cannot be cloned: a reports the role demoted and the state stopped",
         ),
         ("recovery_failed", "the server has time left to come up: it failed to start 2 of 3 times"),
     ],

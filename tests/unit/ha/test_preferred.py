@@ -28,7 +28,7 @@ def sender(at: int, state: str = "streaming") -> WalSender:
 
 
 def leading(*events: Event, state: str = State.RUNNING, walsender: WalSender | None = None, **stored: object) -> View:
-    """I, a, lead, and b is preferred and has been fit for long."""
+    """I, a, lead, and b is preferred and has been eligible for long."""
     b = Member(MemberName("b"), state=state, tags=tags.read({"preferred_leader": True}))
     cluster = snapshots.cluster("a", members=(Member(MemberName("a")), b), journal=Journal(events, known=True), **stored)
     server = replace(snapshots.primary(), senders=(walsender or sender(AT),))
@@ -66,7 +66,7 @@ def test_a_break_begins_the_wait_anew(view: View, why: str) -> None:
     broken = looked(view)
     assert preferred.why_not_now(broken) == why
     again = looked(replace(leading(), memory=broken.memory, now=Instant(1001.0)))
-    assert preferred.why_not_now(again) == "b has been fit for 0s, of 5min to wait"
+    assert preferred.why_not_now(again) == "b has been eligible for 0s, of 5min to wait"
 
 
 def test_the_lead_does_not_return_again_and_again() -> None:
@@ -89,6 +89,6 @@ def test_a_member_that_never_leads_is_not_preferred() -> None:
     view = leading()
     assert view.cluster is not None
     written = {"preferred_leader": True, "nofailover": True}
-    assert tags.contradictions(written) == ("preferred_leader has no effect on a member that never leads",)
+    assert tags.contradictions(written) == ("preferred_leader has no effect on a member that is never promoted",)
     barred = Member(MemberName("b"), tags=tags.read(written))
     assert preferred.candidate(replace(view, cluster=view.cluster._replace(members=(barred,)))) is None

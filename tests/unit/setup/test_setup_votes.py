@@ -22,14 +22,14 @@ def votes(count, silent=0):
 @pytest.mark.parametrize(
     ("count", "silent", "text"),
     [
-        (1, 0, "1 vote, none may fail"),
-        (2, 0, "2 votes, none may fail"),
-        (3, 0, "3 votes, any one may fail"),
-        (3, 1, "3 votes, db1 does not answer, no other may fail"),
-        (4, 0, "4 votes, any one may fail"),
-        (5, 0, "5 votes, any 2 may fail"),
-        (5, 1, "5 votes, db1 does not answer, any one may fail"),
-        (5, 2, "5 votes, db1, db2 do not answer, no other may fail"),
+        (1, 0, "1 member, none may fail"),
+        (2, 0, "2 members, none may fail"),
+        (3, 0, "3 members, any one may fail"),
+        (3, 1, "3 members, db1 does not answer, no other may fail"),
+        (4, 0, "4 members, any one may fail"),
+        (5, 0, "5 members, any 2 may fail"),
+        (5, 1, "5 members, db1 does not answer, any one may fail"),
+        (5, 2, "5 members, db1, db2 do not answer, no other may fail"),
     ],
 )
 def test_more_than_half_have_to_answer(count, silent, text):
@@ -39,9 +39,9 @@ def test_more_than_half_have_to_answer(count, silent, text):
 def test_what_runs_there_is_told_with_the_votes():
     older = votes(1)[0]._replace(version="3.4.23", size=20480)
     newer = votes(1)[0]._replace(version="3.5.16", size=1024**2)
-    assert describe([older]) == "etcd 3.4.23: 1 vote, none may fail; 20 kB of data"
-    assert describe([older, newer, newer]) == "etcd 3.4.23 and 3.5.16: 3 votes, any one may fail; 1 MB of data"
-    assert describe(votes(3, 1)) == "etcd: 3 votes, db1 does not answer, no other may fail"
+    assert describe([older]) == "etcd 3.4.23: 1 member, none may fail; 20 kB of data"
+    assert describe([older, newer, newer]) == "etcd 3.4.23 and 3.5.16: 3 members, any one may fail; 1 MB of data"
+    assert describe(votes(3, 1)) == "etcd: 3 members, db1 does not answer, no other may fail"
 
 
 def test_doctor_knows_the_way_on_when_most_votes_are_lost():

@@ -114,7 +114,7 @@ def test_to_go_back_takes_a_former_version_that_follows(prod: FakeCluster) -> No
     )
     assert {body["dry_run"] for _, path, body in prod.agent("a").asked if path == "/upgrade"} == {True}
     moved = prod.run("switchover", "--dry-run")
-    assert "After that the cluster cannot go back to PostgreSQL 15." in moved.stdout, moved.output
+    assert "After that the cluster cannot roll back to PostgreSQL 15." in moved.stdout, moved.output
     other = prod.run("upgrade", "--check", "--to", "18")
     assert other.exit_code == 1 and "b keeps PostgreSQL 15" in other.stderr and "--finish" in other.stderr
     prod.agent("a").answers["POST", "/upgrade"] = lambda body: (200 if body.get("dry_run") else 409, "it is too late")

@@ -297,7 +297,8 @@ def test_nothing_restarts_while_a_standby_is_missing(prod: FakeCluster, fault: s
             prod.store.delete("members/b", budget=BUDGET)
             prod.store.delete("members/c", budget=BUDGET)
     words = {
-        "silent": "c is silent", "lagging": "c does not stream", "paused": "maintenance mode", "patroni": "runs Patroni",
+        "silent": "c is unreachable", "lagging": "c does not stream", "paused": "maintenance mode",
+        "patroni": "runs Patroni",
         "alone": "no standby", "strict": "writes would wait while b restarts",
     }  # fmt: skip
     refused, tried = prod.run("upgrade", "--force"), prod.run("upgrade", "--check")

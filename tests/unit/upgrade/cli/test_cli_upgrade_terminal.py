@@ -40,7 +40,7 @@ def test_the_question_for_a_password_needs_an_answer(prod: FakeCluster, command:
 def test_a_silent_member_is_named_and_never_left_out(prod: FakeCluster) -> None:
     prod.put("status", {"optime": OPTIME, "retain_slots": ["a", "b", "c", "d"]})
     result = prod.run("upgrade", "--check")
-    assert result.exit_code == 1 and "d is silent" in result.stdout + result.stderr
+    assert result.exit_code == 1 and "d is unreachable" in result.stdout + result.stderr
     assert "neither" not in result.stderr and "Did you mean" not in result.stderr
 
 
