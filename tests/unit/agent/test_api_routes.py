@@ -325,7 +325,7 @@ def test_explain_tells_the_rule_and_what_was_passed_over() -> None:
     assert (found["rule"], found["sentence"], found["facts"]) == ("job.90", "all is well", ["streaming"])
     (passed,) = found["passed_over"]
     assert (passed["rule"], passed["failed"]) == ("follow.10", "diverged")
-    assert passed["sentence"] == "another member leads, and the server here is a primary: stop it at once"
+    assert passed["sentence"] == "the server accepts writes, and this member is not the leader: stop it"
     assert passed["because"] == "the data is not known to have diverged: there was no reason to compare it"
     assert found["job"] == {"name": "clone", "rule": "empty.20", "for_s": 3.0, "progress": "", "ended": False, "ok": False}
     assert (found["since_s"], found["lease_left_s"]) == (1.0, 0.0)
