@@ -38,7 +38,7 @@ def line(view: View, decision: Decision, lease_left: float, cut_short: Answer | 
         "timeline": view.server.timeline or "",
         "lease": show_seconds(lease_left) if view.lease.held else "",
         "job": view.job.job.name if view.job is not None and not view.job.ended else "",
-        "cut": view.store_problem,
+        "cut": view.dcs_problem,
         "problem": "" if problem in decision.reason else problem,
         "ended": f"{cut_short.outcome} ({cut_short.reason})" if cut_short is not None else "",
     }

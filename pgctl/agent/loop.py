@@ -181,7 +181,7 @@ class Loop:
         fault = leadership.check_watchdog(self._services, self._driver.settings)
         host, scheduled = self.host, self._executor.scheduled
         if scheduled is not None or fault is not None:
-            host = replace(host, scheduled_restart=scheduled, watchdog_fault=fault or "")
+            host = replace(host, scheduled_restart=scheduled, watchdog_error=fault or "")
         start = View(
             clock.now(),
             clock.wall(),

@@ -67,7 +67,7 @@ def problems(
 
 def name_problem(name: str, data_dir: str, machine: ThisMachine) -> Problem | None:
     """Checks that PostgreSQL can identify a standby by this name. It is an error only for a new member."""
-    why = sync.name_fault(name)
+    why = sync.name_error(name)
     if not why:
         return None
     if not machine.entries(data_dir):
@@ -163,9 +163,9 @@ def _out_of_place(reader: Reader) -> None:
     for name in reader.section("bootstrap"):
         if name in dynamic:
             reader.report(f"bootstrap.{name}", "has no effect here: it belongs to bootstrap.dcs", error=False)
-    for name, why in postgresql_section.faults(reader.section("postgresql"), local=True, settings=dynamic):
+    for name, why in postgresql_section.errors(reader.section("postgresql"), local=True, settings=dynamic):
         reader.report(f"postgresql.{name}", why, error=why.startswith("must"))
-    for sentence in settings.faults(settings.plain_numbers(reader.section("bootstrap.dcs"))):
+    for sentence in settings.errors(settings.plain_numbers(reader.section("bootstrap.dcs"))):
         reader.report("bootstrap.dcs", sentence, error=False)
 
 

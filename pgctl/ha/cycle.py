@@ -64,7 +64,7 @@ def cycle(start: View, rulebook: Rulebook) -> Cycle:
         host=start.host.reached_at(server.port).holding(server.restored_to),
         server=server,
         cluster=cluster if isinstance(cluster, Cluster) else None,
-        store_problem=cluster.reason if isinstance(cluster, Unreadable) else "",
+        dcs_problem=cluster.reason if isinstance(cluster, Unreadable) else "",
     )
     view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, rulebook.observers)))
     yield ShowView(view)

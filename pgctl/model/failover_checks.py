@@ -19,7 +19,7 @@ from pgctl.model.values import json_values
 
 
 @dataclass(frozen=True, slots=True)
-class Objection:
+class Rejection:
     """Why a request is refused: the status and text that the REST API answers, and a hint for people."""
 
     status: int
@@ -41,7 +41,7 @@ class _Case:
 
     @property
     def scheduled(self) -> bool:
-        return self.request.scheduled_at is not None or bool(self.request.schedule_fault)
+        return self.request.scheduled_at is not None or bool(self.request.schedule_error)
 
     @property
     def plain_sync(self) -> bool:
@@ -58,7 +58,7 @@ class _Case:
         return tuple(member for member in self.cluster.members if member.name != leader and member.api_url)
 
 
-def objections(
+def rejections(
     cluster: Cluster,
     request: FailoverRequest,
     *,
@@ -66,7 +66,7 @@ def objections(
     statuses: Mapping[str, PeerStatus] | None = None,
     failover: bool | None = None,
     final: bool = False,
-) -> tuple[Objection, ...]:
+) -> tuple[Rejection, ...]:
     """All reasons to refuse `request`, the most basic first.
 
     `now` has a time zone. `statuses` are the members' answers by name; if it is None, they were not asked and only the DCS
@@ -78,7 +78,7 @@ def objections(
     return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
 
 
-def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Objection]:
+def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
     ignoring = frozenset[Reason]()
     if statuses is None:
         statuses = {member.name: election.stored_status(member) for member in case.others}
@@ -91,7 +91,7 @@ def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, fi
     if not election.eligible(held, members, ignoring):
         reasons = election.explain(held, members, ignoring) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
-        yield Objection(412, text, " ".join(f"{reason}." for reason in reasons))
+        yield Rejection(412, text, " ".join(f"{reason}." for reason in reasons))
 
 
 def _leader_is(case: _Case) -> str:
@@ -109,43 +109,43 @@ def _known(case: _Case) -> str:
     return f"Other members are {names}." if names else "The cluster has no other member."
 
 
-def _at_any_time(case: _Case) -> Iterator[Objection]:
+def _at_any_time(case: _Case) -> Iterator[Rejection]:
     request, paused, at = case.request, case.cluster.settings.pause, case.request.scheduled_at
-    zoneless = request.schedule_fault.endswith(json_values.NO_ZONE) or (at is not None and at.tzinfo is None)
+    zoneless = request.schedule_error.endswith(json_values.NO_ZONE) or (at is not None and at.tzinfo is None)
     if case.failover and not request.candidate:
-        yield Objection(400, "Failover could be performed only to a specific candidate", _known(case))
+        yield Rejection(400, "Failover could be performed only to a specific candidate", _known(case))
     if not case.failover and not request.leader:
-        yield Objection(400, "Switchover could be performed only from a specific leader", _leader_is(case))
+        yield Rejection(400, "Switchover could be performed only from a specific leader", _leader_is(case))
     if case.failover and case.scheduled:
-        yield Objection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
+        yield Rejection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
     if not case.failover and case.scheduled and paused:
-        yield Objection(400, "Can't schedule switchover in the paused state", "Resume the cluster first.")
+        yield Rejection(400, "Can't schedule switchover in the paused state", "Resume the cluster first.")
     if zoneless:
         text = "Timezone information is mandatory for the scheduled switchover"
-        yield Objection(400, text, "Add an offset, such as +00:00.")
+        yield Rejection(400, text, "Add an offset, such as +00:00.")
     if at is not None and not zoneless and at < case.now:
         now = case.now.isoformat(timespec="seconds")
-        yield Objection(422, "Cannot schedule switchover in the past", f"It is {now} now.")
-    if request.schedule_fault and not zoneless:
+        yield Rejection(422, "Cannot schedule switchover in the past", f"It is {now} now.")
+    if request.schedule_error and not zoneless:
         text = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"
-        yield Objection(422, text)
+        yield Rejection(422, text)
     if paused and request.switchover and not request.candidate:
-        yield Objection(400, "Switchover is possible only to a specific candidate in a paused state", _known(case))
+        yield Rejection(400, "Switchover is possible only to a specific candidate in a paused state", _known(case))
     if request.switchover and request.leader == request.candidate:
-        yield Objection(400, "Switchover target and source are the same", _known(case))
+        yield Rejection(400, "Switchover target and source are the same", _known(case))
 
 
-def _at_once(case: _Case) -> Iterator[Objection]:
+def _at_once(case: _Case) -> Iterator[Rejection]:
     """The reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
     request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
-        yield Objection(412, "leader name does not match", _leader_is(case))
+        yield Rejection(412, "leader name does not match", _leader_is(case))
     if request.switchover and case.plain_sync and request.candidate and not cluster.sync.is_standby(request.candidate):
-        yield Objection(412, "candidate name does not match with sync_standby", _sync_are(case))
+        yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case))
     if request.candidate and not cluster.member(request.candidate):
-        yield Objection(412, "candidate does not exists", _known(case))
+        yield Rejection(412, "candidate does not exists", _known(case))
     if case.plain_sync and not request.candidate and not listed:
-        yield Objection(412, f"{impossible}: can not find sync_standby", _sync_are(case))
+        yield Rejection(412, f"{impossible}: can not find sync_standby", _sync_are(case))
     if not case.others:
-        yield Objection(412, f"{impossible}: cluster does not have members except leader", _leader_is(case))
+        yield Rejection(412, f"{impossible}: cluster does not have members except leader", _leader_is(case))

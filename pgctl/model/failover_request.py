@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class FailoverRequest(NamedTuple):
-    """`scheduled_at` carries its time zone; `schedule_fault` says why a stored time could not be read.
+    """`scheduled_at` carries its time zone; `schedule_error` says why a stored time could not be read.
 
     `by` says who requested it, in words; Patroni ignores this field, and drops it when it writes the key.
     """
@@ -16,7 +16,7 @@ class FailoverRequest(NamedTuple):
     leader: str | None = None
     candidate: str | None = None
     scheduled_at: datetime | None = None
-    schedule_fault: str = ""
+    schedule_error: str = ""
     by: str = ""
     restored_to: str = ""
     """The recovery target for the whole cluster. The candidate has its data, and all later writes are given up."""

@@ -136,7 +136,7 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
     """Warnings about commits that may be lost, and about an earlier request that this one replaces."""
     lines = []
     earlier = cluster.failover_request
-    if earlier is not None and (earlier.scheduled_at or earlier.schedule_fault):
+    if earlier is not None and (earlier.scheduled_at or earlier.schedule_error):
         at = f" at {earlier.scheduled_at.isoformat()}" if earlier.scheduled_at else ""
         lines.append(f"this replaces the switchover that is scheduled{at}")
     elif earlier is not None:

@@ -137,7 +137,7 @@ class RestoredBackup(NamedTuple):
         return self.target or "the end of its WAL"
 
 
-class DiskRoom(NamedTuple):
+class DiskSpace(NamedTuple):
     """Bytes of the file systems that hold the data directory and pg_wal, often the same one."""
 
     free: int
@@ -191,7 +191,7 @@ class ServerState:
     pending_restart: tuple[PendingParameter, ...] = ()
     rejected_parameters: tuple[RejectedParameter, ...] = ()
     """The configured parameters that the server rejected, and runs without."""
-    start_fault: str = ""
+    start_error: str = ""
     """Why a running server could not start again with the files that it has now."""
     overrides: tuple[str, ...] = ()
     """Keys of the cluster's `postgresql` section for which the host's own file has another value."""
@@ -212,7 +212,7 @@ class ServerState:
     """When that copy was written, in seconds since 1970 by this host's clock."""
     unfinished: bool = False
     """The data belongs to a new cluster whose bootstrap was interrupted."""
-    disk: DiskRoom | None = field(default=None, compare=False)
+    disk: DiskSpace | None = field(default=None, compare=False)
     upgraded_from: str = ""
     """For data that a live upgrade made: the system identifier of its source, as recorded in the data directory."""
     prepared_upgrade: str = ""

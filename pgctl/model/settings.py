@@ -184,7 +184,7 @@ def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, f
     return ttl, min(loop_wait, ttl - 2 * retry_timeout), retry_timeout
 
 
-def faults(document: Mapping[str, object]) -> tuple[str, ...]:
+def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """What is wrong with a document about to be stored, a sentence each, in the order of the table; else nothing."""
     names = [name for row in TABLE for name in (row.name, *row.older)]
     places = {key: postgresql_section.place_of(str(key), ()) for key in document if key not in names}
@@ -201,7 +201,7 @@ def faults(document: Mapping[str, object]) -> tuple[str, ...]:
         *_odd_parameters(values),
         *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
         *(f"standby_cluster: {why}" for why in postgresql_section.unknown(remote, known)),
-        *(f"postgresql.{key}: {why}" for key, why in postgresql_section.faults(inner, local=False, settings=names)),
+        *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(inner, local=False, settings=names)),
     ]
     if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
         sentences.extend(_repaired(Settings(**values))[1])
@@ -211,7 +211,7 @@ def faults(document: Mapping[str, object]) -> tuple[str, ...]:
 def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
     """The document with bare numbers for sizes and durations with a unit, so that every member reads the same.
 
-    `10MB` becomes 10485760, and `5min` 300. An unreadable value stays, and `faults` reports it.
+    `10MB` becomes 10485760, and `5min` 300. An unreadable value stays, and `errors` reports it.
     """
     rows = {name: row for row in TABLE for name in (row.name, *row.older)}
     return {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}

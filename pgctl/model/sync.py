@@ -22,7 +22,7 @@ _VALUE = r"(?is)\s*(?:(ANY|FIRST)?\s*(\d+)\s*\((.*)\)|(.*?))\s*\Z"
 _NAME = r'"((?:[^"]|"")*)"|([^\s,"]+)'
 
 
-def name_fault(name: str) -> str | None:
+def name_error(name: str) -> str | None:
     """Why a member of this name can never be synchronous; None if it can.
 
     PostgreSQL replaces all characters but printable ASCII in an application_name. Source: PostgreSQL 15, 20.8.

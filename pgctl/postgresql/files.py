@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from pgctl.model.server import DiskRoom
+from pgctl.model.server import DiskSpace
 from pgctl.primitives import file_versions, linux
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.units import Wall
@@ -167,14 +167,14 @@ def known_major(data_dir: Path) -> int:
     return int(text) if text.isdigit() else 0
 
 
-def disk_room(data_dir: Path | str) -> DiskRoom | None:
+def disk_room(data_dir: Path | str) -> DiskSpace | None:
     """The disk space for the data directory and pg_wal; None without a data directory.
 
     Free space is rounded down to a thousandth of the disk, so that it does not change in every cycle.
     """
     wal = Path(data_dir, "pg_wal")
     try:
-        return DiskRoom(*_free_and_all(data_dir), *_free_and_all(wal if wal.exists() else data_dir))
+        return DiskSpace(*_free_and_all(data_dir), *_free_and_all(wal if wal.exists() else data_dir))
     except OSError:
         return None
 

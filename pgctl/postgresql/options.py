@@ -11,7 +11,7 @@ from pgctl.model.member import nothing
 from pgctl.model.values import json_values, managed_parameters
 from pgctl.model.values import poolers as pooler_list
 from pgctl.model.values.poolers import Pooler
-from pgctl.model.values.postgresql_section import IGNORED_IN_STORE, KEYS, ROLES, replica_methods
+from pgctl.model.values.postgresql_section import IGNORED_IN_DCS, KEYS, ROLES, replica_methods
 from pgctl.primitives.units import Seconds, parse_bool, parse_seconds
 
 _DEFAULT_TIMEOUT = Seconds(60.0)
@@ -54,7 +54,7 @@ class Options:
 
 def merge(local: Mapping[str, object], dynamic: Mapping[str, object]) -> Options:
     """The section in effect: the host's own over the cluster's."""
-    effective = {key: value for key, value in dynamic.items() if key not in IGNORED_IN_STORE}
+    effective = {key: value for key, value in dynamic.items() if key not in IGNORED_IN_DCS}
     for key, value in local.items():
         known = KEYS.get(key)
         if known is None or known.scope != "D":

@@ -16,7 +16,7 @@ from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.model import addresses
 from pgctl.model.values import json_values
-from pgctl.model.values.votes import Vote, verdict
+from pgctl.model.values.etcd_status import EtcdStatus, verdict
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -138,7 +138,7 @@ def of_host(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None
     return next((member for member in members if peer_url in member.peer_urls), None)
 
 
-def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Seconds) -> tuple[Vote, ...]:
+def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Seconds) -> tuple[EtcdStatus, ...]:
     """Polls all voting members at once. Raises StoreUnreachable, OutcomeUnknown."""
     with closing(EtcdMembers(options, clock)) as members:
         voters = [member for member in members.list() if not member.learner]
@@ -149,16 +149,16 @@ def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Sec
     return tuple(map(_status, answers))
 
 
-def _status(answer: CallResult) -> Vote:
+def _status(answer: CallResult) -> EtcdStatus:
     name, url, reply = answer.call.name, answer.call.api_url, answer.response
     if reply is None or reply.status != 200:
-        return Vote(name, url, answer.problem or (f"status {reply.status}" if reply else "no answer"))
+        return EtcdStatus(name, url, answer.problem or (f"status {reply.status}" if reply else "no answer"))
     status = answer.document
     leader, own = messages.number(status.get("leader")), messages.mapping(status.get("header")).get("member_id")
     version, size = str(status.get("version") or ""), messages.number(status.get("dbSize"))
-    return Vote(name, url, "" if leader else "it has no leader", version, size, leader == messages.number(own))
+    return EtcdStatus(name, url, "" if leader else "it has no leader", version, size, leader == messages.number(own))
 
 
 def fault_tolerance(members: tuple[EtcdMember, ...]) -> str:
     """Says how many members may fail."""
-    return verdict([Vote(member.name, "") for member in members if not member.learner])
+    return verdict([EtcdStatus(member.name, "") for member in members if not member.learner])

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from pgctl.config.sections import Configuration
-from pgctl.model.values import votes
-from pgctl.model.values.votes import EtcdHost, Vote
+from pgctl.model.values import etcd_status
+from pgctl.model.values.etcd_status import EtcdHost, EtcdStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
@@ -24,7 +24,7 @@ _PAUSE = Seconds(0.3)
 def _probe(own: Configuration, clock: Clock) -> EtcdHost:
     if own.store.options.get("cacert") != own.rest.cafile:
         return EtcdHost()  # the DCS is elsewhere
-    return votes.look(
+    return etcd_status.host_report(
         etcd_members.read_voting_members(own.store.options, clock, _ANSWER_WITHIN), own.agent.name, _installed()
     )
 
@@ -44,10 +44,13 @@ def check(name: str, options: Mapping[str, object], clock: Clock) -> None:
             )
 
 
-def version_conflict(name: str, installed: str, found: Sequence[Vote]) -> str | None:
+def version_conflict(name: str, installed: str, found: Sequence[EtcdStatus]) -> str | None:
     """Why the version installed on `name` is compatible with none of these members; else None."""
     known = [vote for vote in found if vote.version and vote.name != name]
-    conflicts = [votes.look((vote, Vote(name, "", version=vote.version)), name, installed).problem for vote in known]
+    conflicts = [
+        etcd_status.host_report((vote, EtcdStatus(name, "", version=vote.version)), name, installed).problem
+        for vote in known
+    ]
     return conflicts[0] if conflicts and all(conflicts) else None
 
 

@@ -67,7 +67,7 @@ def test_a_failed_start_is_explained(alpha):
     stop_fast(alpha)
     alpha.server.start(wrong, deadline=soon())
     state = alpha.look()
-    assert state.phase is Phase.PRIMARY and "the last pg_hba.conf is in effect" in state.start_fault
+    assert state.phase is Phase.PRIMARY and "the last pg_hba.conf is in effect" in state.start_error
 
 
 def test_a_refused_rewind_is_no_failure_of_the_data(alpha, tmp_path, pg_bindir):

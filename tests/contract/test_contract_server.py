@@ -563,7 +563,7 @@ def test_a_server_starts_with_the_last_pg_hba_that_it_took(alpha: Member) -> Non
     wrong = alpha.primary_conf(postgresql={**DYNAMIC, "pg_hba": ["local all all trust", "hst all all all trust"]})
     alpha.server.start(wrong, deadline=soon())
     assert alpha.sql("SELECT count(*) FROM pg_hba_file_rules WHERE auth_method = 'reject' AND error IS NULL") == [(1,)]
-    assert 'invalid connection type "hst"' in alpha.look().start_fault
+    assert 'invalid connection type "hst"' in alpha.look().start_error
 
 
 def test_wrong_permissions_are_named(alpha: Member) -> None:
@@ -640,13 +640,13 @@ def test_a_server_that_could_not_start_again_is_not_stopped(alpha: Member, caplo
     conf = alpha.primary_conf(postgresql={**alpha.primary_conf().postgresql, **fault})
     alpha.server.write_conf(conf, reload=True)
     assert message in caplog.text
-    assert "could not start again" in alpha.look().start_fault
+    assert "could not start again" in alpha.look().start_error
     with pytest.raises(ServerError, match="could not start again") as caught:
         alpha.server.restart(conf, deadline=soon())
     assert message in caught.value.detail and caught.value.hint
     assert alpha.look().postmaster == before
     alpha.server.write_conf(alpha.primary_conf(), reload=True)
-    assert alpha.look().start_fault == ""
+    assert alpha.look().start_error == ""
     alpha.server.restart(alpha.primary_conf(), deadline=soon())
     assert alpha.look().phase is Phase.PRIMARY
 

@@ -126,7 +126,7 @@ def test_no_hostile_text_makes_a_reader_raise(reader: Callable[[str], object], t
 @given(JSON.map(lambda value: value if isinstance(value, dict) else {"ttl": value}))
 def test_no_document_makes_settings_raise_and_the_timing_relation_always_holds(document: dict[str, object]) -> None:
     found, _ = settings.read(document)
-    assert settings.faults(document) is not None
+    assert settings.errors(document) is not None
     assert found.loop_wait + 2 * found.retry_timeout <= found.ttl
     assert found.ttl >= 5 and found.loop_wait >= 1 and found.retry_timeout >= 1
 

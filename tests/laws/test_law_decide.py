@@ -77,7 +77,7 @@ def a_member_that_promised_not_to_lead_does_not_try(view: View) -> None:
 @holds
 def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
     """It does not take the lead, is not promoted, and a primary that leads is stopped."""
-    if not view.host.watchdog_fault:
+    if not view.host.watchdog_error:
         return
     if view.server.phase is Phase.STANDBY and remote_primary.section(view) is None:
         assert not any(isinstance(effect, e.HoldLease) for effect in decide.decide(view, RULES).effects)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from pgctl.agent.api import routes
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.connection import Connection
-from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.routes import HttpRequest, parse_request
 from pgctl.agent.api.waits import Steps, Turns
 from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.command_queue import Reply
@@ -81,7 +81,7 @@ def test_settings_in_force_can_be_used_and_written(first: dict[str, object], sec
     assert not list(plain_values.errors(in_force))
     json_values.dump(in_force).encode()
     if not settings.unusable(second):
-        assert not [note for note in settings.faults(second) if "which is no" in note]
+        assert not [note for note in settings.errors(second) if "which is no" in note]
 
 
 # --- what people write, and certificates ------------------------------------------------------------------------------
@@ -206,6 +206,8 @@ class Answering:
 
     clock = SystemClock()
     options = SimpleNamespace(headers={"Server": "pgctl"})
+
+    parse = staticmethod(parse_request)
 
     def refusal(self, request: HttpRequest, requester: Requester) -> Steps[None]:
         yield from ()

@@ -95,7 +95,7 @@ failover_requests = st.builds(
     leader=st.none() | names,
     candidate=st.none() | names,
     scheduled_at=st.none() | st.sampled_from((-600.0, 0.0, 600.0)).map(lambda at: datetime.fromtimestamp(WALL + at, UTC)),
-    schedule_fault=st.sampled_from(("", "", "", "not a time")),
+    schedule_error=st.sampled_from(("", "", "", "not a time")),
 )
 histories = st.builds(
     lambda lines, known: History(tuple(HistoryLine(line, Lsn(0x5000000), "") for line in range(1, lines)), known),
@@ -246,7 +246,7 @@ def views(draw: st.DrawFn) -> View:
         "4.1.0",
         draw(tags),
         bootstrap=draw(st.sampled_from((None, {"ttl": 30}))),
-        watchdog_fault=draw(st.sampled_from(("", "", "gone"))),
+        watchdog_error=draw(st.sampled_from(("", "", "gone"))),
     )
     held = draw(st.booleans())
     until = Instant(NOW + draw(st.sampled_from((-1.0, 0.5, 4.0, 27.0)))) if held else Instant(0)

@@ -5,7 +5,7 @@ host b  bootstrap  nofailover  priority 2  [unwatched]   this member and its tag
 cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 7000000000000000001|none
         timeline 3 promoted a  [claim b]         who was promoted last by `/history`; b has claimed the next timeline
         remote 10.9.9.9  [slot s]  archive       a standby cluster: its remote primary, by stream or by archive
-cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no store, but what it held last
+cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no DCS, but what it held last
 leader a [leased]                              the key is on this member's lease; no line: there is no leader
 member a  primary  [state running]  timeline 3  lsn 0/50  [streams] [nofailover] [preferred] [clonefrom]
         [noaddress]  [refuses]                  its server refuses its agent's login; the same word on `server`
@@ -13,13 +13,13 @@ server standby  version 15  timeline 3  lsn 0/50  streaming  control "shut down"
         kept                                    with a copy of the settings beside its data
         upgraded                                the data is the new major version's
         former                                  it is the former version's, which follows the new one
-        restored                                the data is of an earlier moment
+        restored                                the data is at a recovery target
         replayed 0/40                           and no further
         ends 0/50                               it is down or starting, and has WAL up to there
 server empty  [restorable]                     a replica method needs no leader
 server starting  [unfinished] [copied]         a new cluster whose roles are yet to be made; a copy, not consistent yet
 peer c  [timeline 4]  lsn 0/50  [primary] [unreachable] [down [uninitialized]] [stale] [restarting] [nofailover] [priority 2]
-        [replayed 0/50]  [restored]  [blind 40]    seconds since it last read the store
+        [replayed 0/50]  [restored]  [blind 40]    seconds since it last read the DCS
         [recovers]  [recovers-unseen]           its server recovers, with WAL up to `lsn`; it was not looked at yet
         [unreachable unserved]                  its host is up, and its agent does not listen
 sync on|quorum  [strict]  [nodes 2]  [lag 100]  [published a,b,c  [votes 1] [old]]     the mode, and `/sync`, its leader
@@ -28,7 +28,7 @@ names 'ANY 1 ("b")'  [written ""]  [new]  [proven b,c]  [busy]  [started 2]     
                                                seconds since the server was first seen
 walsender b  lsn 0/50  [sync|quorum|potential]  [from 10.0.0.7]  [stale]
 history 4  3 0/5000000                         the leader's: timeline, then (timeline, switch point) pairs
-lease 20 [failsafe session 5]                  seconds left, and of the store's under promises; no line: not held
+lease 20 [failsafe session 5]                  seconds left, and of the DCS's under promises; no line: not held
 request  leader a  candidate b  at +60  fault  [seen 3]     a switchover or failover
 request  candidate b  back                     the cluster goes back to the moment of its data
 job promote  [irrevocable]  |  job promote ended ok  |  job start ended failed
@@ -45,16 +45,16 @@ ignore name x  plugin y                        a matcher of `ignore_slots`
 status-slots  b 0/50  c 0/60                   positions in /status;  retained b c: names there
 promise  b 12  [slots c:0/50]                  to whom, seconds left, with what positions of slots
 promise  unknown 5                             an agent that began so long ago
-round  agreed b,c  refused d                   what members answered to this one, which leads without the store
+round  agreed b,c  refused d                   what members answered to this one, which leads without the DCS
 activity none  |  activity 'a backup runs'      what a stop of the primary would cut short
 memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-failed  rebuilds 3  former a  fence armed
         fit b for 400                               the preferred leader, and for how long it could have led
-        awaiting 20  gave-up 3                      for how long a race has waited; when it gave up the lead
-        known 9                                     for how long the store has not known the cluster, which it knew
-        keys-lost 5                                 the store has lost all keys; seconds that the former lease may last
+        awaiting 20  gave-up 3                      for how long a race has waited; when it released the lock
+        known 9                                     for how long the DCS has not known the cluster, which it knew
+        keys-lost 5                                 the DCS has lost all keys; seconds that the former lease may last
         unfed 90  ready feed  copied 9  grew 0  stands 5
         away 20  crashes 2  primary-up  yielding    seconds since the server is away; past crashes; up at the last look
-        unready 5                                   seconds since another member could not take the lead yet
+        unready 5                                   seconds since another member could not take over yet
         seen-primary                                this agent has seen its server as a primary
         told primary  [stopped] [earlier]           what callbacks were last told, of this run of the server or one before
 => race.85  no candidate has more WAL, and the quorum agrees: acquire the leader lock
@@ -253,7 +253,7 @@ def host(draft: Draft, words: Words) -> None:
         name=MemberName(words.first()),
         tags=tags(words),
         bootstrap=bootstrap,
-        watchdog_fault="/dev/watchdog does not exist" if words.flag("unwatched") else "",
+        watchdog_error="/dev/watchdog does not exist" if words.flag("unwatched") else "",
     )
 
 

@@ -148,7 +148,7 @@ class Agent:
         self.driver.begin()
         name, fault = self.node.name, self._see_to_watchdog()
         host = Host(name, f"postgres://{name}:5432/postgres", f"http://{name}:8008/patroni", "4.1.0", self.node.tags,
-                    bootstrap=self.node.bootstrap, watchdog_fault=fault)  # fmt: skip
+                    bootstrap=self.node.bootstrap, watchdog_error=fault)  # fmt: skip
         lease = self.cell.read()
         if self.node.mutation.reclaims_at_once:
             lease = replace(lease, session=None)

@@ -235,7 +235,7 @@ class Node:
             timeline=server.timeline,
             wal_end=awaited.own_end(agent.shown),
             tags=tags._replace(nofailover=True) if crash_recovery.lets_others_lead(agent.shown) else tags,
-            watchdog_failed=bool(agent.shown.host.watchdog_fault),
+            watchdog_failed=bool(agent.shown.host.watchdog_error),
             up_to_date=cluster is None or cluster.leader is None,
             identifier=server.system_identifier or "",
             failsafe=agent.failsafe_active,

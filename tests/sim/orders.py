@@ -118,7 +118,7 @@ class Operator:
             return False
         if node is None or not node.server.writable or cluster.member(MemberName(found.keeper)) is None:
             return False
-        copies = parts.able_to_copy(cluster, (node.name, found.keeper), self._roomy())
+        copies = parts.able_to_clone(cluster, (node.name, found.keeper), self._roomy())
         return self._order_upgrade(cluster, found.turned(Step.FOLLOWING)._replace(copies=copies))
 
     def _roomy(self) -> list[str]:

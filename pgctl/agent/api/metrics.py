@@ -12,7 +12,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.retries import Retries
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase, ServerState
-from pgctl.model.values.votes import largest
+from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import Instant
 from pgctl.rest.schema import COMPATIBLE_VERSION
 

@@ -20,7 +20,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
-from pgctl.model.values.votes import describe
+from pgctl.model.values.etcd_status import describe
 from pgctl.primitives.units import Instant, Wall
 from pgctl.rest import documents, schema
 
@@ -105,7 +105,7 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
         "writes": {"work": found.work, "why": found.why, **({"since": date(since)} if since is not None else {})},
         "leader": last_leader(snapshot) or None,
         "leads": cluster is not None and cluster.leader is not None,
-        "store_read": api_status.known_cluster(snapshot, now) is not None and not snapshot.view.store_problem,
+        "store_read": api_status.known_cluster(snapshot, now) is not None and not snapshot.view.dcs_problem,
         "own": {key: explained[key] for key in _OWN},
     }
     if snapshot.votes:

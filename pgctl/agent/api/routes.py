@@ -25,7 +25,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.model import events, forecast
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
-from pgctl.model.failover_checks import objections
+from pgctl.model.failover_checks import rejections
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
 from pgctl.model.values import json_values
@@ -142,7 +142,7 @@ def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
 
 def _unread(snapshot: AgentSnapshot) -> Reply:
     return Reply(
-        503, "the DCS has not been read yet" + (f": {snapshot.view.store_problem}" if snapshot.view.store_problem else "")
+        503, "the DCS has not been read yet" + (f": {snapshot.view.dcs_problem}" if snapshot.view.dcs_problem else "")
     )
 
 
@@ -174,7 +174,7 @@ def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wal
     if cluster is None:
         return _unread(snapshot)
     wanted = FailoverRequest(cluster.leader_name, request.query.get("candidate"))
-    found = objections(cluster, wanted, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True)
+    found = rejections(cluster, wanted, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True)
     told = forecast.of_switchover(cluster, wanted, statuses)
     steps = (*told.steps, *(f"{line[:1].upper()}{line[1:]}." for line in forecast.cautions(cluster, wanted)))
     problems = tuple(f"{each.text}. {each.hint}".strip() for each in found)

@@ -181,7 +181,7 @@ def _cluster(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         body["pause"] = True
     if cluster is None or cluster.leader is None:
         body["cluster_unlocked"] = True
-    if view.host.watchdog_fault:
+    if view.host.watchdog_error:
         body["watchdog_failed"] = True
     if failsafe_active(snapshot, now):
         body["failsafe_mode_is_active"] = True
@@ -220,7 +220,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         "leader": snapshot.cluster.leader_name if snapshot.cluster else None,
         "former_leader": view.recall(Vacancy).former_leader,
         "leaderless_s": None if waited is None else round(max(0.0, now - waited), 3),
-        "cut": view.store_problem,
+        "cut": view.dcs_problem,
         "server": str(view.server.phase),
         "data": {"verdict": str(data.state), "evidence": data.evidence},
         "problem": member_key.problem(view),

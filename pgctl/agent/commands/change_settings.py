@@ -93,4 +93,4 @@ def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, o
 def _unusable(document: Mapping[str, object]) -> tuple[str, ...]:
     """The values that no member can use, and any error in the slot settings: members would drop slots they cannot read."""
     slots = {key: value for key, value in document.items() if key in (*merge.SLOTS, "ignore_slots")}
-    return (*settings.unusable(document), *settings.faults(slots))
+    return (*settings.unusable(document), *settings.errors(slots))

@@ -189,7 +189,7 @@ class CommandExecutor:
     def unschedule_switchover(self, command: Command, view: View) -> Reply:
         cluster = self.store.read(budget=self.budget())
         request = cluster.failover_request
-        if request is None or not (request.scheduled_at or request.schedule_fault):
+        if request is None or not (request.scheduled_at or request.schedule_error):
             return Reply(404, "no switchover is scheduled")
         written = self.write_request(cluster, None)
         if isinstance(written, Rejected):

@@ -8,7 +8,7 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.failover import candidates
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Cluster
-from pgctl.model.failover_checks import objections
+from pgctl.model.failover_checks import rejections
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import Seconds
@@ -39,7 +39,7 @@ def refusal(
     failover: bool,
 ) -> Reply | None:
     """The refusal of the request, or None. A scheduled request has no `statuses` and is checked against the DCS alone."""
-    problems = objections(cluster, request, now=now, statuses=statuses, failover=failover)
+    problems = rejections(cluster, request, now=now, statuses=statuses, failover=failover)
     if not problems:
         return None
     log.info("refused: %s", "; ".join(f"{each.text} {each.hint}".strip() for each in problems))

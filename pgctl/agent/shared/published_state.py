@@ -18,7 +18,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.failsafe import Promise
 from pgctl.model.health import is_leading
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
-from pgctl.model.values.votes import Vote
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant, Wall
 
 _MOST_AWAITING = 1000
@@ -49,7 +49,7 @@ class AgentSnapshot:
     promise: Promise | None = None
     lag: Callable[[Instant], tuple[Lag, ...]] = lambda now: ()
     writable_at: Instant | None = None
-    votes: tuple[Vote, ...] = ()
+    votes: tuple[EtcdStatus, ...] = ()
 
 
 class PublishedState:
@@ -78,7 +78,7 @@ class PublishedState:
         self._promise = promise
         self._positions: tuple[Positions | None, Instant] = (None, now)
         self._awaiting: deque[Callable[[View], None]] = deque(maxlen=_MOST_AWAITING)
-        self.votes: tuple[Vote, ...] = ()
+        self.votes: tuple[EtcdStatus, ...] = ()
         """The voting members of etcd, and whether each answers."""
 
     def set_view(self, view: View) -> None:

@@ -10,7 +10,7 @@ from pgctl import features
 from pgctl.cli.doctor import cluster, host, members
 from pgctl.cli.doctor.reading import Fact, Host, Reading, Severity
 from pgctl.model.cluster import Cluster
-from pgctl.model.values.votes import largest
+from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
 from pgctl.setup import ca
 from pgctl.setup.layout import Layout

@@ -12,7 +12,7 @@ from pgctl.config.sections import PostgresSection
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
-from pgctl.model.values.votes import Vote
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.errors import PgctlError
 
 MUCH_WAL = 1024**3
@@ -82,7 +82,7 @@ class Reading:
     store_error: PgctlError | None = None
     answers: tuple[PeerStatus, ...] = ()
     host: Host | None = None
-    votes: tuple[Vote, ...] = ()
+    votes: tuple[EtcdStatus, ...] = ()
     """The members of etcd, if it runs on the cluster's own hosts."""
 
     @property

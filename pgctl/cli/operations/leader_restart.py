@@ -68,7 +68,7 @@ def _await_other_switchover(context: CommandContext, scope: str, member: Member,
 
     def free(cluster: Cluster) -> bool:
         request = cluster.failover_request
-        under_way = request is not None and request.scheduled_at is None and not request.schedule_fault
+        under_way = request is not None and request.scheduled_at is None and not request.schedule_error
         return not under_way or cluster.leader_name != member.name
 
     return context.read_until(scope, until, free, 5.0)

@@ -134,7 +134,7 @@ def check_request(
     any_answer = any(status.body for status in statuses.values())
     if not any_answer:
         _check_access(statuses)
-    blockers = failover_checks.objections(
+    blockers = failover_checks.rejections(
         cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover", final=final
     )
     if blockers:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import closing
 
 from pgctl.cli.context import CommandContext
-from pgctl.model.values.votes import Vote, describe
+from pgctl.model.values.etcd_status import EtcdStatus, describe
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import etcd_members
@@ -14,7 +14,7 @@ _ANSWER_WITHIN = 2.0
 _LEAVE_WITHIN = Seconds(20.0)
 
 
-def read(context: CommandContext, options: Mapping[str, object]) -> tuple[Vote, ...]:
+def read(context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdStatus, ...]:
     """Reads the etcd member of each host. Returns none if etcd does not answer, which the command has already reported."""
     try:
         return etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))

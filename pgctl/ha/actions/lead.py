@@ -241,7 +241,7 @@ def release_to_newer_data(view: View) -> Plan:
 def step_down(view: View) -> Plan:
     """Stops a primary immediately, and releases the leader lock once it is down. A standby releases the leader lock now."""
     plan = stop_now(view) if view.server.phase is Phase.PRIMARY else release(view)
-    return replace(plan, reason=view.host.watchdog_fault)
+    return replace(plan, reason=view.host.watchdog_error)
 
 
 def stop_stuck(view: View) -> Plan:

@@ -23,8 +23,8 @@ def _show_request(view: View) -> str:
     request = view.stored.failover_request
     if request is None:
         return "no switchover or failover is requested"
-    if request.schedule_fault:
-        return f"the time of the request cannot be read: {request.schedule_fault}"
+    if request.schedule_error:
+        return f"the time of the request cannot be read: {request.schedule_error}"
     left = failover_requests.wait_for(view)
     if left > 0:
         return f"the switchover that is requested is due in {show_seconds(left)}"

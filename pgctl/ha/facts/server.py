@@ -249,7 +249,7 @@ def lease_nearly_out(view: View) -> bool:
 
 @fact("the required watchdog cannot be used", "no watchdog is required here, or it works")
 def watchdog_failed(view: View) -> bool:
-    return bool(view.host.watchdog_fault)
+    return bool(view.host.watchdog_error)
 
 
 @fact(

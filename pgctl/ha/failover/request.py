@@ -61,7 +61,7 @@ def wait_for(view: View) -> float:
 
 def due(view: View) -> bool:
     request = view.stored.failover_request
-    return request is not None and not request.schedule_fault and wait_for(view) == 0
+    return request is not None and not request.schedule_error and wait_for(view) == 0
 
 
 def handover_near(view: View) -> bool:

@@ -69,8 +69,8 @@ def refusal(view: View) -> str | None:
     request = view.stored.failover_request
     if request is None:
         return None
-    if request.schedule_fault:
-        return f"its time cannot be read: {request.schedule_fault}"
+    if request.schedule_error:
+        return f"its time cannot be read: {request.schedule_error}"
     if request.leader and request.leader != view.me:
         return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:

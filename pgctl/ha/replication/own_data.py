@@ -53,7 +53,7 @@ def status(view: View) -> PeerStatus:
         replayed=server.replay_lsn,
         timeline=server.timeline,
         tags=view.host.tags,
-        watchdog_failed=bool(view.host.watchdog_fault),
+        watchdog_failed=bool(view.host.watchdog_error),
         live=False,
         identifier=server.system_identifier or "",
         restored_to=server.restored_to,

@@ -46,13 +46,10 @@ def problems(view: View) -> tuple[str, ...]:
     idle = view.server.running and not retries.not_begun
     failure = problem(view) if idle else retries.last_failure or problem(view)
     rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
-    bad_name = sync.name_fault(view.me) if view.settings.synchronous and not view.host.tags.nosync else None
-    name = (
-        f"its name {bad_name}; to rename it, stop its agent, change `name`, and start it again"
-        if bad_name is not None
-        else None
-    )
-    found = (_restored(view), view.memory.needs_operator, failure, name, view.server.start_fault, _far_behind(view))
+    bad_name = sync.name_error(view.me) if view.settings.synchronous and not view.host.tags.nosync else None
+    hint = "to rename it, stop its agent, change `name`, and start it again"
+    name = None if bad_name is None else f"its name {bad_name}; {hint}"
+    found = (_restored(view), view.memory.needs_operator, failure, name, view.server.start_error, _far_behind(view))
     return (*filter(None, found), *logical_slots.invalidated(view), *rejected)
 
 

@@ -118,7 +118,7 @@ class Host:
     """The document for `/config` of a new cluster; None: this member never bootstraps one."""
     database: str = "postgres"
     scheduled_restart: ScheduledRestart | None = None
-    watchdog_fault: str = ""
+    watchdog_error: str = ""
     """Why a watchdog that is required does not guard, or could not if this member were the leader."""
     port: int = 0
     """The configured port, which the server uses from its next start."""
@@ -143,14 +143,14 @@ _UNREAD = Cluster("")
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """All that one cycle knows. `cluster` is None if the DCS could not be read; `store_problem` says why."""
+    """All that one cycle knows. `cluster` is None if the DCS could not be read; `dcs_problem` says why."""
 
     now: Instant
     wall: Wall
     host: Host
     server: ServerState = ServerState(Phase.HUNG)
     cluster: Cluster | None = None
-    store_problem: str = ""
+    dcs_problem: str = ""
     peers: tuple[PeerStatus, ...] | None = None
     upstream_history: TimelineHistory | None = None
     upstream_history_read: bool = False

@@ -88,7 +88,7 @@ TABLE: tuple[PostgresqlKey, ...] = (
     PostgresqlKey("name", "L", "text", "old place of the member's name"),
 )
 KEYS: Mapping[str, PostgresqlKey] = {key.name: key for key in TABLE}
-IGNORED_IN_STORE = frozenset(key.name for key in TABLE if key.scope == "L")
+IGNORED_IN_DCS = frozenset(key.name for key in TABLE if key.scope == "L")
 
 PARAMETERS = ("parameters", "recovery_conf", *(f"parameters_{role}" for role in ROLES))
 """The keys that hold server parameters."""
@@ -142,7 +142,7 @@ def shape_error(value: object, shape: str) -> str | None:
     return f"must be {article} {shape}, not {_shape_of(value)}"
 
 
-def faults(written: Mapping[str, object], *, local: bool, settings: Collection[str] = ()) -> tuple[tuple[str, str], ...]:
+def errors(written: Mapping[str, object], *, local: bool, settings: Collection[str] = ()) -> tuple[tuple[str, str], ...]:
     """(key, what is wrong) for a section of the local file, or (`local` False) of the DCS, in the order written.
 
     `settings` are the names of the cluster's settings, which people often write here by mistake.

@@ -35,9 +35,9 @@ class Configuration:
         self._accepted = (Options(), Options())
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
-        self._start_fault: str | None = None
+        self._start_error: str | None = None
         self._checked = False
-        """Whether `_start_fault` is the result for the files as they are now."""
+        """Whether `_start_error` is the result for the files as they are now."""
         self._tried = ""
         """The content of the files at the last dry run, without the upstream."""
 
@@ -62,9 +62,9 @@ class Configuration:
         return self._rejected + self._rejected_in_file
 
     @property
-    def start_fault(self) -> str:
+    def start_error(self) -> str:
         """Why the running server could not start again with its files, or with their replacements; empty if it could."""
-        return self._start_fault or ""
+        return self._start_error or ""
 
     @property
     def overrides(self) -> tuple[str, ...]:
@@ -117,18 +117,18 @@ class Configuration:
         """
         instance = self.instance(conf)
         if (written := config_files.apart_from_upstream(instance)) != self._tried:
-            self._tried, self._start_fault, self._checked = written, None, False
-        if self._checked and self._start_fault is None:
+            self._tried, self._start_error, self._checked = written, None, False
+        if self._checked and self._start_error is None:
             return
-        self._start_fault = dry_run.check_and_log(instance, conf, instance.after(_PATIENCE))
+        self._start_error = dry_run.check_and_log(instance, conf, instance.after(_PATIENCE))
         self._checked = True
-        if self._start_fault is None:
+        if self._start_error is None:
             config_files.keep_hba(instance)
 
     def started(self, conf: ServerConfig, fault: str | None = None) -> None:
         """Notes that the server has started. `fault` says why it had to use other files than the current ones."""
         instance = self.instance(conf)
-        self._tried, self._start_fault = config_files.apart_from_upstream(instance), fault
+        self._tried, self._start_error = config_files.apart_from_upstream(instance), fault
         self._checked = True
         if fault is None:
             config_files.keep_hba(instance)

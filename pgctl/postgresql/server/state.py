@@ -47,7 +47,7 @@ class StateReader:
             port=listening.read(instance).port if found.running else None,
             can_rewind=found.can_rewind and not set_aside.mark(data_dir).exists(),
             rejected_parameters=own.rejected,
-            start_fault=own.start_fault if found.running else "",
+            start_error=own.start_error if found.running else "",
             overrides=own.overrides,
             standby_signal=usable and (data_dir / "standby.signal").exists(),
             unfinished=usable and files.unfinished(data_dir).exists(),

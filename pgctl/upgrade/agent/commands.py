@@ -70,8 +70,8 @@ def _request(
         to, str(body.get("way")), leader=view.me, old=view.server.system_identifier or "", by=by, former=former
     )
     if plan.way == LIVE:
-        wanted, roomy = json_values.text(body.get("first")), json_values.texts(body.get("copies"))
-        first, copies = parts.assign(cluster, view.me, roomy, [wanted] if wanted else None)
+        wanted, with_space = json_values.text(body.get("first")), json_values.texts(body.get("copies"))
+        first, copies = parts.assign(cluster, view.me, with_space, [wanted] if wanted else None)
         if first is None:
             return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
         back = view.me if body.get("way_back") is True else ""
@@ -86,12 +86,14 @@ def _write(where: ClusterStore, cluster: Cluster, plan: UpgradePlan, budget: Sec
     return Reply(202, done)
 
 
-def _roll_back(where: ClusterStore, cluster: Cluster, view: View, roomy: tuple[str, ...], by: str, budget: Seconds) -> Reply:
+def _roll_back(
+    where: ClusterStore, cluster: Cluster, view: View, with_space: tuple[str, ...], by: str, budget: Seconds
+) -> Reply:
     """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
     former = _former_version(cluster, view)
     if isinstance(former, str):
         return Reply(409, former)
-    copies = parts.able_to_copy(cluster, (view.me, cluster.upgrade.keeper), roomy)
+    copies = parts.able_to_clone(cluster, (view.me, cluster.upgrade.keeper), with_space)
     plan = cluster.upgrade.turned(Step.FOLLOWING)._replace(by=by, copies=copies)
     return _write(where, cluster, plan, budget, f"rollback to PostgreSQL {plan.to} requested")
 

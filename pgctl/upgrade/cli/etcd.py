@@ -10,7 +10,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.model.values.votes import EtcdHost
+from pgctl.model.values.etcd_status import EtcdHost
 from pgctl.rest import schema
 
 _PROBE_TIMEOUT = 10.0

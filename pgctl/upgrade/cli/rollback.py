@@ -45,7 +45,7 @@ def with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
 def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
     """Returns the forecast of a rollback. `have_space` are the members that have disk space for another copy."""
     plan, leader = cluster.upgrade, cluster.leader_name or ""
-    copies = parts.able_to_copy(cluster, (leader, plan.keeper), have_space)
+    copies = parts.able_to_clone(cluster, (leader, plan.keeper), have_space)
     others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
     late = f"Its data are copied to {', '.join(others)}"
     steps = (

@@ -15,25 +15,24 @@ class Parts(NamedTuple):
     copies: tuple[str, ...] = ()
 
 
-def assign(cluster: Cluster, leader: str, roomy: Collection[str] = (), among: Collection[str] | None = None) -> Parts:
-    """Assigns the parts. `roomy` have the disk space for a clone beside their data. Only `among` may be first; None allows
-    all.
+def assign(cluster: Cluster, leader: str, with_space: Collection[str] = (), among: Collection[str] | None = None) -> Parts:
+    """Assigns the parts. `with_space` have the disk space for a clone beside their data.
 
-    The first member must be eligible afterwards. One without that space is preferred, because it needs none, and then one
-    that no commit waits for. `first` is None if no standby is eligible.
+    Only `among` may be first; None allows all. The first member must be eligible afterwards. One without that space is
+    preferred, because it needs none, and then one that no commit waits for. `first` is None if no standby is eligible.
     """
     standbys = [member for member in cluster.members if member.name != leader and health.is_streaming(member)]
     able = [member for member in standbys if among is None or member.name in among]
     eligible = [member for member in able if not member.tags.nofailover and not member.problems]
     if not eligible:
         return Parts(None)
-    first = min(eligible, key=lambda member: (member.name in roomy, cluster.sync.lists(member.name), member.name)).name
-    return Parts(first, able_to_copy(cluster, (leader, first), roomy))
+    first = min(eligible, key=lambda member: (member.name in with_space, cluster.sync.lists(member.name), member.name)).name
+    return Parts(first, able_to_clone(cluster, (leader, first), with_space))
 
 
-def able_to_copy(cluster: Cluster, others: Collection[str], roomy: Collection[str]) -> tuple[str, ...]:
+def able_to_clone(cluster: Cluster, others: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
     """The streaming standbys with the disk space for a clone, except `others`: the present and the next leader."""
-    able = (member for member in cluster.members if member.name in roomy and member.name not in others)
+    able = (member for member in cluster.members if member.name in with_space and member.name not in others)
     return tuple(member.name for member in able if health.is_streaming(member))
 
 

@@ -13,7 +13,7 @@ from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.events import Event, Journal, Refused
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, PendingParameter
-from pgctl.model.server import DiskRoom, ServerState
+from pgctl.model.server import DiskSpace, ServerState
 from pgctl.model.settings import Settings
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Instant, Wall
@@ -136,12 +136,12 @@ def changed(found: Cluster, name: str, **changes: object) -> Cluster:
 
 def own_standby(**changes: object) -> ServerState:
     """The server of the member whose page it is."""
-    room = DiskRoom(290 * GB, 500 * GB, 290 * GB, 500 * GB)
+    room = DiskSpace(290 * GB, 500 * GB, 290 * GB, 500 * GB)
     return replace(snapshots.standby(lsn=END, receive_lsn=END, replay_lsn=END, disk=room), **changes)
 
 
 def own_primary(**changes: object) -> ServerState:
-    room = DiskRoom(290 * GB, 500 * GB, 290 * GB, 500 * GB)
+    room = DiskSpace(290 * GB, 500 * GB, 290 * GB, 500 * GB)
     return replace(snapshots.primary(), lsn=END, disk=room, **changes)
 
 

@@ -7,7 +7,7 @@ from pgctl.agent.api import metrics
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
 from pgctl.model.server import Phase, ServerState
-from pgctl.model.values.votes import Vote
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant
 from tests.unit.agent import snapshots
 from tests.unit.agent.snapshots import END, NOW, WALL, cluster, host, primary, snapshot, standby
@@ -52,9 +52,9 @@ def test_the_votes_of_etcd_where_it_runs_on_the_clusters_hosts() -> None:
     found = snapshot(primary(), cluster("a"), leads=True)
     assert not [name for name in samples(found) if "etcd" in name]
     votes = (
-        Vote("a", "", version="3.4.23", size=2048),
-        Vote("b", "", version="3.4.23", size=1024),
-        Vote("c", "", "timed out"),
+        EtcdStatus("a", "", version="3.4.23", size=2048),
+        EtcdStatus("b", "", version="3.4.23", size=1024),
+        EtcdStatus("c", "", "timed out"),
     )
     text = metrics.render(replace(found, votes=votes), NOW)
     assert 'pgctl_etcd_info{scope="prod",name="a",version="3.4.23"} 1\n' in text

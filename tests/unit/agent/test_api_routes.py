@@ -19,7 +19,7 @@ from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter, ScheduledRestart
-from pgctl.model.server import DiskRoom, Phase, ServerState, WalSender
+from pgctl.model.server import DiskSpace, Phase, ServerState, WalSender
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.primitives.units import Instant
 from pgctl.rest import schema
@@ -128,11 +128,11 @@ def test_status_of_a_primary() -> None:
 
 
 def test_status_tells_what_the_doctor_judges() -> None:
-    server = replace(primary(), can_rewind=True, disk=DiskRoom(1, 10, 1, 10), archive_failure="000000010000000000000001")
+    server = replace(primary(), can_rewind=True, disk=DiskSpace(1, 10, 1, 10), archive_failure="000000010000000000000001")
     told = body(snapshot(server, cluster("a")))["pgctl"]
     assert (told["can_rewind"], told["archive_failure"]) == (True, "000000010000000000000001")
     assert told["disk"] == {"data": {"free": 1, "total": 10}}
-    elsewhere = body(snapshot(replace(server, phase=Phase.DOWN, disk=DiskRoom(1, 10, 2, 20)), cluster("a")))["pgctl"]
+    elsewhere = body(snapshot(replace(server, phase=Phase.DOWN, disk=DiskSpace(1, 10, 2, 20)), cluster("a")))["pgctl"]
     assert elsewhere["disk"]["pg_wal"] == {"free": 2, "total": 20} and "can_rewind" not in elsewhere
 
 

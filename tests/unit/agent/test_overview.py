@@ -19,7 +19,7 @@ from pgctl.model.cluster import Status
 from pgctl.model.lsn import Lsn
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
-from pgctl.model.values.votes import Vote
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeMembers
@@ -68,7 +68,7 @@ def overview(agent: Agent) -> Any:
 def test_the_votes_of_etcd_are_told_where_there_are_some(agent: Agent) -> None:
     site.well(agent)
     assert "votes" not in overview(agent)
-    agent.state.votes = (Vote("a", "https://a:2379", version="3.4.23"), Vote("b", "https://b:2379", "timed out"))
+    agent.state.votes = (EtcdStatus("a", "https://a:2379", version="3.4.23"), EtcdStatus("b", "https://b:2379", "timed out"))
     votes = overview(agent)["votes"]
     assert votes["text"] == "etcd 3.4.23: 2 members, b does not answer, no other may fail"
     assert [(each["name"], each["problem"]) for each in votes["each"]] == [("a", ""), ("b", "timed out")]

@@ -15,7 +15,7 @@ from pgctl.config.sections import Credentials
 from pgctl.model.documents import tags
 from pgctl.model.events import Event, Journal, Refused
 from pgctl.model.member import MemberName
-from pgctl.model.values.votes import Vote
+from pgctl.model.values.etcd_status import EtcdStatus
 from tests.unit.agent import browser, site
 from tests.unit.agent.browser import Browser
 from tests.unit.agent.fakes import PATIENCE, eventually
@@ -122,7 +122,7 @@ def test_each_state_is_told_and_fits_a_phone(
 
 
 def test_who_has_a_vote_in_etcd_and_does_not_answer(page: Browser, agent: Agent) -> None:
-    agent.state.votes = (Vote("a", "", version="3.4.23"), Vote("b", ""), Vote("c", "", "timed out"))
+    agent.state.votes = (EtcdStatus("a", "", version="3.4.23"), EtcdStatus("b", ""), EtcdStatus("c", "", "timed out"))
     page.open(f"http://{agent.address}/ui")
     page.wait_for(HEADLINE, lambda text: text == "Writes: yes")
     shown = page.evaluate(TEXT)

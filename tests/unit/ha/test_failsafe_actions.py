@@ -21,7 +21,7 @@ def cut(lines: str) -> View:
     assert view.cluster is not None
     settings = Settings(failsafe_mode=True)
     memory = view.memory._replace(cluster=view.cluster, settings=settings)
-    return replace(view, cluster=None, store_problem="no answer", memory=memory)
+    return replace(view, cluster=None, dcs_problem="no answer", memory=memory)
 
 
 def changes(view: View) -> list[SlotPlan]:

@@ -121,7 +121,7 @@ def test_what_a_server_cannot_take_is_in_the_key():
         RejectedParameter("work_men", "5MB", "unknown"),
         RejectedParameter("checkpoint_timeout", "1", "too low", "30"),
     )
-    server = ServerState(Phase.STANDBY, rejected_parameters=rejected, start_fault="the server could not start again: x")
+    server = ServerState(Phase.STANDBY, rejected_parameters=rejected, start_error="the server could not start again: x")
     assert member_key.member(View(Instant(1000), Wall(1000), HOST, server)).problems == (
         "the server could not start again: x",
         'the server cannot take work_men = "5MB": unknown; it is left out',

@@ -123,7 +123,7 @@ def test_read_failover_request(text: str, failover_request: FailoverRequest | No
 @pytest.mark.parametrize("written", ['"tomorrow"', '"2026-05-01T12:00:00"', "5", "[]", '""', '"0001-01-01T00:00:00+23:59"'])
 def test_a_time_that_cannot_be_read_is_a_fault_and_not_now(written: str) -> None:
     failover_request = cluster_documents.read_failover_request(f'{{"leader":"a","scheduled_at":{written}}}')
-    assert failover_request is not None and failover_request.scheduled_at is None and failover_request.schedule_fault
+    assert failover_request is not None and failover_request.scheduled_at is None and failover_request.schedule_error
 
 
 def test_failover_requests_are_written_without_empty_fields() -> None:

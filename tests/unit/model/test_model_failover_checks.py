@@ -39,7 +39,7 @@ LEADERLESS = THREE._replace(leader=None)
 def texts(cluster: Cluster, failover_request: FailoverRequest, failover: bool | None = None) -> list[tuple[int, str]]:
     return [
         (found.status, found.text)
-        for found in failover_checks.objections(cluster, failover_request, now=NOW, failover=failover)
+        for found in failover_checks.rejections(cluster, failover_request, now=NOW, failover=failover)
     ]
 
 
@@ -157,47 +157,47 @@ def test_every_objection_is_listed() -> None:
 )
 def test_a_named_candidate_that_is_not_healthy_is_refused_with_the_reason(answer: PeerStatus | None, hint: str) -> None:
     asked = {"c": PeerStatus("c", True, lsn=THREE.status.optime)} | ({} if answer is None else {"b": answer})
-    found = failover_checks.objections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=asked)
+    found = failover_checks.rejections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=asked)
     assert [(objection.text, objection.hint) for objection in found] == [
         ("switchover is not possible: no good candidates have been found", hint)
     ]
-    assert failover_checks.objections(THREE, FailoverRequest("a"), now=NOW, statuses=asked) == ()
+    assert failover_checks.rejections(THREE, FailoverRequest("a"), now=NOW, statuses=asked) == ()
 
 
 def test_a_position_of_an_earlier_look_is_no_ground_to_refuse() -> None:
     cluster = THREE._replace(settings=Settings(check_timeline=True), history=History((HistoryLine(2, Lsn(5), "r"),), True))
     old = {"b": answered(live=False, lsn=Lsn(1), timeline=2)}
-    assert failover_checks.objections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=old) == ()
+    assert failover_checks.rejections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=old) == ()
 
 
 def test_without_a_leader_the_timeline_of_an_earlier_look_counts() -> None:
     history = History((HistoryLine(2, Lsn(5), "r"),), True)
     cluster = THREE._replace(leader=None, settings=Settings(check_timeline=True), history=history)
     old = {"b": answered(live=False, timeline=2)}
-    assert failover_checks.objections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=old)[0].hint == (
+    assert failover_checks.rejections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=old)[0].hint == (
         "b is on timeline 2, and the cluster on 3."
     )
 
 
 def test_a_dry_run_objects_to_what_the_leader_would_wait_for_in_vain() -> None:
     old = {"b": answered(live=False, lsn=Lsn(1))}
-    (found,) = failover_checks.objections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=old, final=True)
+    (found,) = failover_checks.rejections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=old, final=True)
     assert found.hint == "b is 9.5 MB behind, more than maximum_lag_on_failover."
 
 
 @pytest.mark.parametrize(("cluster", "leader"), [(LEADERLESS, {}), (THREE, {"a": PeerStatus("a", False)})])
 def test_a_failover_from_a_lost_leader_may_lose_what_the_candidate_misses(cluster: Cluster, leader: dict) -> None:
     statuses = {"b": answered(lsn=Lsn(1)), **leader}
-    assert failover_checks.objections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=statuses, final=True) == ()
+    assert failover_checks.rejections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=statuses, final=True) == ()
 
 
 def test_with_check_timeline_a_candidate_on_an_older_timeline_is_refused() -> None:
     history = History((HistoryLine(2, Lsn(5), "r"),), True)
     cluster = THREE._replace(settings=Settings(check_timeline=True), history=history)
     behind, level = {"b": answered(timeline=2)}, {"b": answered(timeline=3)}
-    assert failover_checks.objections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=behind)[0].hint == (
+    assert failover_checks.rejections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=behind)[0].hint == (
         "b is on timeline 2, and the cluster on 3."
     )
-    assert failover_checks.objections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=level) == ()
+    assert failover_checks.rejections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=level) == ()
     remote = cluster._replace(settings=Settings(check_timeline=True, standby_cluster=StandbyCluster("h")))
-    assert failover_checks.objections(remote, FailoverRequest("a", "b"), now=NOW, statuses=behind) == ()
+    assert failover_checks.rejections(remote, FailoverRequest("a", "b"), now=NOW, statuses=behind) == ()

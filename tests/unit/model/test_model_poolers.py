@@ -20,5 +20,5 @@ def test_one_is_a_host_a_port_and_a_database(text, pooler, shown):
 )
 def test_whoever_writes_anything_else_is_told(text):
     assert poolers.read(text) is None
-    ((key, wrong),) = postgresql_section.faults({"poolers": [text]}, local=False)
+    ((key, wrong),) = postgresql_section.errors({"poolers": [text]}, local=False)
     assert key == "poolers" and "write host:port/database" in wrong

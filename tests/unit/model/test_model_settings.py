@@ -58,7 +58,7 @@ def test_what_nobody_can_use_is_refused_and_leaves_the_last_good_value(document:
     }
     before, _ = settings.read(good)
     changed, _ = merge.merge_patch(good, document)
-    assert any(sentence in fault for fault in settings.faults(changed)), "edit-config refuses it"
+    assert any(sentence in fault for fault in settings.errors(changed)), "edit-config refuses it"
     assert settings.unusable(changed) and not settings.unusable(good), "so does the REST API"
     after, notes = settings.read(changed, before)
     assert after == before and any(sentence in note for note in notes)
@@ -66,7 +66,7 @@ def test_what_nobody_can_use_is_refused_and_leaves_the_last_good_value(document:
 
 def test_several_lines_and_large_numbers_are_no_fault() -> None:
     document = {"postgresql": {"parameters": {"archive_command": "test\n\tcp %p /a\n", "seq_page_cost": 1e300}}}
-    assert settings.faults(document) == settings.unusable(document) == ()
+    assert settings.errors(document) == settings.unusable(document) == ()
     assert settings.read({"member_slots_ttl": "365d", "maximum_lag_on_failover": 2**63 - 1})[1] == ()
     assert settings.read({"primary_start_timeout": 10**12})[0].primary_start_timeout == 2**31 - 1
 
@@ -230,7 +230,7 @@ def test_synchronous_replication_is_never_wanted_in_a_standby_cluster() -> None:
     ],
 )
 def test_faults_of_a_document_about_to_be_stored(document: dict[str, object], sentences: tuple[str, ...]) -> None:
-    assert settings.faults(document) == sentences
+    assert settings.errors(document) == sentences
 
 
 def test_the_table_and_the_settings_have_the_same_names() -> None:

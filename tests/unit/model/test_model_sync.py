@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.sync import PLACEHOLDER, SyncNames, is_shown_as, name_fault, namesake, parse_sync_names, show_sync_names
+from pgctl.model.sync import PLACEHOLDER, SyncNames, is_shown_as, name_error, namesake, parse_sync_names, show_sync_names
 
 
 @pytest.mark.parametrize(
@@ -51,12 +51,12 @@ def test_writes_it_sorted_and_quoted(value: SyncNames, text: str) -> None:
 )
 def test_a_standby_as_its_server_shows_it(name, shown, fits):
     assert is_shown_as(name, shown) is fits
-    assert bool(name_fault(name)) is not name.isascii()
+    assert bool(name_error(name)) is not name.isascii()
 
 
 def test_a_long_name_is_written_and_compared_as_postgresql_cuts_it():
     host = "db-1." + "x" * 60
-    assert name_fault(host) is None and "comma" in name_fault("a,b")
+    assert name_error(host) is None and "comma" in name_error("a,b")
     assert show_sync_names(SyncNames(frozenset({host}), 1)) == f'"{host[:63]}"'
     assert namesake(host, ["a", host, f"{host}.example"]) == f"{host}.example"
     assert namesake(host, ["a", host, "db-2." + "x" * 60]) is None

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from pgctl.model.values.votes import Vote
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.setup import etcd_program
 from tests.unit.setup.test_setup_admission import FirstHost
 
@@ -85,7 +85,7 @@ def test_etcd_is_ended_and_comes_back_as_what_is_installed(etcd, tmp_path):
 )
 def test_a_host_that_joins_has_an_etcd_that_can_be_beside_the_others(installed, running, conflict):
     found = [
-        Vote(name, "", "" if version else "timed out", version)
+        EtcdStatus(name, "", "" if version else "timed out", version)
         for name, version in zip(("db1", "db2"), running, strict=True)
     ]
     assert etcd_program.version_conflict("db3", installed, found) == conflict

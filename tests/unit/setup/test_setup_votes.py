@@ -9,14 +9,14 @@ from pgctl.cli.doctor import checks
 from pgctl.cli.doctor.reading import Certificate, Host, Reading
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName
-from pgctl.model.values.votes import Vote, describe, look, verdict
+from pgctl.model.values.etcd_status import EtcdStatus, describe, host_report, verdict
 from pgctl.primitives.errors import StoreUnreachable
 
 CA = "/etc/pgctl/ca.crt"
 
 
 def votes(count, silent=0):
-    return tuple(Vote(f"db{n}", "https://x:2379", "timed out" if n <= silent else "") for n in range(1, count + 1))
+    return tuple(EtcdStatus(f"db{n}", "https://x:2379", "timed out" if n <= silent else "") for n in range(1, count + 1))
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_doctor_knows_which_hosts_lack_a_vote(found, remedy):
 
 
 def running(*versions):
-    return tuple(Vote(f"db{n}", "", "" if each else "timed out", each) for n, each in enumerate(versions, 1))
+    return tuple(EtcdStatus(f"db{n}", "", "" if each else "timed out", each) for n, each in enumerate(versions, 1))
 
 
 @pytest.mark.parametrize(
@@ -102,10 +102,10 @@ def running(*versions):
     ],
 )
 def test_etcd_takes_one_minor_version_at_a_time_and_none_back(versions, installed, problem):
-    found = look(running(*versions), "db1", installed)
+    found = host_report(running(*versions), "db1", installed)
     assert problem in found.problem and bool(problem) == bool(found.problem)
     assert (found.installed, found.running) == (installed, versions[0])
 
 
 def test_who_has_a_vote_and_an_older_etcd_is_named():
-    assert look(running("3.5.16", "3.5.9", "3.4.23"), "db1", "3.5.16").older == ("db3",)
+    assert host_report(running("3.5.16", "3.5.9", "3.4.23"), "db1", "3.5.16").older == ("db3",)

@@ -6,7 +6,7 @@ from pgctl.ha.types.view import Host, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName
-from pgctl.model.server import DiskRoom, Phase, ServerState, Slot
+from pgctl.model.server import DiskSpace, Phase, ServerState, Slot
 from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
 from pgctl.primitives.units import Instant, Wall
 from pgctl.upgrade.rules import rollback
@@ -21,7 +21,7 @@ def test_what_is_kept_for_it_never_takes_more_room_than_is_left(free: int, ends:
     slots = tuple(
         Slot(name, "logical", False, Lsn(at * MB)) for name, at in ((f"{SLOTS}1", 150), (f"{SLOTS}2", 180), ("feed", 1))
     )
-    server = ServerState(Phase.PRIMARY, lsn=Lsn(200 * MB), slots=slots, disk=DiskRoom(0, 0, free * MB, 1000 * MB))
+    server = ServerState(Phase.PRIMARY, lsn=Lsn(200 * MB), slots=slots, disk=DiskSpace(0, 0, free * MB, 1000 * MB))
     cluster = Cluster("c", Leader(MemberName("b"), Revision(1)), upgrade=KEPT)
     view = View(Instant(1), Wall(1), Host(MemberName("b"), "", "", ""), server, cluster)
     assert rollback.blocker(view) == ("a is 50 MB behind, and b lacks the disk space for as much again" if ends else None)

@@ -98,7 +98,7 @@ def promise(change: ChangeRequest) -> Reply | Ping:
     known = snapshot.cluster is not None
     if known and not snapshot.view.settings.failsafe_mode:
         return Reply(502, "failsafe_mode is disabled")
-    if not snapshot.view.store_problem and snapshot.view.cluster is None:
+    if not snapshot.view.dcs_problem and snapshot.view.cluster is None:
         return Reply(503, "this member has not probed its server yet")
     ping = failsafe.read(body_of(change, required=True))
     if ping is None:

@@ -97,5 +97,5 @@ def cluster_of(change: ChangeRequest) -> Cluster:
     if cluster is None:
         read_at = change.snapshot.cluster_read_at
         old = "no reading yet" if read_at is None else f"the last reading is {show_seconds(change.now - read_at)} old"
-        raise Refused(503, "the DCS cannot be read: " + (change.snapshot.view.store_problem or old))
+        raise Refused(503, "the DCS cannot be read: " + (change.snapshot.view.dcs_problem or old))
     return cluster

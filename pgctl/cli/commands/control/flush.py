@@ -61,7 +61,7 @@ def _accept_missing(result: MemberResult) -> MemberResult:
 def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResult:
     """Cancels the switchover through an agent, or in the DCS itself if no agent answers."""
     request = cluster.failover_request
-    if request is None or not (request.scheduled_at or request.schedule_fault):
+    if request is None or not (request.scheduled_at or request.schedule_error):
         return MemberResult(cluster.scope, RequestOutcome.ALREADY, "no switchover is scheduled")
     context.sent_requests.append(f"cancelling of the switchover of {cluster.scope}")
     answered = member_operations.send_to_any(context, cluster, "DELETE", schema.SWITCHOVER)

@@ -63,8 +63,8 @@ def _put(stored: Mapping[str, object], names: list[str], value: object) -> dict[
 
 def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
     """Returns the errors that `before` did not have, so that one error can be fixed while another remains."""
-    old = set(settings.faults(before))
-    return tuple(error for error in settings.faults(after) if error not in old)
+    old = set(settings.errors(before))
+    return tuple(error for error in settings.errors(after) if error not in old)
 
 
 def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:

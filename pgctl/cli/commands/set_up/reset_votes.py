@@ -6,7 +6,7 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts
-from pgctl.model.values.votes import Vote, verdict
+from pgctl.model.values.etcd_status import EtcdStatus, verdict
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, RequestRefused, StoreUnreachable
 from pgctl.setup import configuration, host, plan
 from pgctl.setup.etcd_members import EtcdMembers
@@ -54,7 +54,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     if not yes:
         prompt.confirm(f"Permanently lost, and off: {lost}. Continue?", hint="Use --yes to skip the question.")
     host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout))
-    context.print_message(f"etcd: {verdict((Vote(name, own),))}")
+    context.print_message(f"etcd: {verdict((EtcdStatus(name, own),))}")
     if configuration.section(text, "postgresql"):
         hosts.use_file_of_agent(context)
         hosts.wait_until_up(context, name)

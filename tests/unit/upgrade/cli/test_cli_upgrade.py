@@ -13,7 +13,7 @@ from pgctl.model import settings
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName, RejectedParameter
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.model.values.votes import EtcdHost
+from pgctl.model.values.etcd_status import EtcdHost
 from pgctl.rest import schema
 from pgctl.upgrade.cli import checks, command, databases, major, major_run
 from pgctl.upgrade.cli.reading import Database, Reading, Row
