@@ -8,6 +8,8 @@ from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types.rule import Rule
 
 GENERATED = "<!-- made by `make docs`; do not edit -->"
+MODULES = {"upgrade": "other_version"}
+"""Tables whose module is not named after their situation."""
 INTRODUCTION = """
 Each agent probes its server, reads the DCS, and decides what to do. The guards come first. Then a member is in the first
 *situation* of this page that applies. In each table, the first rule whose conditions all hold decides.
@@ -28,7 +30,8 @@ def page() -> str:
 
 
 def _section(name: str, applies: str, rows: tuple[Rule, ...]) -> list[str]:
-    _, _, explanation = (importlib.import_module(f"pgctl.ha.rules.{name}").__doc__ or "").partition("\n\n")
+    module = importlib.import_module(f"pgctl.ha.rules.{MODULES.get(name, name)}")
+    _, _, explanation = (module.__doc__ or "").partition("\n\n")
     table = [f"| {'<br>'.join(row.ids)} | {decide.conditions(row, '<br>')} | {_action(row)} |" for row in rows]
     head = ["| rule | if all of this holds | then |", "|---|---|---|"]
     return [f"## {name}", "", applies, "", explanation.strip(), "", *head, *table, ""]

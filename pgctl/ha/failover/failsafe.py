@@ -1,6 +1,6 @@
 """Failsafe mode, in which a leader continues without the DCS: whom to ask, when, and what their answers allow. Pure.
 
-Invariant: while a leader relies on leadership that rests on promises, no other member creates the leader key.
+Invariant: while a member believes that it is the leader by promises, no other member creates the leader key.
 
 Proof. The DCS's lease is a promise of one party: it gives the key to no other member before the lease ends. When the DCS
 cannot be reached, the same promise is asked of every party that could take the key: the members that `/failsafe` names.
