@@ -184,8 +184,10 @@ def kill(child: Program) -> bool:
     return False
 
 
-_DETACH = '"$@" </dev/null >>"$0" 2>&1 & echo $!'
-"""The shell starts the program, prints its pid and exits, so the program becomes a child of init."""
+_DETACH = '"$@" </dev/null >>"$0" 2>&1 & printf "\\n%s\\n" $!'
+"""The shell starts the program, prints its pid and exits, so the program becomes a child of init.
+
+The pid gets a line of its own even if the child has just begun to print an error."""
 
 
 def detach(command: Sequence[str], output: Path, *, clock: Clock, environment: Mapping[str, str], until: Instant) -> int:

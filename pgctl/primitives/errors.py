@@ -82,6 +82,10 @@ class StillEnding(ServerError):
     """A start failed while a process of the last server was just ending: the next one may succeed at once."""
 
 
+class StillStarting(ServerError):
+    """The server was started, and does not accept connections yet."""
+
+
 class NotBegun(ServerError):
     """What a clone or a rewind needs is not there, such as an answer of its source. The data is as it was."""
 

@@ -85,7 +85,7 @@ def _patroni(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
         Sample("patroni_failsafe_mode_enabled", "1 if failsafe mode is enabled", snapshot.view.settings.failsafe_mode),
         Sample("patroni_failsafe_member", "1 if listed in the failsafe topology", _failsafe_member(snapshot)),
         Sample("patroni_postgres_timeline", "Timeline, 0 if unknown", server.timeline or 0),
-        Sample("patroni_dcs_last_seen", "When the store was last read, epoch seconds", int(snapshot.cluster_read_wall or 0)),
+        Sample("patroni_dcs_last_seen", "When the DCS was last read, epoch seconds", int(snapshot.cluster_read_wall or 0)),
         Sample("patroni_pending_restart", "1 if a restart is pending", bool(server.pending_restart)),
         Sample("patroni_is_paused", "1 if the cluster is paused", snapshot.view.settings.pause),
         Sample("patroni_postgres_state", "State of PostgreSQL", states.index(state) if state in states else -1,
@@ -160,7 +160,7 @@ def _pgctl(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
         *_archive(view.server),
         Sample("pgctl_start_failures", "Jobs that failed in a row",
                decision.memory.of(Retries).start_failures if decision else 0),
-        Sample("pgctl_store_readable", "1 if the store could be read lately",
+        Sample("pgctl_store_readable", "1 if the DCS could be read lately",
                api_status.known_cluster(snapshot, now) is not None),
         *_etcd(snapshot),
     ]  # fmt: skip

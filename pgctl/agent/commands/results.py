@@ -35,8 +35,7 @@ def restarted(job: JobState) -> Reply | None:
         return None
     if job.ok:
         return Reply(200, "restarted successfully")
-    starting = "still starting" in job.message
-    return Reply(503, "postgres is still starting" if starting else f"restart failed: {job.message}")
+    return Reply(503, "postgres is still starting" if job.still_starting else f"restart failed: {job.message}")
 
 
 def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:

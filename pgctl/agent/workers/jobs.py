@@ -16,7 +16,7 @@ from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.server_config import StopMode
-from pgctl.primitives.errors import NotBegun, PgctlError, ServerError
+from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
 from pgctl.primitives.units import Instant, Seconds, show_seconds
 
 log = logging.getLogger(__name__)
@@ -107,7 +107,7 @@ class Jobs:
 
     def _run(self, job: Job, cancelled: threading.Event) -> None:
         begun = self._clock.now()
-        ok, message, not_begun = False, "an unexpected error, see the log", False
+        ok, message, not_begun, starting = False, "an unexpected error, see the log", False, False
         try:
             message = self._functions[type(job)](self._steps_of(cancelled), job) or job.name
             ok = True
@@ -118,12 +118,16 @@ class Jobs:
                 f" {message}" if message != job.name else "",
             )
         except PgctlError as error:
-            message, not_begun = error.with_hint, isinstance(error, NotBegun)
+            message, not_begun, starting = error.with_hint, isinstance(error, NotBegun), isinstance(error, StillStarting)
             log.log(logging.INFO if cancelled.is_set() else logging.ERROR, "%s failed: %s", job.name, message)
         except Exception:
             log.exception("%s failed with an unexpected error", job.name)
         finally:
-            self._change(lambda state: replace(state, ended=True, ok=ok, message=message, not_begun=not_begun))
+            self._change(
+                lambda state: replace(
+                    state, ended=True, ok=ok, message=message, not_begun=not_begun, still_starting=starting
+                )
+            )
             self._steps.wake()
 
     def _steps_of(self, cancelled: threading.Event) -> Steps:

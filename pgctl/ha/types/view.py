@@ -63,6 +63,8 @@ class JobState:
     """What became of the poolers whose clients were to wait for this job, in words."""
     not_begun: bool = False
     """It failed before it touched the data: the server to clone or to rewind from did not answer, or refused."""
+    still_starting: bool = False
+    """It failed only because the server that it started is not up yet."""
     taken: Owns = Owns.NOTHING
     """What it has taken over since it began."""
 

@@ -29,20 +29,29 @@ def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
 
     The last two need a query to the running server, and pass if that fails.
     """
-    done = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
-    said = "" if done.ok else "\n".join(done.lines)
-    if (text := said or _file_faults(instance, deadline)) is not None:
-        raise start_errors.explain(text, port=instance.section.port, data_dir=instance.section.data_dir, failure=_FAILURE)
+    if (error := _start_error(instance, conf, deadline)) is not None:
+        raise error
 
 
 def check_and_log(instance: Instance, conf: ServerConfig, deadline: Instant) -> str | None:
     """Checks after a change, and logs an error while there is time to fix it. Returns that error, or None."""
     try:
-        check(instance, conf, deadline)
-    except ServerError as error:
+        error = _start_error(instance, conf, deadline)
+    except ServerError as unchecked:
+        log.error("%s", unchecked.with_hint)
+        return None
+    if error is not None:
         log.error("%s", error.with_hint)
-        return str(error) if error.message.startswith(_FAILURE) else None
-    return None
+    return None if error is None else str(error)
+
+
+def _start_error(instance: Instance, conf: ServerConfig, deadline: Instant) -> ServerError | None:
+    """The error with which a start would fail. Raises ServerError if the check cannot be run."""
+    done = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
+    said = "" if done.ok else "\n".join(done.lines)
+    if (text := said or _file_faults(instance, deadline)) is None:
+        return None
+    return start_errors.explain(text, port=instance.section.port, data_dir=instance.section.data_dir, failure=_FAILURE)
 
 
 def _file_faults(instance: Instance, deadline: Instant) -> str | None:

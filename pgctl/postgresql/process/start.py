@@ -17,7 +17,7 @@ from pgctl.postgresql.instance import Instance, child_environment
 from pgctl.postgresql.process import controldata, rewinding, server_log, start_errors
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives import linux
-from pgctl.primitives.errors import ServerError, StillEnding
+from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Instant, Seconds, Wall
 
 log = logging.getLogger(__name__)
@@ -134,9 +134,9 @@ def ready(
                 recovering()
                 look = instance.clock.now() + _PROGRESS
             if instance.cancelled():
-                raise ServerError("the start was cancelled", detail="the server is still starting")
+                raise StillStarting("the start was cancelled", detail="the server is still starting")
             if instance.clock.now() >= deadline:
-                raise ServerError(
+                raise StillStarting(
                     "the server did not accept connections before the deadline",
                     detail="it is still starting",
                     hint="Crash recovery can take long: read the server log, and raise postgresql.pg_ctl_timeout.",

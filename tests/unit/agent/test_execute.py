@@ -462,14 +462,10 @@ def test_a_restart_is_passed_on_until_its_job_began_and_answered_when_it_ended(c
 
 
 @pytest.mark.parametrize(
-    ("message", "text"),
-    [
-        ("the server did not accept connections before the deadline: it is still starting", "postgres is still starting"),
-        ("port 5432 is in use", "restart failed: port 5432 is in use"),
-    ],
+    ("still_starting", "text"), [(True, "postgres is still starting"), (False, "restart failed: port 5432 is in use")]
 )
-def test_a_restart_that_failed_says_why(message: str, text: str) -> None:
-    job = done(Restart(request_id=3), ok=False, message=message)
+def test_a_restart_that_failed_says_why(still_starting: bool, text: str) -> None:
+    job = replace(done(Restart(request_id=3), ok=False, message="port 5432 is in use"), still_starting=still_starting)
     assert results.restarted(job) == Reply(503, text)
 
 
