@@ -4,10 +4,11 @@ import os
 import shlex
 import shutil
 import signal
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 
+from pgctl.config.machine import ThisMachine
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.setup import ca, configuration, etcd_members, host, next_host, plan
@@ -32,7 +33,9 @@ class EtcdHost:
         self.pid = root / f"{name}.pid"
         words = f"{shlex.quote(services.etcd_program())} --config-file {self.layout.etcd}"
         self.start = Command(("sh", "-c", f"{words} >{self.pid}.log 2>&1 & echo $! >{self.pid}"))
-        self.end = Command(("sh", "-c", f"kill -9 $(cat {self.pid}) || true"))
+        # As systemctl does, it returns when the ports are free.
+        listens = f"python3 -c 'import socket; socket.create_connection((\"{self.address}\", 2380))' 2>/dev/null"
+        self.end = Command(("sh", "-c", f"kill -9 $(cat {self.pid}); while {listens}; do sleep 0.05; done"))
         self.worker = host.Worker(self.layout)
 
     def prepare(self, first):
@@ -55,6 +58,15 @@ class EtcdHost:
         if self.pid.exists():
             os.kill(int(self.pid.read_text()), signal.SIGKILL)
             self.pid.unlink()
+            services.wait_for(lambda: not self.listens(), what=f"etcd of {self.name} to free its ports")
+
+    def listens(self):
+        return not all(ThisMachine().port_free(self.address, port) for port in (2379, 2380))
+
+    def answers(self):
+        options = configuration.section(host.text_of(self.layout.configuration), "etcd3")
+        with closing(EtcdMembers(options, SystemClock())) as members, suppress(StoreUnreachable):
+            return bool(members.list())
 
 
 @pytest.fixture
@@ -73,6 +85,7 @@ def join_both(first, second):
     first.worker.run(
         [File(first.layout.etcd, configuration.etcd_file(first.name, first.address, peers, first.layout)), first.start]
     )
+    services.wait_for(first.answers, what="the first etcd")
     second.prepare(first.layout)
     return second.join()
 
