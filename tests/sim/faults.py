@@ -343,7 +343,8 @@ class Injector:
         if row is None or row.lease is None or lease is None:
             return False
         node = self._nodes[row.value]
-        if not covered and not (self._calm() and node.alive and node.agent.jobs.running is None):
+        promotes = node.server.standby and self._remote is None  # or is about to, on what it has read already
+        if not covered and (promotes or not (self._calm() and node.alive and node.agent.jobs.running is None)):
             return False
         node.lease_ended_early(row.revision, covered=covered)
         shared_store.end_early(row.lease, lease.ttl if covered else Seconds(0))
