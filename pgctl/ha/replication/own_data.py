@@ -57,7 +57,7 @@ def status(view: View) -> PeerStatus:
         live=False,
         identifier=server.system_identifier or "",
         restored_to=server.restored_to,
-        senders=None if server.problem and not server.senders else server.senders,
+        senders=None if server.problem else server.senders,
         problem="" if server.lsn is not None else "its WAL position is not known",
     )
 
