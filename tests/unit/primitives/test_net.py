@@ -442,8 +442,13 @@ def test_names_are_checked_also_where_python_etcd_has_put_pyopenssl_into_urllib3
 
 
 def test_plain_text_where_tls_is_expected_is_not_sent() -> None:
-    with listening(answering(b"HTTP/1.1 400 Bad\r\n\r\n")) as place, pytest.raises(NotSent):
+    def refuse(connection: socket.socket) -> None:
+        connection.recv(65536)
+        connection.sendall(b"HTTP/1.1 400 Bad\r\n\r\n")
+
+    with listening(refuse) as place, pytest.raises(NotSent) as caught:
         Http(Tls(verify=False)).request("GET", f"https://{place}/", timeout=PATIENCE)
+    assert "timed out" not in str(caught.value)
 
 
 def test_unusable_tls_files_are_the_operators_to_fix(tmp_path: Path) -> None:
