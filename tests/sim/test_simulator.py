@@ -201,3 +201,15 @@ def test_a_primary_that_dies_beside_a_long_job_is_started_again() -> None:
 @pytest.mark.sim
 def test_an_outage_of_the_dcs_beside_a_long_job_stops_no_primary() -> None:
     assert beside_a_job(Mode.FAILSAFE, Act(15.0, "cut store from all", LEADER, 12.0)) == []
+
+
+@pytest.mark.sim
+def test_a_foreign_timeline_is_recognized_after_a_power_cut_in_a_cluster_without_history() -> None:
+    """No agent remembers the leader, whose key is gone; and only a promotion writes `/history`."""
+    acts = (
+        Act(10.7, "foreign timeline", "c", number=15.0),
+        Act(11.3, "power cut", "c", 8.0),
+        Act(11.4, "cut store", "b", 40.0),
+    )
+    outcome = run(20117, Plan(5.0, "", acts, primary_start_timeout=0.0))
+    assert not outcome.violations, shorter(outcome)

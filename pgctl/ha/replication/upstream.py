@@ -91,8 +91,8 @@ def known_timelines(view: View) -> KnownTimelines | None:
     """The cluster's timelines, as far as the DCS shows or last showed them.
 
     `/history` may lack the newest one: a leader has it, or a standby that streams. Without `/history` the cluster is on its
-    first timeline, if a leader says so. After a major upgrade `/history` is the former version's until the new leader has
-    written its own.
+    first timeline, if a leader says so: in its key, or in the event history, which outlives a power cut. After a major
+    upgrade `/history` is the former version's until the new leader has written its own.
     """
     last = view.cluster or view.memory.cluster
     if last is None or last.upgrade.step == Step.UPGRADED:
@@ -100,7 +100,7 @@ def known_timelines(view: View) -> KnownTimelines | None:
     members = (*last.members, *view.recall(Vacancy).known_members)
     sent = [each for each in members if each.role in (Role.PRIMARY, Role.PROMOTED) or each.replication_state == "streaming"]
     newest = max((each.timeline or 0 for each in sent), default=0)
-    if not last.history.known and newest != 1:
+    if not last.history.known and (newest or last.journal.reported.timeline) != 1:
         return None
     line = last.history.line if last.history.known else TimelineHistory(1)
     return KnownTimelines(line, max(line.timeline, last.timeline_claim.timeline, newest))
