@@ -1,9 +1,6 @@
 """Files that outlive an agent: every released form is read, earlier releases read today's, and a later one is refused."""
 
 import gzip
-import json
-import os
-import shutil
 from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
@@ -13,23 +10,16 @@ import pytest
 from pgctl.agent.fencing import record
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.shared import failsafe_promise
-from pgctl.config.sections import PostgresSection, StoreSection
+from pgctl.config.sections import StoreSection
 from pgctl.dcs.sqlite.store import SqliteStore
 from pgctl.postgresql.config import recovery_target, settings_copy
-from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import outside, restored, tablespaces
 from pgctl.postgresql.process import rewinding
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import ServerError
-from pgctl.upgrade.postgresql import build, definitions, place
+from tests import released_files
+from tests.released_files import LINE, OBJECT, RELEASED, instance
 
-RELEASED = Path(__file__).parents[2] / "released"
 BOOT = bytes(range(16))
-DEFINITIONS = {"shop": {"table public.t": "0" * 32}, "": {"role postgres": "1" * 32}}
-
-
-def instance(directory):
-    return Instance(PostgresSection(str(directory / "data")), "prod", "alpha", SystemClock(), {})
 
 
 def fence(directory):
@@ -62,69 +52,38 @@ READ = {
     ),
     "data/patroni.dynamic.json": (lambda at: settings_copy.read(at / "data"), {"ttl": 30}),
     "data/patroni.dynamic.since": (lambda at: settings_copy.written_at(at / "data"), 1767323045),
-    "data/pgctl.upgrade.json": (
-        lambda at: (*build.beginning(instance(at)), place.former_identifier(at / "data")),
-        (50331648, ("postgres", "shop"), "7001"),
-    ),
-    "data/pgctl.definitions.json": (lambda at: build.known_definitions(instance(at)).databases, DEFINITIONS),
     "data/pgctl.tablespaces.json": (lambda at: tablespaces._listed(at / "data"), [Path("/space/former.PG_15_1")]),
     "data.places": (lambda at: outside._read(at / "data.places"), ("/wal", "7001", (("/space/PG_15_1", 12),))),
     "data.rewinding": (lambda at: rewinding._marked(at / "data"), ["34", "5"]),
 }
 """File → how it is read from the folder of a release, and what it says."""
-FORMS = sorted(
-    str(path.relative_to(RELEASED)) for path in RELEASED.glob("*/**/*") if path.is_file() and path.suffix != ".sql"
-)
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", released_files.forms(of_upgrade=False))
 def test_every_released_form_is_read(form, tmp_path):
-    release, _, name = form.partition("/")
-    shutil.copytree(RELEASED / release, tmp_path, dirs_exist_ok=True)
-    read, expected = READ[name]
+    read, expected = READ[released_files.install(form, tmp_path)]
     assert read(tmp_path) == expected
 
 
 def test_what_is_written_today_has_the_newest_form(tmp_path):
     (data := tmp_path / "data").mkdir()
     recovery_target.write(data, datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC), {"recovery_target_lsn": "0/3000000"})
-    build.remember_definitions(instance(tmp_path), DEFINITIONS)
-    build.remember_beginning(instance(tmp_path), build.Published(50331648, ("postgres", "shop")), "7001")
-    for name in os.listdir(data):
-        assert (data / name).read_text() == (RELEASED / "versioned/data" / name).read_text()
+    assert (data / "recovery.target").read_text() == (RELEASED / "versioned/data/recovery.target").read_text()
     packed = record.FenceRecord(7, True, 30 * 10**9, 5 * 10**9, 10**9, 4711, 99).pack(BOOT)
     assert (RELEASED / "versioned/fence").read_bytes().startswith(packed)
 
 
-def test_an_earlier_release_finds_no_difference_in_the_version_of_the_definitions():
-    """It takes every key for a database, and compares its objects with none."""
-    written = json.loads(definitions.dumps(DEFINITIONS))
-    assert len(written) == len(DEFINITIONS) + 1
-    assert not any(definitions.changed(objects, DEFINITIONS.get(name, {})) for name, objects in written.items())
-
-
-OBJECT, LINE = '{"pgctl format 3": {}, "new": 1}', "pgctl format 3\nnew\n"
 LATER = {
     "fence": ("pgfence3", lambda at: Fence(str(at), str(at / "data")).adopt()),
     "promise": ("pgpromi3", promise),
     "data/recovery.target": (OBJECT, lambda at: recovery_target.moment(at / "data")),
     "data/bootstrap.unfinished": (LINE, lambda at: restored.give_up(instance(at))),
-    "data/pgctl.upgrade.json": (OBJECT, lambda at: build.beginning(instance(at))),
-    "data/pgctl.definitions.json": (OBJECT, lambda at: build.known_definitions(instance(at))),
     "data/pgctl.tablespaces.json": (OBJECT, lambda at: tablespaces.take_back(at / "data")),
     "data.places": (OBJECT, lambda at: outside.clear(at / "data", 0)),
     "data.rewinding": (LINE, lambda at: rewinding.check(at / "data")),
-    "data.upgrade/like.json": (OBJECT, lambda at: place.settle(instance(at))),
-    "data.upgrade/begun": (LINE, lambda at: place.settle(instance(at))),
 }
 
 
 @pytest.mark.parametrize("name", LATER)
 def test_a_file_of_a_later_release_is_refused_and_kept(name, tmp_path):
-    text, use = LATER[name]
-    (path := tmp_path / name).parent.mkdir(exist_ok=True)
-    path.write_text(text)
-    with pytest.raises(ServerError, match="was written by a later release of pgctl: it has format 3") as caught:
-        use(tmp_path)
-    assert str(path) in caught.value.message and "Update pgctl" in caught.value.hint
-    assert path.read_text().rstrip("\0") == text
+    released_files.assert_refused_and_kept(tmp_path, name, *LATER[name])
