@@ -88,6 +88,13 @@ def _make_leader(mixed: MixedCluster, name: str) -> None:
         mixed.wait_healthy()
 
 
+def _let_patroni_write_a_history(mixed: MixedCluster) -> None:
+    """A new cluster has none. The same member leads afterwards."""
+    _make_leader(mixed, OTHER_PATRONI)
+    _make_leader(mixed, A_PATRONI)
+    mixed.wait("both switchovers are in the history", lambda: len(mixed.document("history") or ()) == 2)
+
+
 def _done(result: Any) -> str:
     assert result.returncode == 0, result.stdout + result.stderr
     return str(result.stdout)
@@ -363,12 +370,15 @@ def test_health_checks_say_the_same(mixed: MixedCluster) -> None:
 @pytest.mark.parametrize("path", ["/patroni", "/cluster", "/history", "/config"])
 @pytest.mark.slow
 def test_bodies_have_the_same_fields(mixed: MixedCluster, path: str) -> None:
-    """Ours says more only under the key `pgctl`."""
+    """Ours says more only under the key `pgctl`, and under `problems` while there are any."""
     if path == "/history":  # a Patroni says what it read at its last cycle
+        _let_patroni_write_a_history(mixed)
         mixed.wait(
             "both have read of the last switchover",
-            lambda: _json(mixed, OTHER_PATRONI, path) == _json(mixed, OURS, path),
+            lambda: all(len(_json(mixed, name, path)) == 2 for name in (OTHER_PATRONI, OURS)),
         )
+    if path == "/cluster":  # the last clone switched WAL segments, and a key may be a cycle behind
+        mixed.wait("no member is behind", lambda: "problems" not in _json(mixed, OURS, path))
     theirs, ours = _json(mixed, OTHER_PATRONI, path), _json(mixed, OURS, path)
     if path == "/patroni":
         del ours["pgctl"]
@@ -414,6 +424,7 @@ def test_documents_have_the_same_fields(mixed: MixedCluster) -> None:
             "standbys": {name: _shape(member(name)) for name in mixed.names if name != leader},
         }
 
+    _let_patroni_write_a_history(mixed)
     theirs = look()
     assert theirs["standbys"][OTHER_PATRONI] == theirs["standbys"][OURS]
     _make_leader(mixed, OURS)
