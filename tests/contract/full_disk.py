@@ -21,14 +21,16 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.contract.launchers import LAUNCHERS, Server
-from tests.contract.services import wait_for
+from tests.contract.services import PATIENCE, wait_for
 
 OWN_MOUNTS = ("unshare", "--user", "--map-root-user", "--mount", "--pid", "--fork", "--kill-child")
 SIZE = 320
 """MiB: etcd and ZooKeeper set 64 MiB aside for each file of their log."""
 LARGE = "x" * 200_000
 """Kubernetes takes no annotations of more than 256 KiB."""
-TTL, SOON = Seconds(120), Seconds(3)
+TTL, SOON = Seconds(120), Seconds(PATIENCE)
+BRIEF = Seconds(3)
+"""For a call that may get no answer."""
 AWAY = (StoreUnreachable, OutcomeUnknown)
 
 
@@ -50,7 +52,7 @@ def write_until_full(store: Store) -> tuple[int, str]:
     """The number of the last value that was written for certain, and why the next one may not have been."""
     for number in count(1):
         try:
-            done = store.put("config", f"{number} {LARGE}", budget=SOON)
+            done = store.put("config", f"{number} {LARGE}", budget=BRIEF)
         except AWAY as error:
             return number - 1, str(error)
         assert isinstance(done, Applied), done
@@ -78,7 +80,7 @@ def come_back(server: Server) -> None:
 
 
 def number_of(store: Store) -> int:
-    return int(store.snapshot(budget=Seconds(20)).items["config"].value.split()[0])
+    return int(store.snapshot(budget=SOON).items["config"].value.split()[0])
 
 
 def play(kind: str, directory: Path) -> None:
@@ -101,7 +103,7 @@ def play(kind: str, directory: Path) -> None:
         found = number_of(store)
         say(f"value {found} is there")
         assert found in (last, last + 1)
-        wait_for(lambda: answer(lambda: store.put("config", "-1", budget=SOON)) == "Applied", what="a write")
+        wait_for(lambda: answer(lambda: store.put("config", "-1", budget=BRIEF)) == "Applied", what="a write")
         assert number_of(store) == -1
         assert isinstance(store.renew(ttl=TTL, budget=SOON), Applied)
         store.close()
