@@ -55,9 +55,10 @@ RACE = (
         [leadership.asked_to_lead, server.standby, leadership.eligible_on_request],
         lead.take_over,
     ),
+    # The acceptance suite looks for the words "may not take" in the log.
     rule(
         "race.50",
-        "this member is not eligible: wait",
+        "this member is not eligible, so it may not take the leader lock: wait",
         [server.standby, ~leadership.eligible],
         lead.wait_ineligible,
     ),
