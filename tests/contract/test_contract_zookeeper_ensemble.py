@@ -76,7 +76,8 @@ def test_a_lease_outlives_any_one_server(three: Sequence[Zookeeper], opened: Ope
         wait_for(lambda: renewed(store), what="a renewal by way of the others")
         assert store.snapshot(budget=SOON).items["leader"].revision == held.revision
         server.start()
-        wait_for(server.healthy, what="the server")
+        # Starting may take longer than the lease lasts.
+        wait_for(lambda server=server: renewed(store) and server.healthy(), what="the server")
     assert store.snapshot(budget=SOON).items["leader"].mine
 
 
