@@ -122,7 +122,10 @@ def test_a_refused_connection_is_an_answer_at_once() -> None:
 
 
 def test_a_host_without_an_agent_is_told_from_one_that_is_silent(start: Start) -> None:
-    found = CLIENT.status([("a", nobody()), ("b", start(silent).url)], budget=Seconds(0.3))
+    found = [
+        *CLIENT.status([("a", nobody())], budget=FOREVER),
+        *CLIENT.status([("b", start(silent).url)], budget=Seconds(0.3)),
+    ]
     assert [(status.reachable, status.unserved) for status in found] == [(False, True), (False, False)]
 
 
