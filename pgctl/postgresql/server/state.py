@@ -33,6 +33,12 @@ class StateReader:
 
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
         """See `Server.probe`."""
+        try:
+            return self._read(instance, budget)
+        except PermissionError:  # the directory became inaccessible after the probe had looked at it: the next one sees that
+            return self._read(instance, budget)
+
+    def _read(self, instance: Instance, budget: Seconds) -> ServerState:
         found, own, data_dir = self.probe.state(instance, budget), self._configuration, instance.data_dir
         if found.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
             return found
