@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import cached_property
+from functools import cached_property, lru_cache
 from urllib.parse import parse_qsl
 
 from pgctl.agent.api import health as api_health
@@ -153,7 +153,14 @@ def _stored(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
     document = _DOCUMENTS[request.endpoint](snapshot.cluster)
     if document is None:
         return Reply(502, "the DCS holds no usable configuration")
-    return _json(503 if api_status.known_cluster(snapshot, now) is None else 200, document)
+    status = 503 if api_status.known_cluster(snapshot, now) is None else 200
+    return Reply(status, _one_copy(json.dumps(document, default=str)), JSON)
+
+
+@lru_cache(maxsize=1)
+def _one_copy(text: str) -> str:
+    """Replies with the same large document share its text, however many of them wait to be sent."""
+    return text
 
 
 def _failsafe(_: HttpRequest, snapshot: AgentSnapshot, _now: Instant) -> Reply:

@@ -4,6 +4,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
@@ -37,9 +38,10 @@ class Alone:
         )
         assert self.process.stdout is not None
         self.port = int(self.process.stdout.readline())
+        self.wires = ExitStack()
 
     def connect(self) -> socket.socket:
-        wire = socket.socket()
+        wire = self.wires.enter_context(socket.socket())
         wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # the kernel takes nothing for a client that does not
         wire.settimeout(PATIENCE)
         wire.connect(("127.0.0.1", self.port))
@@ -60,7 +62,7 @@ class Alone:
 @pytest.fixture
 def alone(request: pytest.FixtureRequest) -> Iterator[Alone]:
     server = Alone(*getattr(request, "param", ()))
-    with server.process:
+    with server.process, server.wires:
         assert server.healthy()
         yield server
         server.process.kill()
@@ -79,8 +81,6 @@ def test_a_crowd_that_sends_a_megabyte_each(alone: Alone, code: bytes) -> None:
         wire.settimeout(PATIENCE)
         assert not code or wire.recv(100).split()[1] == code
     assert alone.memory() - before < 60
-    for wire in wires:
-        wire.close()
 
 
 def test_a_crowd_that_asks_for_large_settings_and_does_not_take_them(alone: Alone) -> None:
@@ -90,5 +90,3 @@ def test_a_crowd_that_asks_for_large_settings_and_does_not_take_them(alone: Alon
     assert all(wire.recv(100).startswith(b"HTTP/1.1 200 ") for wire in wires)
     assert alone.healthy()
     assert alone.memory() - before < 40
-    for wire in wires:
-        wire.close()

@@ -310,6 +310,10 @@ def test_config_is_as_stored_or_502() -> None:
     assert get(snapshot(standby(), cluster(config=None)), "/config").status == 502
 
 
+def test_replies_that_wait_to_be_sent_share_one_text() -> None:
+    assert get(REPLICA, "/config").body is get(REPLICA, "/config").body
+
+
 def test_failsafe_topology() -> None:
     known = {"a": "http://10.0.0.1:8008/patroni"}
     on = Settings(failsafe_mode=True)
