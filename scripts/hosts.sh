@@ -11,6 +11,7 @@
 #
 # Needs root, network namespaces, overlay mounts and cgroup v2. Nothing outside can be reached from these hosts, nor they from
 # there. What they share, a Debian, is made once, in some minutes, and kept in the cache; STATE=DIR names another place for it.
+# HOSTS=NAME gives another three, apart from these.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -18,7 +19,8 @@ cd "$(dirname "$0")/.."
 [ "$(id -u)" = 0 ] || fail "only root can start a systemd" "Run it by sudo."
 suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
 state=${STATE:-$(cache_directory)}
-base=$state/hosts-$suite disks=/var/tmp/pgctl-hosts tag=pgctl-host
+tag=pgctl-${HOSTS:-host}
+base=$state/hosts-$suite disks=/var/tmp/${tag}s
 groups=$(findmnt -n -o TARGET -t cgroup2 | head -n 1)
 
 make_base() {
