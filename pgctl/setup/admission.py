@@ -131,10 +131,7 @@ class Admission:
             raise RequestRefused("another host joins at this moment", hint="Try again.")
 
     def _name_in_own_file(self, path: str, text: str, address: str, layout: Layout) -> None:
-        """Adds the new host's etcd to this member's file, so that a restarted agent does not depend on the local etcd alone.
-
-        A file that was reformatted by hand is left unchanged.
-        """
+        """Adds the new host's etcd to this member's file, so that a restarted agent does not depend on one etcd."""
         changed = configuration.with_store_host(text, address, layout)
         if changed != text and path == layout.configuration:
             with suppress(PgctlError):

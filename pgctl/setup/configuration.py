@@ -1,15 +1,14 @@
 """Writes a host's configuration files as a person would, and adapts one host's file for another. Pure."""
 
-import json
-import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from pgctl.config import yaml_text
 from pgctl.config.sections import StoreSection
 from pgctl.model import addresses, settings
 from pgctl.primitives.errors import ConfigError
+from pgctl.setup import yaml_edit
 from pgctl.setup.layout import Layout
+from pgctl.setup.yaml_edit import inline
 
 Section = Mapping[str, Any]
 
@@ -46,21 +45,21 @@ class Member(NamedTuple):
 
 def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) -> str:
     """`pgctl.yaml` of the first host."""
-    first = "".join(f"    {name}: {_yaml(value)}\n" for name, value in settings.NEW_CLUSTER.items())
+    first = "".join(f"    {inline(name)}: {inline(value)}\n" for name, value in settings.NEW_CLUSTER.items())
     lines = (*member.pg_hba, *(f"hostssl all all {network} scram-sha-256" for network in member.networks))
-    hba = "".join(f"        - {_plain(line)}\n" for line in lines)
-    parameters = "".join(f"        {name}: {_yaml(value)}\n" for name, value in member.parameters)
+    hba = "".join(f"        - {inline(line)}\n" for line in lines)
+    parameters = "".join(f"        {inline(name)}: {inline(value)}\n" for name, value in member.parameters)
     return f"""\
 # One host of the cluster {member.scope}. The others have the same file, but for `name` and the two `connect_address`.
 # After a change: pgctl reload. All keys there are: pgctl-agent --generate-sample-config
-scope: {member.scope}
-name: {member.name}
+scope: {inline(member.scope)}
+name: {inline(member.name)}
 
 restapi:
   listen: "*:{REST_PORT}"
   connect_address: {_address(member.address, REST_PORT)}
-  authentication: {{username: pgctl, password: {new_password()}}}  # may change everything
-  reader: {{username: reader, password: {new_password()}}}  # read-only: for monitoring
+  authentication: {{username: pgctl, password: {inline(new_password())}}}  # may change everything
+  reader: {{username: reader, password: {inline(new_password())}}}  # read-only: for monitoring
   certfile: {layout.certificate}
   keyfile: {layout.key}
   cafile: {layout.ca_certificate}
@@ -73,11 +72,11 @@ ctl:  # how members, and the command line, call each other
 postgresql:
   listen: "*:{member.port}"
   connect_address: {_address(member.address, member.port)}
-  data_dir: {member.data_dir}
-  bin_dir: {member.bin_dir}
+  data_dir: {inline(member.data_dir)}
+  bin_dir: {inline(member.bin_dir)}
   authentication:
-    superuser: {{username: {member.superuser}, password: {new_password()}}}
-    replication: {{username: replicator, password: {new_password()}}}
+    superuser: {{username: {member.superuser}, password: {inline(new_password())}}}
+    replication: {{username: replicator, password: {inline(new_password())}}}
 
 bootstrap:  # what the cluster began with. Its settings today: pgctl show-config, pgctl edit-config
   dcs:
@@ -103,8 +102,8 @@ etcd3:  # it runs on these hosts: {layout.etcd}
   cert: {layout.certificate}
   key: {layout.key}
 """
-    lines = "".join(f"  {name}: {_yaml(value)}\n" for name, value in member.store.options.items())
-    return f"namespace: {_yaml(member.store.namespace)}  # in the DCS\n{member.store.kind}:\n{lines}"
+    lines = "".join(f"  {inline(name)}: {inline(value)}\n" for name, value in member.store.options.items())
+    return f"namespace: {inline(member.store.namespace)}  # in the DCS\n{member.store.kind}:\n{lines}"
 
 
 def has_own_etcd(text: str, layout: Layout) -> bool:
@@ -114,13 +113,12 @@ def has_own_etcd(text: str, layout: Layout) -> bool:
 
 def witness_file(text: str, name: str) -> str:
     """`pgctl.yaml` of a witness, which runs etcd and no server, from a member's file. The command line uses it there."""
-    section = _section(_read(text), "etcd3")
-    hosts = ", ".join(map(_quoted, store_hosts(text)))
-    options = "".join(f"  {key}: {value}\n" for key, value in section.items() if key in _OF_WITNESS)
+    section = _section(yaml_edit.read(text), "etcd3")
+    options = "".join(f"  {key}: {inline(value)}\n" for key, value in section.items() if key in _OF_WITNESS)
     return f"""\
 # A witness of the cluster: this host is an etcd member, and has no PostgreSQL.
-scope: {names(text)[0]}
-name: {name}
+scope: {inline(names(text)[0])}
+name: {inline(name)}
 
 ctl:  # how the command line calls members
   cacert: {section["cacert"]}
@@ -128,7 +126,7 @@ ctl:  # how the command line calls members
   # authentication: {{username: reader, password: ...}}  # from `restapi` on another host, for `pgctl doctor` and `explain`
 
 etcd3:
-  hosts: [{hosts}]
+  hosts: {inline(store_hosts(text))}
 {options}"""
 
 
@@ -144,7 +142,7 @@ def etcd_file(name: str, address: str, members: Mapping[str, str], layout: Layou
 """
     return f"""\
 # This host's member of etcd. Its unit is pgctl-etcd.
-name: {name}
+name: "{name}"
 data-dir: {layout.etcd_data}
 listen-client-urls: {client}
 advertise-client-urls: {client}
@@ -167,7 +165,7 @@ peer-transport-security:{tls}"""
 
 def own_store_host(etcd: str) -> str:
     """The client address in an etcd configuration, in the form of `etcd3.hosts`."""
-    return str(_read(etcd).get("advertise-client-urls")).partition("://")[2]
+    return str(yaml_edit.read(etcd).get("advertise-client-urls")).partition("://")[2]
 
 
 def peer_url(address: str) -> str:
@@ -180,23 +178,17 @@ def for_host(text: str, name: str, address: str) -> str:
 
     A joining host must not create a new cluster if the DCS loses everything.
     """
-
-    def own(found: re.Match[str]) -> str:
-        port = re.search(r":(\d+)\W*$", found[2])
-        return found[1] + (_address(address, int(port[1])) if port else found[2])
-
-    changed = re.sub(r"(?m)^name:.*", f"name: {name}", text)
-    changed = re.sub(r"(?m)^bootstrap:.*\n((?:[ #].*\n?|\n)*)", lambda found: re.sub("(?m)^ .*\n?", "", found[1]), changed)
-    changed = re.sub(r"(?m)^(\s+connect_address:\s*)([^#\s]+)", own, changed)
-    document = _read(changed)
-    places = [addresses.split(str(_section(document, part).get("connect_address")), 0) for part in ("restapi", "postgresql")]
-    if document.get("name") != name or any(place is None or place[0] != address for place in places):
-        raise ConfigError(
-            "the configuration of the other host cannot be taken over",
-            detail="`name` and `connect_address` are not on lines of their own",
-            hint="Put each on its own line in that host's file, and try again.",
-        )
-    return changed
+    text = yaml_edit.put(yaml_edit.put(text, ("name",), name), ("bootstrap",), None)
+    for part, port in (("restapi", REST_PORT), ("postgresql", 5432)):
+        place = addresses.split(str(section(text, part).get("connect_address") or ""), port)
+        if place is None:
+            raise ConfigError(
+                "the configuration of the other host cannot be taken over",
+                detail=f"it has no {part}.connect_address",
+                hint="Add it to that host's file, and try again.",
+            )
+        text = yaml_edit.put(text, (part, "connect_address"), addresses.join(address, place[1]))
+    return text
 
 
 def with_store_host(text: str, address: str, layout: Layout) -> str:
@@ -207,37 +199,25 @@ def with_store_host(text: str, address: str, layout: Layout) -> str:
 
 
 def with_store_hosts(text: str, hosts: tuple[str, ...]) -> str:
-    """Replaces `etcd3.hosts` if that list is on one line; else returns the text unchanged."""
-    listed = ", ".join(map(_quoted, hosts))
-    changed = re.sub(
-        r"(?m)^(etcd3:.*\n(?:[ #].*\n)*?  hosts:\s*)\[.*?\]", lambda found: f"{found[1]}[{listed}]", text, count=1
-    )
-    return changed if store_hosts(changed) == hosts else text
+    """Replaces `etcd3.hosts`."""
+    return yaml_edit.put(text, ("etcd3", "hosts"), hosts)
 
 
 def store_hosts(text: str) -> tuple[str, ...]:
     """`etcd3.hosts`."""
-    hosts = _section(_read(text), "etcd3").get("hosts")
+    hosts = _section(yaml_edit.read(text), "etcd3").get("hosts")
     return tuple(map(str, hosts)) if isinstance(hosts, Sequence) and not isinstance(hosts, str) else ()
 
 
 def names(text: str) -> tuple[str, str]:
     """`scope` and `name`."""
-    document = _read(text)
+    document = yaml_edit.read(text)
     return str(document.get("scope")), str(document.get("name"))
 
 
 def section(text: str, name: str) -> Section:
     """A section of a file; empty if it is missing or not a mapping. Raises ConfigError for invalid YAML."""
-    return _section(_read(text), name)
-
-
-def _read(text: str) -> Section:
-    try:
-        document = yaml_text.load(text)
-    except ValueError as error:
-        raise ConfigError("the configuration is not valid YAML", detail=str(error)) from error
-    return document if isinstance(document, dict) else {}
+    return _section(yaml_edit.read(text), name)
 
 
 def _section(document: Section, name: str) -> Section:
@@ -246,18 +226,4 @@ def _section(document: Section, name: str) -> Section:
 
 
 def _address(host: str, port: int) -> str:
-    return _quoted(addresses.join(host, port))
-
-
-def _quoted(text: str) -> str:
-    """Quotes an IPv6 address, because YAML would read its brackets as a list."""
-    return json.dumps(text) if text.startswith("[") else text
-
-
-def _plain(text: str) -> str:
-    """The text, quoted only if YAML needs that."""
-    return text if re.fullmatch(r"\w[\w./: -]*", text) else json.dumps(text)
-
-
-def _yaml(value: object) -> str:
-    return json.dumps(value)
+    return inline(addresses.join(host, port))

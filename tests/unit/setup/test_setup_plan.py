@@ -30,6 +30,17 @@ def test_the_agent_finds_no_problem_in_its_file(address):
     assert check.problems(yaml.safe_load(text(MEMBER._replace(address=address)))) == ()
 
 
+@pytest.mark.parametrize("name", ["1.10", "01", "no", "1e3", "2026-01-01"])
+def test_names_and_paths_stay_the_texts_that_were_given(name):
+    first = text(MEMBER._replace(scope=name, name=name, address="2001:db8::1", data_dir="/srv/a #1: b"))
+    second = configuration.with_store_host(configuration.for_host(first, name, "2001:db8::2"), "2001:db8::2", LAYOUT)
+    etcd = configuration.etcd_file(name, "2001:db8::1", {name: "x"}, LAYOUT)
+    for written in (first, second, configuration.witness_file(first, name)):
+        assert [yaml.safe_load(written)[key] for key in ("scope", "name")] == [name, name]
+    assert (configuration.section(second, "postgresql")["data_dir"], yaml.safe_load(etcd)["name"]) == ("/srv/a #1: b", name)
+    assert configuration.store_hosts(second) == ("[2001:db8::1]:2379", "[2001:db8::2]:2379")
+
+
 def test_applications_get_in_from_the_networks_that_were_named():
     document = yaml.safe_load(text(MEMBER._replace(networks=("198.51.100.0/24", "2001:db8::/32"))))
     lines = document["bootstrap"]["dcs"]["postgresql"]["pg_hba"]
@@ -57,7 +68,7 @@ def test_the_next_host_has_the_same_file_but_for_its_name_and_addresses_and_crea
     ]
 
 
-def test_a_file_without_lines_of_its_own_for_them_is_refused():
+def test_a_file_without_an_address_is_refused():
     flow = re.sub(r"  connect_address: .*:5432\n", "", text()).replace("postgresql:\n", "postgresql:\n", 1)
     with pytest.raises(ConfigError, match="cannot be taken over"):
         configuration.for_host(flow, "db2", "192.0.2.2")
@@ -68,7 +79,7 @@ def test_another_host_of_etcd_is_named_once():
     assert configuration.store_hosts(both) == ("192.0.2.1:2379", "[2001:db8::2]:2379")
     assert configuration.with_store_host(both, "2001:db8::2", LAYOUT) == both
     other_form = text().replace("hosts: [192.0.2.1:2379]", "hosts:\n    - 192.0.2.1:2379")
-    assert configuration.with_store_host(other_form, "192.0.2.2", LAYOUT) == other_form
+    assert configuration.with_store_host(other_form, "2001:db8::2", LAYOUT) == both
 
 
 def test_etcd_alone_is_a_new_cluster_and_with_others_it_is_not():
