@@ -83,6 +83,8 @@ bootstrap:  # what the cluster began with. Its settings today: pgctl show-config
 {first}    postgresql:
       use_pg_rewind: true
       parameters:
+        archive_mode: "on"  # a change of it needs a restart, and one of the command does not
+        archive_command: /bin/true  # keeps nothing
         ssl: on
         ssl_cert_file: {layout.certificate}
         ssl_key_file: {layout.key}
