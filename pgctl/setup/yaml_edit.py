@@ -72,7 +72,7 @@ def _edit(text: str, mapping: yaml.Node | None, path: Sequence[str], value: obje
     if path[1:] and isinstance(node, yaml.MappingNode) and not node.flow_style:
         return _edit(text, node, path[1:], value)
     if path[1:]:
-        value = _with(yaml.SafeLoader("").construct_document(node), path[1:], value)  # type: ignore[no-untyped-call]
+        value = _with(yaml.SafeLoader("").construct_document(node), path[1:], value)
     if value is None:
         return text[: key.start_mark.index - key.start_mark.column] + text[_line_end(text, _end(node)) :]
     return f"{text[: key.end_mark.index]}: {inline(value)}{text[_end(node) :]}"
