@@ -22,6 +22,8 @@ class Backup(NamedTuple):
     """Bytes once restored; 0: not known."""
     identifier: str = ""
     """The system identifier of the data; empty if unknown."""
+    start_lsn: Lsn = Lsn(0)
+    """From here on it needs WAL from the archive; 0: from its end, as it has its own WAL or its start is unknown."""
 
 
 class BackupList(NamedTuple):

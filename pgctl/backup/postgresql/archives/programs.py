@@ -109,8 +109,9 @@ def _of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
         end, ended = json_values.text(part["lsn"].get("stop")), json_values.integer(part["timestamp"].get("stop"))
         if label and segment and end and ended and not json_values.flag(row.get("error")):
             identifier, size = identifiers.get(part["database"].get("id")), json_values.number(part["info"].get("size"))
+            start = lsns.parse(json_values.text(part["lsn"].get("start")) or "0/0")
             # pgBackRest reports whole seconds.
-            yield Backup(label, ended + 1, int(segment[:8], 16), lsns.parse(end), size, str(identifier or ""))
+            yield Backup(label, ended + 1, int(segment[:8], 16), lsns.parse(end), size, str(identifier or ""), start)
 
 
 # --- Barman -----------------------------------------------------------------------------------------------------------

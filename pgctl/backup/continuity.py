@@ -1,0 +1,148 @@
+"""What can be restored from an archive, and where its WAL has holes. Pure.
+
+Recovery reads segment after segment, from where its base backup began. It takes each from the newest timeline of its history
+that had begun by the end of that segment: the first segment of a timeline repeats the WAL before the switch. So files of
+other timelines and `.partial` files close no hole. Recovery stops at the first missing segment, and without a recovery
+target it reports no error. Source: PostgreSQL 15, xlogrecovery.c (XLogFileReadAnyTLI); 26.3.5 Timelines.
+"""
+
+import re
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Iterator
+from itertools import groupby, pairwise
+from typing import NamedTuple
+
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model import timeline as timelines
+from pgctl.model.timeline import TimelineHistory
+
+SEGMENT_SIZE = 16 * 1024 * 1024
+"""PostgreSQL's default."""
+_SEGMENT = r"([0-9A-F]{24})(?:-[0-9a-f]{40})?(?:\.(?:gz|bz2|lz4|xz|zst))?"
+"""The file of a complete segment, also with pgBackRest's checksum, and compressed."""
+
+
+class Hole(NamedTuple):
+    """Consecutive segments that the archive lacks, or one history file."""
+
+    first: str
+    last: str
+    files: int = 1
+
+    def __str__(self) -> str:
+        return self.first if self.files == 1 else f"{self.first} to {self.last} ({self.files} segments)"
+
+
+class Range(NamedTuple):
+    """Continuous WAL up to the segment `last`, and the backups within it, oldest first."""
+
+    backups: tuple[Backup, ...]
+    last: str
+    hole: Hole | None = None
+    """What ends it; None if it reaches the end of the archive."""
+
+    @property
+    def since(self) -> float:
+        """The earliest recovery target, in seconds since 1970."""
+        return self.backups[0].ended
+
+
+class Continuity(NamedTuple):
+    """What can be restored in one timeline history. Ranges and holes are in the order of the WAL."""
+
+    ranges: tuple[Range, ...] = ()
+    holes: tuple[Hole, ...] = ()
+    """Those since the start of the oldest backup. Earlier WAL is of no use."""
+    incomplete: tuple[Backup, ...] = ()
+    """Backups that cannot be restored at all, as WAL from between their start and their end is missing."""
+
+    @property
+    def current(self) -> Range | None:
+        """The range that reaches the end of the archive. Without one, only a new backup protects what is written now."""
+        return next((each for each in self.ranges if each.hole is None), None)
+
+
+class Wal(NamedTuple):
+    """The segments of one timeline history, which are numbered from the beginning of the WAL."""
+
+    line: TimelineHistory
+    size: int = SEGMENT_SIZE
+
+    def name(self, number: int) -> str:
+        """The file that recovery reads for this segment."""
+        later = (switch.timeline for switch in self.line.switches if number < switch.lsn // self.size)
+        high, low = divmod(number, (1 << 32) // self.size)
+        return f"{next(later, self.line.timeline):08X}{high:08X}{low:08X}"
+
+    def number(self, name: str) -> int:
+        return int(name[8:16], 16) * ((1 << 32) // self.size) + int(name[16:24], 16)
+
+    def numbers(self, names: Iterable[str]) -> list[int]:
+        """The segments of this history among these file names, sorted."""
+        segments = (found[1] for name in names if (found := re.fullmatch(_SEGMENT, name)))
+        return sorted({number for name in segments if self.name(number := self.number(name)) == name})
+
+    def needed_by(self, backup: Backup) -> range:
+        """The segments without which the backup is not consistent."""
+        last = max(0, backup.end_lsn - 1) // self.size
+        return range(min(backup.start_lsn // self.size, last) if backup.start_lsn else last, last + 1)
+
+    def hole(self, missing: range) -> Hole:
+        return Hole(self.name(missing[0]), self.name(missing[-1]), len(missing))
+
+
+def history_name(timeline: int) -> str:
+    return f"{timeline:08X}.history"
+
+
+def newest_line(histories: Iterable[TimelineHistory], names: Collection[str]) -> TimelineHistory:
+    """The history of the newest timeline that has WAL in the archive, for a caller without a cluster to ask."""
+    known = {history.timeline: history for history in histories if history.switches}
+    newest = max((int(name[:8], 16) for name in names if re.fullmatch(_SEGMENT, name)), default=1)
+    return known.get(newest, TimelineHistory(newest))
+
+
+def check(
+    backups: Iterable[Backup], line: TimelineHistory, names: Collection[str], size: int = SEGMENT_SIZE, archived: str = ""
+) -> Continuity:
+    """What can be restored on the way to the timeline of `line`. Backups of abandoned timelines are left out.
+
+    `names` are the archive's segments and history files, without directories. `archived` is a segment that the server had
+    archived before they were listed; without it, missing segments at the very end cannot be told from those yet to come.
+    """
+    wal = Wal(line, size)
+    own = sorted((each for each in backups if timelines.can_follow(line, each.timeline, each.end_lsn)), key=_age)
+    if not own:
+        return Continuity()
+    present = wal.numbers(names)
+    end = max([*present[-1:], *wal.numbers([archived]), *(wal.needed_by(backup)[-1] for backup in own)])
+    gaps = list(_gaps(present, min(wal.needed_by(backup)[0] for backup in own), end))
+    # Where recovery stops, and why. Without its history file it does not find the way into the last timeline.
+    stops = [(gap[0], wal.hole(gap)) for gap in gaps]
+    history = history_name(line.timeline)
+    unknown = line.switches and not any(name.startswith(history) for name in names)
+    switch = [(line.switches[-1].lsn // size, Hole(history, history))] if unknown else []
+
+    def stop_of(backup: Backup) -> tuple[int, Hole | None]:
+        start = wal.needed_by(backup)[0]
+        ahead = [stop for stop, gap in zip(stops, gaps, strict=True) if gap[-1] >= start]
+        return min(ahead + (switch if backup.timeline < line.timeline else []), default=(end + 1, None))
+
+    usable = [backup for backup in own if stop_of(backup)[0] > wal.needed_by(backup)[-1]]
+    ranges = (
+        Range(tuple(within), wal.name(stop - 1), hole)
+        for (stop, hole), within in groupby(sorted(usable, key=lambda backup: stop_of(backup)[0]), stop_of)
+    )
+    holes = sorted(stops + (switch if own[0].timeline < line.timeline else []))
+    return Continuity(tuple(ranges), tuple(hole for _, hole in holes), tuple(each for each in own if each not in usable))
+
+
+def _age(backup: Backup) -> tuple[int, float]:
+    return backup.end_lsn, backup.ended
+
+
+def _gaps(present: list[int], first: int, last: int) -> Iterator[range]:
+    """The runs of numbers from `first` to `last` that are not in the sorted list."""
+    for before, after in pairwise([first - 1, *present[bisect_left(present, first) :], last + 1]):
+        if after - before > 1:
+            yield range(before + 1, after)
