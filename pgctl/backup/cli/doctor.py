@@ -3,10 +3,10 @@
 import shlex
 from collections.abc import Iterator
 
-from pgctl.cli.doctor.checks import Check, stored
-from pgctl.cli.doctor.reading import Fact, Reading, Severity
 from pgctl.model import addresses, health
 from pgctl.model.cluster import Cluster
+from pgctl.verdict.checks import Check, stored
+from pgctl.verdict.reading import Fact, Reading, Severity
 
 
 def backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
@@ -33,5 +33,7 @@ def _base_backup(cluster: Cluster, reading: Reading) -> str:
 
 
 CHECKS = (
-    Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", stored(backups), after="login"),
+    Check(
+        "backup", Severity.WARNING, "The rows of a dropped table could not be restored.", stored(backups), after="archive"
+    ),
 )

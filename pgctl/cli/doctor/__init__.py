@@ -1,1 +1,1 @@
-"""The checks of `pgctl doctor`. `read` does all I/O, and `checks` has the table of checks."""
+"""What `pgctl doctor` adds to the verdict: the checks of this host. `read` does the I/O, and `checks` has the table."""

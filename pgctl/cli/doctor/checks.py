@@ -1,45 +1,12 @@
-"""The table of checks, most urgent first. Each feature adds its own.
+"""The checks that `pgctl doctor` adds to the verdict's: those of the host that it runs on, and those of the features."""
 
-A check is a function from a reading to facts. Its row adds the severity, the risk, and an id that programs rely on.
-"""
-
-from collections.abc import Callable, Iterable, Iterator
-from typing import NamedTuple
+from collections.abc import Callable, Iterable
 
 from pgctl import features
-from pgctl.cli.doctor import cluster, host, members
-from pgctl.cli.doctor.reading import Fact, Host, Reading, Severity
-from pgctl.model.cluster import Cluster
-from pgctl.model.values.etcd_status import largest
-from pgctl.primitives.units import show_bytes
-from pgctl.setup import ca
-from pgctl.setup.layout import Layout
-
-
-class Finding(NamedTuple):
-    """A fact with its check. The fields are those of JSON and YAML."""
-
-    check: str
-    severity: Severity
-    member: str
-    problem: str
-    evidence: str
-    risk: str
-    remedy: str
-
-
-class Check(NamedTuple):
-    id: str
-    severity: Severity
-    risk: str
-    find: Callable[[Reading], Iterable[Fact]]
-    after: str | None = None
-    """For a feature's check: the id of the core's check that it follows. By default it comes last."""
-
-
-def stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
-    """Wraps a check so that it runs only if the DCS has answered."""
-    return lambda reading: find(reading.cluster, reading) if reading.cluster else ()
+from pgctl.cli.doctor import host
+from pgctl.verdict import checks
+from pgctl.verdict.checks import Check, Finding
+from pgctl.verdict.reading import Fact, Host, Reading, Severity
 
 
 def _local(find: Callable[[Host, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
@@ -47,90 +14,27 @@ def _local(find: Callable[[Host, Reading], Iterable[Fact]]) -> Callable[[Reading
     return lambda reading: find(reading.host, reading) if reading.host else ()
 
 
-def _store(reading: Reading) -> Iterator[Fact]:
-    if error := reading.store_error:
-        known = reading.host.certificates if reading.host else ()
-        own_etcd = any(each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known)
-        remedy = _START_ETCD if own_etcd else error.hint or "check the servers of the DCS"
-        if own_etcd and ca.NOT_YET_VALID in (error.detail or ""):
-            remedy = f"set the clock of this host if it is behind. {ca.BEGIN_AGAIN}"
-        yield Fact(error.message, error.detail or "no answer in time", remedy)
-
-
-def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
-    """Checks that etcd can keep a quorum, and its size. Another check warns of a cluster with only one member."""
-    for vote in reading.votes:
-        if vote.problem:
-            gone = reading.command("forget", vote.name)
-            remedy = f"on its host: journalctl -u pgctl-etcd, and df for a full disk. If it is permanently lost: {gone}"
-            yield Fact(f"etcd on {vote.name} does not answer", f"{vote.url}: {vote.problem}", remedy, vote.name)
-    have = {vote.name for vote in reading.votes}
-    others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
-    print_line = "run what this prints: pgctl token new"
-    if len(have) == 1 and others:
-        yield Fact("etcd has only one member", f"without etcd: {', '.join(others)}", f"on each of these hosts, {print_line}")
-    if len(have) == 2:
-        evidence = "a quorum is more than half of the members, so both have to answer"
-        where = others[0] if others else "a third host, however small, with --witness"
-        yield Fact("etcd has two members, which is as fragile as one", evidence, f"on {where}, {print_line}")
-    if largest(reading.votes) > _MUCH_ETCD:
-        evidence = f"its database has {show_bytes(largest(reading.votes))}, and may have {show_bytes(_MOST_ETCD)}"
-        remedy = (
-            "one host after another: etcdctl defrag, with --endpoints, --cacert, --cert and --key as in /etc/pgctl/etcd.conf"
-        )
-        yield Fact("etcd is nearly full", evidence, remedy)
-
-
-_START_ETCD = (
-    "on the hosts: systemctl restart pgctl-etcd. More than half of them have to run; if the quorum is permanently lost, "
-    "on one that is left: pgctl reset-votes --dry-run"
-)
-_MOST_ETCD = 2 * 1024**3
-"""Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
-_MUCH_ETCD = _MOST_ETCD * 3 // 4
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
-    Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.", _store),
-    Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader)),
-    Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", stored(cluster.candidate)),
-    Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys)),
-    Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable),
-    Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.", members.replay),
-    Check("vote", _WARNING, "Without a quorum etcd stops, and no member can be promoted.", _etcd_quorum),
-    Check("disk", _WARNING, "A server whose disk is full stops.", members.disks),
-    Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots)),
-    Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving),
-    Check("login", _ERROR, "Its agent cannot ask its server, or the server cannot follow another one.", _local(host.logins)),
-    Check("configuration", _ERROR, "The agent does not work as configured, or cannot restart.", _local(host.errors)),
-    Check("certificate", _WARNING, "Once it expires, connections that use it are refused.", _local(host.certificates)),
-    Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused)),
-    Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible)),
-    Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
-    Check("pooler", _WARNING, "Its clients see errors when the primary moves.", _local(host.pooler_logins)),
-    Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),
-    Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.", members.clocks),
-    Check("restart", _WARNING, "The next restart changes how the server behaves.", stored(cluster.pending_restarts)),
-    Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.", members.server_versions),
-    Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions),
-    Check("settings", _WARNING, "It has no effect, or not the one that was meant.", stored(cluster.stored_settings)),
-    Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.", _local(host.warnings)),
+    Check("login", _ERROR, "Its agent cannot ask its server, or the server cannot follow another one.",
+          _local(host.logins), after="archive"),
+    Check("configuration", _ERROR, "The agent does not work as configured, or cannot restart.",
+          _local(host.errors), after="archive"),
+    Check("certificate", _WARNING, "Once it expires, connections that use it are refused.",
+          _local(host.certificates), after="archive"),
+    Check("pooler", _WARNING, "Its clients see errors when the primary moves.",
+          _local(host.pooler_logins), after="open-api"),
+    Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",
+          _local(host.warnings)),
 )  # fmt: skip
 
 
 def all_checks() -> list[Check]:
-    """Returns the checks of the core, with those of the features in their places."""
-    added = [check for table in features.load("cli.doctor", "CHECKS") for check in table]
-    places = {check.id: place for place, check in enumerate(CHECKS)}
-    return sorted((*CHECKS, *added), key=lambda check: places.get(check.after or check.id, len(places)))
-
-
-def finding(fact: Fact, check: str, severity: Severity, risk: str) -> Finding:
-    """Combines a fact with its check. The fact's own severity takes precedence."""
-    return Finding(check, fact.severity or severity, fact.member, fact.problem, fact.evidence, risk, fact.remedy)
+    """Returns every check, in the order in which findings are shown."""
+    return checks.merged((*(check for table in features.load("cli.doctor", "CHECKS") for check in table), *CHECKS))
 
 
 def findings(reading: Reading) -> tuple[Finding, ...]:
-    """Runs all checks. Errors come first, and otherwise the order is that of the table."""
-    found = [finding(fact, check.id, check.severity, check.risk) for check in all_checks() for fact in check.find(reading)]
-    return tuple(sorted(found, key=lambda finding: finding.severity is not Severity.ERROR))
+    """Runs all checks."""
+    return checks.run(all_checks(), reading)

@@ -5,8 +5,8 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from pgctl.cli.doctor import refusals
-from pgctl.cli.doctor.reading import Fact, Host, Login, Reading, Severity
 from pgctl.model.values import sql_names
+from pgctl.verdict.reading import Fact, Host, Login, Reading, Severity
 
 SOON = timedelta(days=30)
 

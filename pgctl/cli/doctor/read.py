@@ -10,7 +10,6 @@ from datetime import UTC, datetime
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.doctor.reading import Certificate, Host, Login, Reading
 from pgctl.cli.session import Session, SqlError
 from pgctl.cli.setup import votes
 from pgctl.cli.views import without_store
@@ -26,6 +25,7 @@ from pgctl.model.values import poolers
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import parse_bool
 from pgctl.rest import certificates, schema
+from pgctl.verdict.reading import Certificate, Host, Login, Reading
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
 _SHOWN_WITHIN = 3.0

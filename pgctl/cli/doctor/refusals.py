@@ -1,4 +1,4 @@
-"""The fix for each reason why a server, a pooler or an agent refuses a login. Pure.
+"""The fix for each reason why a server or a pooler refuses a login. Pure.
 
 A server's messages may be translated, but the names of files and settings in them are not.
 """
@@ -7,29 +7,13 @@ import re
 from collections.abc import Callable
 from ipaddress import ip_address
 
-from pgctl.cli.doctor.reading import Host, Login, Reading
-from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import sql_names
+from pgctl.verdict.reading import Host, Login, Reading
 
 _WORD = re.compile(r"[\w.:]+")
 _WHO_IS_CONNECTED = (
     "SELECT usename, application_name, state, count(*) FROM pg_stat_activity GROUP BY 1, 2, 3 ORDER BY 4 DESC LIMIT 10"
 )
-
-
-def of_agent(answer: PeerStatus) -> str:
-    """Returns the fix for an agent that does not answer with its member's state."""
-    found = (remedy for words, remedy in _OF_AGENTS if words in answer.problem)
-    return next(found, "on its host: systemctl status pgctl-agent")
-
-
-_OF_AGENTS = (
-    ("answered 401", "set ctl.authentication here to an account of the section restapi in its configuration file"),
-    ("certificate verify failed", "name the CA of its certificate here: ctl.cacert"),
-    ("certificate", "name a certificate here that its CA has signed: ctl.certfile and ctl.keyfile"),
-    ("answered 403", "add this host to restapi.allowlist in its configuration file"),
-)
-"""Part of the problem's text → fix; the first match counts."""
 
 
 def of_login(login: Login, host: Host, reading: Reading, to_renew: str) -> str:

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.cli.doctor.checks import finding
-from pgctl.cli.doctor.reading import Fact, Severity
 from pgctl.upgrade.cli import databases, hosts
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import KINDS, Way
+from pgctl.verdict.checks import finding
+from pgctl.verdict.reading import Fact, Severity
 
 
 class Obstacle(NamedTuple):

@@ -7,8 +7,6 @@ import click
 from pgctl.cli import options
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
-from pgctl.cli.doctor.checks import Finding
-from pgctl.cli.doctor.reading import Severity
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
@@ -25,6 +23,8 @@ from pgctl.upgrade.cli import hosts as host_checks
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import Way
+from pgctl.verdict.checks import Finding
+from pgctl.verdict.reading import Severity
 
 _OTHER_WAY = " With --in-place there is no blocker; writes then wait for some seconds."
 

@@ -3,11 +3,11 @@
 import re
 from collections.abc import Iterator, Sized
 
-from pgctl.cli.doctor.reading import Fact
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_count
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.objects import KEEPS_REPLICATION, KINDS, Kind, listed
+from pgctl.verdict.reading import Fact
 
 _CHECKS_GENERATED = 18
 """The first version that refuses UPDATE and DELETE where generated columns are part of the identity."""

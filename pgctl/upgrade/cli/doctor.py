@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from pgctl.cli.doctor.checks import Check, stored
-from pgctl.cli.doctor.reading import Fact, Reading, Severity
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import Step
+from pgctl.verdict.checks import Check, stored
+from pgctl.verdict.reading import Fact, Reading, Severity
 
 
 def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Fact]:

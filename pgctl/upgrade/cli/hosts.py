@@ -3,12 +3,12 @@
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
-from pgctl.cli.doctor.reading import Fact
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
 from pgctl.upgrade.objects import listed
+from pgctl.verdict.reading import Fact
 
 IN_PLACE_SPACE = 512 * 1024**2
 """Bytes for the new catalogs. The data itself is not copied."""

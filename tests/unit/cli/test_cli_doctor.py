@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from pgctl.cli.doctor import checks, read
-from pgctl.cli.doctor.reading import Certificate, Host, Login, Reading
 from pgctl.model.peer_status import PeerStatus
 from pgctl.rest import certificates
+from pgctl.verdict.reading import Certificate, Host, Login, Reading
 from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
 
 GB = 1024**3

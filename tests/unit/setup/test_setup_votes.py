@@ -6,11 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pgctl.cli.doctor import checks
-from pgctl.cli.doctor.reading import Certificate, Host, Reading
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName
 from pgctl.model.values.etcd_status import EtcdStatus, describe, host_report, verdict
 from pgctl.primitives.errors import StoreUnreachable
+from pgctl.verdict.reading import Certificate, Host, Reading
 
 CA = "/etc/pgctl/ca.crt"
 

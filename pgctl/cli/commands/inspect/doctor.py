@@ -7,11 +7,11 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import checks, read
-from pgctl.cli.doctor.checks import Finding
-from pgctl.cli.doctor.reading import Reading, Severity
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
+from pgctl.verdict.checks import Finding
+from pgctl.verdict.reading import Reading, Severity
 
 
 @options.command("doctor")

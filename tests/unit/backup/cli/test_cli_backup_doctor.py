@@ -21,4 +21,4 @@ def test_a_base_backup_that_is_missing_is_a_command(prod: FakeCluster) -> None:
 
 
 def test_the_check_has_its_place_among_those_of_the_core() -> None:
-    assert "login backup configuration" in " ".join(check.id for check in checks.all_checks())
+    assert "archive backup login" in " ".join(check.id for check in checks.all_checks())

@@ -7,7 +7,6 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.cli import target
-from pgctl.cli.doctor.reading import Reading
 from pgctl.cli.views import cluster as members
 from pgctl.cli.views import cluster as views
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
@@ -17,6 +16,7 @@ from pgctl.model.member import Member, MemberName, Tags
 from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
 from pgctl.upgrade.cli import doctor, major, rollback
 from pgctl.upgrade.host_report import HostReport
+from pgctl.verdict.reading import Reading
 from tests.unit.cli.fake_cluster import FakeCluster
 
 KEPT = UpgradePlan(17, LIVE, Step.DONE, "a", "1", "2", first="b", former=15, back="a", back_step=Step.FOLLOWING)

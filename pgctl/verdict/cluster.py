@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
-from pgctl.cli.doctor.reading import MUCH_WAL, Fact, Reading, Severity
 from pgctl.model import election, health, settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.member import slot_name
 from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
 
 def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:

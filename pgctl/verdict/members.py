@@ -3,15 +3,13 @@
 from collections.abc import Callable, Iterator
 from datetime import UTC
 from email.utils import parsedate_to_datetime
-from statistics import median_low
 
-from pgctl.cli.doctor import refusals
-from pgctl.cli.doctor.reading import MUCH_WAL, Fact, Reading, Severity, own_fields
 from pgctl.model import health
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_seconds, show_version
+from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity, own_fields
 
 APART = 5.0
 """Seconds by which clocks may differ. Answers take up to three seconds, and their dates have whole seconds."""
@@ -40,9 +38,24 @@ def unreachable(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"the agent of {answer.name} {does}",
                 answer.problem or "it has published no address of its API",
-                refusals.of_agent(answer),
+                _agent_fix(answer),
                 answer.name,
             )
+
+
+def _agent_fix(answer: PeerStatus) -> str:
+    """Returns the fix for an agent that does not answer with its member's state."""
+    found = (remedy for words, remedy in _OF_AGENTS if words in answer.problem)
+    return next(found, "on its host: systemctl status pgctl-agent")
+
+
+_OF_AGENTS = (
+    ("answered 401", "set ctl.authentication here to an account of the section restapi in its configuration file"),
+    ("certificate verify failed", "name the CA of its certificate here: ctl.cacert"),
+    ("certificate", "name a certificate here that its CA has signed: ctl.certfile and ctl.keyfile"),
+    ("answered 403", "add this host to restapi.allowlist in its configuration file"),
+)
+"""Part of the problem's text → fix; the first match counts."""
 
 
 def clocks(reading: Reading) -> Iterator[Fact]:
@@ -54,7 +67,7 @@ def clocks(reading: Reading) -> Iterator[Fact]:
         except ValueError:
             continue
         ahead[answer.name] = (date.replace(tzinfo=date.tzinfo or UTC) - reading.now).total_seconds()
-    usual = median_low(ahead.values())
+    usual = sorted(ahead.values())[(len(ahead) - 1) // 2]
     for name, seconds in ahead.items():
         if abs(seconds - usual) > APART:
             word = "ahead" if seconds > usual else "behind"
