@@ -10,8 +10,9 @@ from typing import TypeVar
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
-from pgctl.model import events, join_tokens
+from pgctl.model import backup, events, join_tokens
 from pgctl.model import settings as settings_table
+from pgctl.model.backup import BackupState
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.events import Journal
@@ -152,6 +153,15 @@ class ClusterStore:
         """Writes the join tokens. They are compared, so that each is used only once."""
         return self._store.put(keys.JOIN_TOKENS, join_tokens.write_tokens(tokens), expect=expect, budget=budget)
 
+    def read_backup(self, *, budget: Seconds) -> tuple[BackupState, Revision]:
+        """Returns the state of the backups, and the revision to compare when writing it. Raises StoreUnreachable."""
+        item = self._store.snapshot(budget=budget).items.get(keys.BACKUP)
+        return (BackupState(), ABSENT) if item is None else (backup.read(item.value), item.revision)
+
+    def write_backup(self, state: BackupState, *, expect: Revision, budget: Seconds) -> WriteResult:
+        """Writes the state of the backups. It is compared, so that only one member begins each run."""
+        return self._store.put(keys.BACKUP, json_values.dump(backup.to_mapping(state)), expect=expect, budget=budget)
+
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the plan of a major upgrade. It is compared, because two members may decide at once."""
         return self._store.put(keys.UPGRADE, cluster_documents.write_upgrade(plan), expect=expect, budget=budget)
@@ -207,6 +217,7 @@ def build_cluster(
         failsafe=read(keys.FAILSAFE, cluster_documents.read_failsafe, None),
         journal=read(keys.EVENTS, events.read, Journal()) if journal else Journal(),
         upgrade=read(keys.UPGRADE, cluster_documents.read_upgrade, UpgradePlan()),
+        backup=read(keys.BACKUP, backup.read, BackupState()),
         revisions={key: item.revision for key, item in items.items()},
     )
 
@@ -245,6 +256,7 @@ def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:
         keys.SYNC: cluster_documents.is_object,
         keys.FAILSAFE: cluster_documents.is_object,
         keys.UPGRADE: cluster_documents.is_object,
+        keys.BACKUP: cluster_documents.is_object,
         keys.JOIN_TOKENS: cluster_documents.is_object,
         keys.FAILOVER: cluster_documents.is_failover_request,
         keys.INITIALIZE: cluster_documents.is_identifier,

@@ -19,6 +19,8 @@ UPGRADE = "upgrade"
 """The plan of an upgrade to another major version; pgctl's own."""
 JOIN_TOKENS = "join_tokens"
 """Tokens by which hosts may join, hashed; pgctl's own."""
+BACKUP = "backup"
+"""The state of the backups; pgctl's own."""
 MEMBERS = "members/"
 
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple, NewType
 
+from pgctl.model.backup import BackupState
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, TimelineClaim
@@ -56,6 +57,7 @@ class Cluster(NamedTuple):
     """Key name under the cluster's path → revision; absent keys are absent."""
     kept: Mapping[str, object] = MappingProxyType({})
     """The numbers and words that are in effect instead of stored settings that cannot be used."""
+    backup: BackupState = BackupState()
 
     def member(self, name: str) -> Member | None:
         """The member called `name`, or None."""

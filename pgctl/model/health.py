@@ -43,7 +43,8 @@ def problems(cluster: Cluster) -> tuple[str, ...]:
 def archive_problems(cluster: Cluster) -> tuple[str, ...]:
     """The problems of the archive. The cluster works, but could not be restored to a recent point in time."""
     leader = cluster.leader_member
-    return leader.archive_problems if leader is not None else ()
+    own = leader.archive_problems if leader is not None else ()
+    return (*own, *(problem.text for problem in cluster.backup.problems))
 
 
 def problems_by_member(cluster: Cluster) -> Mapping[str, Sequence[str]]:

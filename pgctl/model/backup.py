@@ -1,0 +1,118 @@
+"""The state of the cluster's backups, as it is stored in the DCS. Everybody reads it; `pgctl.backup` writes it.
+
+Times are seconds since 1970, and 0 means never. Nothing in it is secret.
+"""
+
+from typing import NamedTuple
+
+from pgctl.model.values import json_values
+
+FULL, INCREMENTAL, RESTORE_TEST = "full", "incremental", "restore test"
+"""The kinds of a run."""
+
+PROBLEM_KINDS = ("repository", "archiving", "hole", "backup", "restore_test")
+
+_FIRST_PGBACKREST = {16: "2.46", 17: "2.53.1", 18: "2.55", 19: "2.59"}
+"""PostgreSQL's major version → the first pgBackRest that knows it. Source: pgBackRest's release notes."""
+
+
+class Run(NamedTuple):
+    """A backup or a restore test. `label` and `size` are those of the backup that it made or restored."""
+
+    kind: str
+    member: str = ""
+    started: float = 0
+    ended: float = 0
+    label: str = ""
+    size: int = 0
+    progress: str = ""
+    error: str = ""
+    failures: int = 0
+    """How many runs have failed in a row, including this one."""
+    number: int = 0
+    """Runs are counted, so that a command recognizes the one that it requested."""
+
+    @property
+    def duration(self) -> float:
+        return self.ended - self.started
+
+
+class Problem(NamedTuple):
+    """`kind` is one of PROBLEM_KINDS."""
+
+    kind: str
+    text: str
+
+
+class BackupState(NamedTuple):
+    """The key `backup`. `repository` is empty unless `pgctl backup enable` has been run."""
+
+    repository: str = ""
+    checked_at: float = 0
+    """When the leader last read the repository. The fields down to `gaps` are as of then."""
+    identifier: str = ""
+    """The system identifier of the data that the repository takes."""
+    restorable_from: float = 0
+    restorable_to: float = 0
+    """The latest period for which there are a backup and continuous WAL."""
+    last_backup: Run | None = None
+    last_full: float = 0
+    """When the last full backup began."""
+    hole: str = ""
+    """What is missing between the last backup and the newest WAL."""
+    gaps: tuple[str, ...] = ()
+    """Earlier holes, which a later backup has passed."""
+    repository_error: str = ""
+    archiving_error: str = ""
+    running: Run | None = None
+    """The backup under way. One that a failover has cut short stays here until the next leader repeats it."""
+    last_attempt: Run | None = None
+    """The last backup that ended, or failed."""
+    testing: Run | None = None
+    last_test: Run | None = None
+    """The duration of one without an error is the cluster's measured RTO."""
+    requested: str = ""
+    """The kind of backup that is to be taken now."""
+    test_requested: bool = False
+    declined: tuple[str, ...] = ()
+    """The members that lack disk space for the restore test that is due."""
+    runs: int = 0
+    configuration: str = ""
+    """A salted hash of the repository's options and secrets. A member accepts no others."""
+    proposed: str = ""
+    """The same for those that `pgctl backup enable` is checking."""
+
+    @property
+    def problems(self) -> tuple[Problem, ...]:
+        """What endangers a restore now. The age of the last backup is reported by the leader's key."""
+        failed = (
+            f"the last {what} failed on {run.member}: {run.error}" if run is not None and run.error else ""
+            for what, run in (("backup", self.last_attempt), ("restore test", self.last_test))
+        )
+        texts = (self.repository_error, self.archiving_error, self.hole, *failed)
+        return tuple(Problem(kind, text) for kind, text in zip(PROBLEM_KINDS, texts, strict=True) if text)
+
+
+_RUNS = ("last_backup", "running", "last_attempt", "testing", "last_test")
+
+
+def read(text: str) -> BackupState:
+    """Reads the document. Never raises."""
+    document = json_values.fields(json_values.load(text))
+    runs = {name: json_values.record(Run, document[name]) for name in _RUNS if json_values.mapping(document.get(name))}
+    return json_values.record(BackupState, document, **runs)
+
+
+def to_mapping(value: BackupState | Run) -> dict[str, object]:
+    """The plain value of the document, without empty fields."""
+    return {name: to_mapping(each) if isinstance(each, Run) else each for name, each in value._asdict().items() if each}
+
+
+def pgbackrest_needed(installed: str, major: int) -> str | None:
+    """The version of pgBackRest that this major version of PostgreSQL needs, if `installed`, such as 2.45, is older."""
+    needed = _FIRST_PGBACKREST.get(min(major, max(_FIRST_PGBACKREST)))
+    return needed if needed is not None and _numbers(installed) < _numbers(needed) else None
+
+
+def _numbers(version: str) -> list[int]:
+    return [json_values.number(part.removesuffix("dev")) for part in version.split(".")]

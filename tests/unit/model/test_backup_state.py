@@ -1,0 +1,42 @@
+"""The document `backup`."""
+
+import pytest
+
+from pgctl.model import backup, health
+from pgctl.model.backup import BackupState, Run
+from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
+
+
+def test_it_is_read_as_it_was_written():
+    state = BackupState(
+        "s3://b/p",
+        5.5,
+        gaps=("one",),
+        test_requested=True,
+        runs=3,
+        last_test=Run("restore test", "b", 1, 4, "F", 9, number=3),
+    )
+    assert backup.read(json_values.dump(backup.to_mapping(state))) == state
+    assert backup.to_mapping(BackupState()) == {}
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"running": 3, "checked_at": "soon", "gaps": {}, "last_test": {}}'])
+def test_a_broken_one_is_empty(text):
+    assert backup.read(text) == BackupState()
+
+
+def test_failed_runs_and_holes_fail_the_check_of_a_cluster_and_earlier_gaps_do_not():
+    state = BackupState(
+        "/r", hole="a hole", gaps=("old",), last_attempt=Run("full", "a"), last_test=Run("", "b", error="bad")
+    )
+    assert [each.kind for each in state.problems] == ["hole", "restore_test"]
+    assert health.archive_problems(Cluster("c", backup=state)) == ("a hole", "the last restore test failed on b: bad")
+
+
+@pytest.mark.parametrize(
+    ("installed", "major", "needed"),
+    [("2.45", 15, None), ("2.45", 17, "2.53.1"), ("2.53", 17, "2.53.1"), ("2.55.1", 18, None), ("2.59dev", 19, None)],
+)
+def test_which_pgbackrest_knows_a_major_version(installed, major, needed):
+    assert backup.pgbackrest_needed(installed, major) == needed
