@@ -1,5 +1,6 @@
 """Sessions on members' servers, opened as psql would. The only module of the command line that imports psycopg2."""
 
+import os
 import select
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -14,6 +15,7 @@ from pgctl.config import load, privileges
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant
+from pgctl.setup.layout import Layout
 
 _CONNECT_TIMEOUT = 5
 _NO_ANSWER = "no answer in time"
@@ -45,11 +47,23 @@ def login(context: CommandContext, username: str | None, password: str | None, d
     """
     privileges.keep_login()
     environment = load.environment()
-    agent_name, agent_password = context.configuration().superuser
-    if username or password or not agent_name or environment.get("PGUSER") or environment.get("PGSERVICE"):
-        return Login(username, password, database)
-    agent = Login(agent_name, agent_password or None, database or environment.get("PGDATABASE", "postgres"))
-    return Login(database=database, fallback=agent)
+    agent = agent_login(context, database or environment.get("PGDATABASE", "postgres"))
+    if username or password or not agent.username or environment.get("PGUSER") or environment.get("PGSERVICE"):
+        return Login(username, password, database, agent.options)
+    return Login(database=database, options=agent.options, fallback=agent)
+
+
+def agent_login(context: CommandContext, database: str) -> Login:
+    """Returns the login of this host's agent, without a role if there is no agent here."""
+    name, password = context.configuration().superuser
+    return Login(name or None, password or None, database, host_certificate(context))
+
+
+def host_certificate(context: CommandContext) -> dict[str, str]:
+    """Returns the options that present this host's certificate, for which a cluster from `pgctl setup` asks superusers."""
+    layout = Layout()
+    own = context.configuration().ctl.cacert == layout.ca_certificate and os.access(layout.key, os.R_OK)
+    return {"sslcert": layout.certificate, "sslkey": layout.key} if own and "PGSSLCERT" not in load.environment() else {}
 
 
 @dataclass(frozen=True, slots=True)

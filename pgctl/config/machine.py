@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import socket
+from contextlib import suppress
 from pathlib import Path
 
 from pgctl.config import privileges
@@ -20,6 +21,18 @@ def versioned_directories() -> dict[str, int]:
 def missing_bin_dir() -> str:
     """The value that `postgresql.bin_dir` needs here; empty if the search path is enough or nothing is installed."""
     return "" if shutil.which("postgres") else next(iter(versioned_directories()), "")
+
+
+def memory() -> int:
+    """The bytes of memory that this process may use: the host's, or the limit of a control group around it."""
+    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
+    with suppress(OSError):
+        own = Path(Path("/proc/self/cgroup").read_text("utf-8", "replace").rpartition("0::/")[2].strip())
+        files = (Path("memory/memory.limit_in_bytes"), *(group / "memory.max" for group in (own, *own.parents)))
+        for file in files:
+            with suppress(OSError, ValueError):
+                limits.append(int(Path("/sys/fs/cgroup", file).read_text("ascii")))
+    return min(limits)
 
 
 class ThisMachine:

@@ -38,6 +38,8 @@ class Request(NamedTuple):
     certificate: str
     time: float
     witness: bool = False
+    also: tuple[str, ...] = ()
+    """All its addresses."""
 
 
 class Answer(NamedTuple):
@@ -55,9 +57,10 @@ def read_request(body: Mapping[str, object]) -> Request:
     texts = {name: json_values.text(body.get(name)) or "" for name in ("secret", "name", "address", "certificate")}
     with suppress(ValueError):
         texts["address"] = str(ipaddress.ip_address(texts["address"]))
+        also = tuple(str(ipaddress.ip_address(each)) for each in json_values.texts(body.get("also")))
         if (why := ca.name_error(texts["name"])) is None:
             time, witness = json_values.seconds(body.get("time")) or 0.0, json_values.flag(body.get("witness"))
-            return Request(**texts, time=time, witness=witness)
+            return Request(**texts, time=time, witness=witness, also=also)
         raise RequestRefused(why)
     raise RequestRefused("address should be one of the host's own, such as 192.0.2.2")
 
@@ -102,6 +105,7 @@ class Admission:
             address=request.address,
             now=self._clock.wall(),
             witness=request.witness,
+            also=request.also,
         )
         if request.witness:
             key, text = "", configuration.witness_file(text, request.name)

@@ -8,6 +8,7 @@ One certificate serves a host for etcd, for the REST API and for PostgreSQL, as 
 import hashlib
 import re
 import ssl
+from collections.abc import Sequence
 
 from pgctl.primitives.units import Wall
 from pgctl.setup.layout import Layout
@@ -53,23 +54,35 @@ def request_certificate(layout: Layout, name: str) -> Step:
 
 
 def sign(
-    request: str, ca_certificate: str, ca_key: str, *, name: str, address: str, now: Wall, witness: bool = False
+    request: str,
+    ca_certificate: str,
+    ca_key: str,
+    *,
+    name: str,
+    address: str,
+    now: Wall,
+    witness: bool = False,
+    also: Sequence[str] = (),
 ) -> str:
     """The certificate for `request`, followed by the CA's. Raises PgctlError.
 
+    `also` are more addresses of the host. etcd refuses a peer that connects from one that its certificate lacks.
     A witness has no agent to renew its certificate, so that lasts as long as the CA's.
     """
     from pgctl.setup import x509
 
     days = _CA_DAYS if witness else _HOST_DAYS
-    return x509.sign(request, ca_certificate, ca_key, name=name, address=address, now=now, days=days) + ca_certificate
+    return (
+        x509.sign(request, ca_certificate, ca_key, name=name, addresses=(address, *also), now=now, days=days)
+        + ca_certificate
+    )
 
 
-def certify(layout: Layout, name: str, address: str) -> tuple[Step, ...]:
+def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -> tuple[Step, ...]:
     """The steps that create the key and the certificate of the host that has the CA."""
 
     def make(now: Wall, request: str, ca_certificate: str, ca_key: str) -> tuple[str]:
-        return (sign(request, ca_certificate, ca_key, name=name, address=address, now=now),)
+        return (sign(request, ca_certificate, ca_key, name=name, address=address, now=now, also=also),)
 
     what = f"a certificate for {name}, {address} and localhost, signed by the CA"
     reads = (layout.request, layout.ca_certificate, layout.ca_key)

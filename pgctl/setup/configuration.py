@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from pgctl.config.sections import StoreSection
 from pgctl.model import addresses, settings
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import yaml_edit
+from pgctl.setup import defaults, yaml_edit
 from pgctl.setup.layout import Layout
 from pgctl.setup.yaml_edit import inline
 
@@ -14,14 +14,6 @@ Section = Mapping[str, Any]
 
 REST_PORT, CLIENT_PORT, PEER_PORT = 8008, 2379, 2380
 _OF_WITNESS = ("protocol", "cacert", "cert", "key")
-_PG_HBA = (
-    "local all all peer",
-    "host all all 127.0.0.1/32 scram-sha-256",
-    "host all all ::1/128 scram-sha-256",
-    "hostssl replication replicator all scram-sha-256",
-    "hostssl all postgres all scram-sha-256",
-    "host all all samenet scram-sha-256",
-)
 
 
 class Member(NamedTuple):
@@ -33,21 +25,21 @@ class Member(NamedTuple):
     port: int
     data_dir: str
     bin_dir: str
-    networks: tuple[str, ...] = ()
-    """The networks from which applications connect, besides the hosts' own."""
     store: StoreSection | None = None
     """An existing DCS; None for etcd on the cluster's own hosts."""
     superuser: str = "postgres"
-    pg_hba: tuple[str, ...] = _PG_HBA
+    pg_hba: tuple[str, ...] = defaults.rules()
     parameters: tuple[tuple[str, str], ...] = ()
     """Server parameters in addition to those of every new cluster."""
+    synchronous: bool = True
 
 
 def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) -> str:
     """`pgctl.yaml` of the first host."""
-    first = "".join(f"    {inline(name)}: {inline(value)}\n" for name, value in settings.NEW_CLUSTER.items())
-    lines = (*member.pg_hba, *(f"hostssl all all {network} scram-sha-256" for network in member.networks))
-    hba = "".join(f"        - {inline(line)}\n" for line in lines)
+    begin = {**settings.NEW_CLUSTER, "synchronous_mode": member.synchronous}
+    first = "".join(f"    {name}: {inline(value)}\n" for name, value in begin.items())
+    hba = "".join(f"        - {inline(line)}\n" for line in member.pg_hba)
+    tls = f"sslcert: {layout.certificate}, sslkey: {layout.key}"
     parameters = "".join(f"        {inline(name)}: {inline(value)}\n" for name, value in member.parameters)
     return f"""\
 # One host of the cluster {member.scope}. The others have the same file, but for `name` and the two `connect_address`.
@@ -74,17 +66,15 @@ postgresql:
   connect_address: {_address(member.address, member.port)}
   data_dir: {inline(member.data_dir)}
   bin_dir: {inline(member.bin_dir)}
-  authentication:
-    superuser: {{username: {member.superuser}, password: {inline(new_password())}}}
-    replication: {{username: replicator, password: {inline(new_password())}}}
+  authentication:  # the certificate tells other servers that this host is a member
+    superuser: {{username: {member.superuser}, password: {inline(new_password())}, {tls}}}
+    replication: {{username: replicator, password: {inline(new_password())}, {tls}}}
 
 bootstrap:  # what the cluster began with. Its settings today: pgctl show-config, pgctl edit-config
   dcs:
 {first}    postgresql:
       use_pg_rewind: true
       parameters:
-        archive_mode: "on"  # a change of it needs a restart, and one of the command does not
-        archive_command: /bin/true  # keeps nothing
         ssl: on
         ssl_cert_file: {layout.certificate}
         ssl_key_file: {layout.key}

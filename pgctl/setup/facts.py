@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 DEBIAN = "/etc/postgresql"
 """The directory in which Debian keeps the configuration of its servers."""
+LOGS = "/var/log/postgresql"
 
 
 class DebianServer(NamedTuple):
@@ -50,3 +51,9 @@ class Host(NamedTuple):
     """The etcd program that the user named, if any."""
     etcd_space: int | None = None
     """Free bytes for etcd's data; None if that data exists already."""
+    memory: int = 0
+    """Bytes; 0 if unknown."""
+    data_space: int = 0
+    """Free bytes for PostgreSQL's data."""
+    has_log_directory: bool = False
+    has_watchdog: bool = False

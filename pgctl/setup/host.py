@@ -11,10 +11,10 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 
 from pgctl.config import machine, privileges
-from pgctl.model.values.managed_parameters import COMMAND_LINE
+from pgctl.model.values import json_values
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
-from pgctl.setup.facts import DEBIAN, DebianServer, Host
+from pgctl.setup.facts import DEBIAN, LOGS, DebianServer, Host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File, Generate, Step, psql
 
@@ -28,31 +28,38 @@ _LONGEST = 120.0
 def read(layout: Layout) -> Host:
     """Inspects this host, and changes nothing."""
     programs = [name for name in ("systemctl", "etcd") if shutil.which(name) is None]
-    units = [
-        unit for unit in ("pgctl-agent", "pgctl-etcd") if not any(os.path.exists(f"{d}/{unit}.service") for d in _UNITS)
-    ]
+    units = [unit for unit in ("pgctl-agent", "pgctl-etcd") if not has_unit(unit)]
     try:
         pwd.getpwnam(layout.owner)
     except KeyError:
         programs.append(layout.owner)
     return Host(
         socket.gethostname().partition(".")[0],
-        _addresses(),
+        own_addresses(),
         tuple(machine.versioned_directories()) or tuple(filter(None, (os.path.dirname(shutil.which("postgres") or ""),))),
         tuple(map(_debian_server, sorted(Path(DEBIAN).glob("*/*/postgresql.conf")))),
         (*programs, *units),
         privileges.invoker() == 0,
-        etcd_space=_free_space(layout.etcd_data) if empty(f"{layout.etcd_data}/member/wal") else None,
+        etcd_space=free_space(layout.etcd_data) if empty(f"{layout.etcd_data}/member/wal") else None,
+        memory=machine.memory(),
+        has_log_directory=os.access(LOGS, os.W_OK),
+        has_watchdog=os.path.exists("/dev/watchdog") and has_unit("pgctl-watchdog"),
     )
 
 
-def _free_space(directory: str) -> int:
+def has_unit(name: str) -> bool:
+    """Whether systemd has the file of this service."""
+    return any(os.path.exists(f"{directory}/{name}.service") for directory in _UNITS)
+
+
+def free_space(directory: str) -> int:
     """The free bytes on the file system that holds the directory, or will hold it."""
     path = Path(directory)
-    return shutil.disk_usage(next(place for place in (path, *path.parents) if place.exists())).free
+    return shutil.disk_usage(next(place for place in (path, *path.parents) if os.path.exists(place))).free
 
 
-def _addresses() -> tuple[str, ...]:
+def own_addresses() -> tuple[str, ...]:
+    """This host's addresses, except those of the loopback and link-local ones."""
     with suppress(PgctlError):
         return tuple(run(("hostname", "--all-ip-addresses"), timeout=10).split())
     return ()
@@ -84,16 +91,11 @@ def _used(data: Path) -> bool:
 
 
 def parameters_of(server: DebianServer, owner: str) -> dict[str, str]:
-    """The managed parameters of a running server, except those that are off or have a new cluster's default.
-
-    Raises PgctlError.
-    """
+    """The parameters that the files of a running server set, as they are written there. Raises PgctlError."""
+    sql = "select json_object_agg(lower(name), setting order by seqno) from pg_file_settings where name is not null"
     with privileges.as_root():  # for runuser
-        rows = run(psql(server, owner, "-At", "-F", "=", "-c", "select name, setting from pg_settings"))
-    values = dict(line.split("=", 1) for line in rows.splitlines() if "=" in line)
-    return {
-        each.name: values[each.name] for each in COMMAND_LINE if values.get(each.name, "off") not in (each.default, "off")
-    }
+        found = json_values.fields(json_values.load(run(psql(server, owner, "-Atc", sql))))
+    return {name: str(value) for name, value in found.items()}
 
 
 def text_of(path: str) -> str | None:

@@ -35,7 +35,7 @@ def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, l
     worker.run([ca.request_certificate(layout, name)])
     known = contact.find_ca(member, fingerprint)
     worker.run([File(layout.ca_certificate, known, 0o644)])
-    request = Request(secret, name, address, host.text_of(layout.request) or "", clock.wall(), witness)
+    request = Request(secret, name, address, host.text_of(layout.request) or "", clock.wall(), witness, here.addresses)
     answer = contact.ask(member, request, layout.ca_certificate, clock)
     worker.run([File(layout.certificate, answer.certificate, 0o644)])
     if witness:

@@ -1,10 +1,11 @@
 """The requirements for a host, and the steps that make it a member. Pure."""
 
+import re
 from collections.abc import Mapping
 
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import show_bytes
-from pgctl.setup import ca, configuration
+from pgctl.setup import ca, configuration, defaults
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
 from pgctl.setup.layout import Layout
@@ -26,6 +27,8 @@ _SPACE_FOR_ETCD = 200 * 1024**2
 """Bytes. etcd allocates 128 MB for its log at once."""
 _SUPERUSER_OF_ADOPTED = "pgctl"
 _ONCE = "force-new-cluster: true\n"
+_WORD, _COMMENT = r'(?:"[^"]*"|\S)+', r'("[^"]*")|#.*'
+"""In pg_hba.conf, where quotes protect blanks and #."""
 READ_UNITS = systemctl("daemon-reload")
 
 
@@ -79,17 +82,12 @@ def adopted(member: Member, server: DebianServer, pg_hba: str, parameters: Mappi
 
     All existing logins keep working. The agents get their own superuser, because others may log in as postgres.
     """
-    lines = [" ".join(line.split("#")[0].split()) for line in pg_hba.splitlines()]
+    lines = [" ".join(re.findall(_WORD, re.sub(_COMMENT, r"\1", line))) for line in pg_hba.replace("\\\n", "").splitlines()]
     return member._replace(
         data_dir=server.data_dir,
         bin_dir=server.bin_dir,
         superuser=_SUPERUSER_OF_ADOPTED,
-        pg_hba=(
-            "hostssl replication replicator all scram-sha-256",
-            f"hostssl all {_SUPERUSER_OF_ADOPTED} all scram-sha-256",
-            f"host all {_SUPERUSER_OF_ADOPTED} 127.0.0.1/32 scram-sha-256",
-            *filter(None, lines),
-        ),
+        pg_hba=(*defaults.agent_rules(_SUPERUSER_OF_ADOPTED), *filter(None, lines)),
         parameters=tuple(parameters.items()),
     )
 
@@ -118,6 +116,11 @@ def prepare_etcd(host: Host) -> tuple[Step, ...]:
     link = Command(("ln", "-sfn", host.etcd, _ETCD), root=True)
     stop = systemctl("disable", "--now", "etcd")
     return (*((stop,) if host.spare_etcd else ()), *((link,) if host.etcd not in ("", _ETCD) else ()))
+
+
+def use_watchdog(host: Host) -> tuple[Step, ...]:
+    """Gives the watchdog device, if there is one, to the agent."""
+    return (systemctl("enable", "--now", "pgctl-watchdog"),) if host.has_watchdog else ()
 
 
 def reset_votes(text: str, etcd: str, own: str, layout: Layout) -> tuple[Step, ...]:
@@ -154,8 +157,9 @@ def first_host(member: Member, host: Host, layout: Layout, text: str) -> tuple[S
         File(layout.configuration, text),
         *(adopt(server, text, layout) if server else ()),
         ca.create(layout),
-        *ca.certify(layout, member.name, member.address),
+        *ca.certify(layout, member.name, member.address, host.addresses),
         READ_UNITS,
+        *use_watchdog(host),
         *(() if member.store else etcd),
         START_AGENT,
     )

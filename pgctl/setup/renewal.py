@@ -39,6 +39,6 @@ def renew(own: Configuration, now: Wall) -> bool:
     name, worker = own.agent.name, host.Worker(layout)
     worker.run([ca.request_certificate(layout, name)])
     texts = map(host.required_text, (layout.request, layout.ca_certificate, layout.ca_key))
-    fresh = ca.sign(*texts, name=name, address=place[0], now=now)
+    fresh = ca.sign(*texts, name=name, address=place[0], now=now, also=host.own_addresses())
     worker.run([File(layout.certificate, fresh, 0o644)])
     return True

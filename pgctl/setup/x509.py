@@ -4,6 +4,7 @@ Keys are ECDSA P-256, in unencrypted PKCS #8. The key identifiers and the CA's k
 verification requires them (RFC 5280), which is the default from Python 3.13 on.
 """
 
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 
@@ -56,7 +57,9 @@ def new_request(name: str) -> tuple[str, str]:
     return _key_text(key), request.public_bytes(Encoding.PEM).decode()
 
 
-def sign(request: str, ca_certificate: str, ca_key: str, *, name: str, address: str, now: Wall, days: int) -> str:
+def sign(
+    request: str, ca_certificate: str, ca_key: str, *, name: str, addresses: Sequence[str], now: Wall, days: int
+) -> str:
     """The certificate of a host. Only subject and key come from the request, never an extension. Raises PgctlError."""
     try:
         asked = x509.load_pem_x509_csr(request.encode())
@@ -75,7 +78,7 @@ def sign(request: str, ca_certificate: str, ca_key: str, *, name: str, address: 
         key_id = own_ids[0] if own_ids else x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest
         certificate = (
             _builder(asked.subject, asked.public_key(), issuer.subject, now, days)
-            .add_extension(_alternative_names(name, address), critical=False)
+            .add_extension(_alternative_names(name, addresses), critical=False)
             .add_extension(_SERVER_AND_CLIENT, critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier(key_id, None, None), critical=False)
@@ -87,12 +90,10 @@ def sign(request: str, ca_certificate: str, ca_key: str, *, name: str, address: 
     return certificate.public_bytes(Encoding.PEM).decode()
 
 
-def _alternative_names(name: str, address: str) -> x509.SubjectAlternativeName:
-    """The host's name and address, and those by which local programs connect."""
-    loopback = (x509.IPAddress(ip_address(each)) for each in ("127.0.0.1", "::1"))
-    return x509.SubjectAlternativeName(
-        [x509.DNSName(name), x509.IPAddress(ip_address(address)), x509.DNSName("localhost"), *loopback]
-    )
+def _alternative_names(name: str, addresses: Sequence[str]) -> x509.SubjectAlternativeName:
+    """The host's name and addresses, and those by which local programs connect."""
+    own, loopback = ([x509.IPAddress(ip_address(each)) for each in part] for part in (addresses, ("127.0.0.1", "::1")))
+    return x509.SubjectAlternativeName(dict.fromkeys([x509.DNSName(name), *own, x509.DNSName("localhost"), *loopback]))
 
 
 def _builder(

@@ -64,7 +64,9 @@ def check(command: Command, ask: AskServer) -> Reply:
     """The settings that the server here would reject. Stores nothing. Raises ServerError."""
     if not command.may_name_programs and (named := program_settings.includes(command.body)):
         return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
-    return Reply(200, json_values.dump(schema.write_rejected(_rejected(ask, {}, command.body))), JSON)
+    rules = postgresql_section.changed_rules({}, json_values.fields(command.body.get("postgresql")))
+    found = (*_rejected(ask, {}, command.body), *(ask(rules) if rules else ()))
+    return Reply(200, json_values.dump(schema.write_rejected(found)), JSON)
 
 
 def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:

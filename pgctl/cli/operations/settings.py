@@ -34,7 +34,7 @@ def rejected_parameters(
 ) -> tuple[str, ...]:
     """Returns a sentence for each changed parameter that a member's server would reject. Warns if no agent checks them."""
     sections = [json_values.fields(document.get("postgresql")) for document in (stored, changed)]
-    parameters = postgresql_section.changed_parameters(*sections)
+    parameters = postgresql_section.changed_parameters(*sections) | postgresql_section.changed_rules(*sections)
     if not parameters:
         return ()
     results = member_operations.send(context, cluster.members, "POST", schema.CONFIG, {"postgresql": parameters}, 5.0)

@@ -1,6 +1,6 @@
 """Collects and checks the choices of `pgctl setup` before anything is changed."""
 
-import ipaddress
+import os
 from contextlib import closing
 from typing import NamedTuple
 
@@ -14,9 +14,12 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import addresses
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.primitives.spelling import did_you_mean
-from pgctl.setup import ca, configuration, host, plan
+from pgctl.setup import ca, configuration, defaults, host, plan
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
+
+_SYNCHRONOUS = "A commit waits for one standby, if there is one, so that a failover loses none (--async turns that off)."
+_ASYNCHRONOUS = "Replication is asynchronous: a failover may lose the last commits."
 
 
 class Wanted(NamedTuple):
@@ -29,7 +32,8 @@ class Wanted(NamedTuple):
     data_dir: str
     adopt: bool
     store: str | None
-    networks: tuple[str, ...]
+    version: int | None = None
+    asynchronous: bool = False
 
 
 def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, read_only: bool) -> Member:
@@ -42,12 +46,20 @@ def choose(context: CommandContext, here: Host, wanted: Wanted, *, ask: bool, re
         raise UsageError(f"no server with databases has port {wanted.port}", hint="Name its port with --port.")
     if server is not None and ask and not wanted.adopt:
         wanted = _adopt_or_port(server, wanted)
-    name, bin_dir = hosts.member_name(wanted.name, here), next(iter(here.bin_dirs), "")
-    networks = _networks(wanted.networks)
-    member = Member(wanted.scope, name, address, wanted.port, wanted.data_dir, bin_dir, networks, store)
+    name, data_dir = hosts.member_name(wanted.name, here), wanted.data_dir
+    if not os.path.isabs(data_dir):
+        raise UsageError(f'--data-dir "{data_dir}" is not an absolute path', hint="Begin it with a /.")
+    sized = defaults.parameters(here._replace(data_space=host.free_space(data_dir)), wanted.scope)
+    member = Member(wanted.scope, name, address, wanted.port, data_dir, _bin_dir(here, wanted.version), store)
+    member = member._replace(parameters=tuple(sized.items()), synchronous=not wanted.asynchronous)
     if server is not None and wanted.adopt:
-        parameters = host.parameters_of(server, hosts.LAYOUT.owner)
-        member = plan.adopted(member, server, host.text_of(server.hba_file) or "", parameters)
+        if wanted.version is not None and member.bin_dir != server.bin_dir:
+            raise UsageError(
+                f"{server.name} keeps its version", hint="Leave out --version; `pgctl upgrade` changes it later."
+            )
+        own = host.parameters_of(server, hosts.LAYOUT.owner)
+        pg_hba = host.text_of(own.get("hba_file", server.hba_file)) or ""
+        member = plan.adopted(member, server, pg_hba, defaults.adopted_parameters(own, here, wanted.scope))
     _check_free(member, here)
     if store is not None and not read_only:
         _check_store(context, store)
@@ -108,12 +120,17 @@ def _check_store(context: CommandContext, section: StoreSection) -> None:
         )
 
 
-def _networks(given: tuple[str, ...]) -> tuple[str, ...]:
-    """Normalizes the networks. Raises UsageError for an invalid one."""
-    try:
-        return tuple(str(ipaddress.ip_network(each)) for each in given)
-    except ValueError as error:
-        raise UsageError(f"--network: {error}", hint="Write it as 192.0.2.0/24.") from error
+def _bin_dir(here: Host, version: int | None) -> str:
+    """Returns the binaries of that major version, by default the newest. Raises UsageError if it is not installed."""
+    if version is None:
+        return next(iter(here.bin_dirs), "")
+    installed = {number: path for path, number in machine.versioned_directories().items()}
+    if version not in installed:
+        has = ", ".join(map(str, sorted(installed))) or "none"
+        raise UsageError(
+            f"PostgreSQL {version} is not installed: this host has {has}", hint=f"apt install postgresql-{version}"
+        )
+    return installed[version]
 
 
 def _address(here: Host, given: str | None, *, ask: bool) -> str:
@@ -123,10 +140,7 @@ def _address(here: Host, given: str | None, *, ask: bool) -> str:
     if len(found) > 1 and not given and ask:
         question = f"At which address do the other hosts reach this one: {', '.join(found)}? [{chosen}] "
         chosen = prompt.ask(question, "Name it with --address.").strip() or chosen
-    if chosen not in found:
-        has = f"it has {', '.join(found)}" if found else "it has only loopback addresses"
-        raise UsageError(f'this host does not have the address "{chosen}": {has}', hint="Name one of these with --address.")
-    return chosen
+    return hosts.own_address(chosen, here)
 
 
 def _check_free(member: Member, here: Host) -> None:
@@ -145,5 +159,6 @@ def _check_free(member: Member, here: Host) -> None:
 def _question(member: Member) -> str:
     return (
         f"This host becomes {member.name}, the first one of the cluster {member.scope}. Others reach it at "
-        f"{member.address}, PostgreSQL listens on port {member.port}, its data go to {member.data_dir}. Continue?"
+        f"{member.address}, PostgreSQL listens on port {member.port}, its data go to {member.data_dir}. "
+        f"{_SYNCHRONOUS if member.synchronous else _ASYNCHRONOUS} Continue?"
     )

@@ -1,5 +1,6 @@
 """The options, the wait for the server, and the join command that `setup`, `join` and `token` share."""
 
+import ipaddress
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress
@@ -51,6 +52,15 @@ def member_name(given: str | None, here: Host) -> str:
     if (why := ca.name_error(chosen)) is not None:
         raise UsageError(why, hint="Name this member with --name.")
     return chosen
+
+
+def own_address(given: str, here: Host) -> str:
+    """Returns the address in its usual spelling. Raises UsageError if this host does not have it."""
+    with suppress(ValueError):
+        if (usual := str(ipaddress.ip_address(given))) in here.addresses:
+            return usual
+    has = f"it has {', '.join(here.addresses)}" if here.addresses else "it has only loopback addresses"
+    raise UsageError(f'this host does not have the address "{given}": {has}', hint="Name one of these with --address.")
 
 
 def own_file(purpose: str) -> str | None:

@@ -120,6 +120,11 @@ def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]
     return {key: section for key, section in changed.items() if section}
 
 
+def changed_rules(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
+    """A section with only the lists for pg_hba.conf that `after` adds or changes."""
+    return {key: lines for key, lines in after.items() if str(key).startswith("pg_hba") and lines != before.get(key)}
+
+
 def unknown(written: Mapping[str, object], known: Collection[str]) -> tuple[str, ...]:
     """A sentence for each key that is not known, with the nearest one that is."""
     return tuple(f'unknown key "{key}"{spelling.in_brackets(str(key), known)}' for key in written if key not in known)

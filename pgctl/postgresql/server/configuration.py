@@ -7,11 +7,13 @@ import logging
 from collections.abc import Mapping
 from dataclasses import replace
 
+from pgctl.config import machine
+from pgctl.model import memory_limits
 from pgctl.model.member import RejectedParameter, nothing
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import requirements, verdict
+from pgctl.postgresql.config import lockout, requirements, verdict
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
 from pgctl.postgresql.process import dry_run, parameter_check
@@ -83,7 +85,15 @@ class Configuration:
         named = verdict.includes(pg_options.merge(nothing(), document))
         options = verdict.apply(options, dict.fromkeys(verdict.sections(options), named))
         rejected = parameter_check.accepted(replace(self.bare, options=options))[1]
-        return (*named, *(each for each in rejected if each.name in asked))
+        return (*named, *(each for each in rejected if each.name in asked), *(() if with_own else self._unfit(options)))
+
+    def _unfit(self, new: Options) -> tuple[RejectedParameter, ...]:
+        """What the server would take and this member could not live with, unless the local section overrides it."""
+        section, own = self.bare.section, pg_options.merge(self.bare.section.local, nothing())
+        sizes = {name: value for name, value in new.parameters.items() if name not in own.parameters}
+        sets = (sizes, *new.role_parameters.values())
+        locked_out = () if own.pg_hba else lockout.locked_out(section, self.options(), new)
+        return (*(each for one in sets for each in memory_limits.too_large(one, machine.memory())), *locked_out)
 
     def check_parameters(self, conf: ServerConfig, *, again: bool) -> None:
         """Asks PostgreSQL which parameters of `conf` it rejects, and logs each once.

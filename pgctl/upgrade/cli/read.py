@@ -44,7 +44,7 @@ def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Re
 def on_leader(cluster: Cluster, login: Login) -> Callable[[str], Session]:
     """Returns a function that connects to a database on the leader. Raises PgctlError when there is no leader."""
     ((_, host, port),) = server_addresses(cluster, None, "leader")
-    return lambda database: Session(host, port, Login(login.username, login.password, database))
+    return lambda database: Session(host, port, Login(login.username, login.password, database, login.options))
 
 
 def _physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:

@@ -41,12 +41,6 @@ def test_names_and_paths_stay_the_texts_that_were_given(name):
     assert configuration.store_hosts(second) == ("[2001:db8::1]:2379", "[2001:db8::2]:2379")
 
 
-def test_applications_get_in_from_the_networks_that_were_named():
-    document = yaml.safe_load(text(MEMBER._replace(networks=("198.51.100.0/24", "2001:db8::/32"))))
-    lines = document["bootstrap"]["dcs"]["postgresql"]["pg_hba"]
-    assert lines[-2:] == ["hostssl all all 198.51.100.0/24 scram-sha-256", "hostssl all all 2001:db8::/32 scram-sha-256"]
-
-
 def test_an_application_finds_the_primary_by_any_host():
     servers = dsn.render([("192.0.2.1", 5432), ("2001:db8::2", 5433)], "uri", "read-write").strip()
     assert setup.url("shop", "secret", servers) == (

@@ -42,7 +42,8 @@ def psql(
     words = [word for option, value in given if value for word in (option, value)]
     context.close()
     password = {"PGPASSWORD": login.password} if login.password else {}
-    environment = load.child_environment(**password)
+    tls = {f"PG{name.upper()}": value for name, value in login.options.items()}
+    environment = load.child_environment(**password, **tls)
     # psql gets the one password that it needs, and not the copies of root's files.
     environment = {name: value for name, value in environment.items() if name not in privileges.LIBPQ_FILES} | files
     with explained("psql cannot be started", hint="Install PostgreSQL's client, or use `pgctl query`."):

@@ -59,7 +59,7 @@ def join(
         text = host.text_of(layout.configuration) or ""
     scope, chosen = configuration.names(text)
     context.print_message(f"{chosen} ({own}) joins {scope}")
-    host.Worker(layout).run([plan.READ_UNITS])
+    host.Worker(layout).run([plan.READ_UNITS, *plan.use_watchdog(here)])
     if configuration.has_own_etcd(text, layout):
         plan.check(here)
         host.Worker(layout).run(plan.prepare_etcd(here))

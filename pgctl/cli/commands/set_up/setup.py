@@ -6,21 +6,15 @@ from typing import Any
 
 import click
 
-from pgctl.cli import options, session
+from pgctl.cli import options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
-from pgctl.cli.setup import first_host, hosts
-from pgctl.model.values import sql_names
-from pgctl.primitives.errors import UsageError
-from pgctl.setup import ca, configuration, host, plan
+from pgctl.cli.setup import applications, first_host, hosts
+from pgctl.setup import configuration, defaults, host, plan
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
 _DATA = "/var/lib/postgresql/data"
-_ROLE = "select 1 from pg_roles where rolname = '{name}'"
-_DATABASE = "select 1 from pg_database where datname = '{name}'"
-_QUIET = "set log_statement = none; set log_min_error_statement = panic; "
-"""Precedes a statement with a password, which must not be in the server's log."""
 
 
 @options.command("setup", formatted=False)
@@ -29,6 +23,10 @@ _QUIET = "set log_statement = none; set log_min_error_statement = panic; "
 @hosts.address
 @click.option("--port", type=click.IntRange(1, 65535), default=5432, show_default=True, help="Port of PostgreSQL.")
 @click.option("--data-dir", default=_DATA, show_default=True, metavar="PATH", help="PostgreSQL's data directory.")
+@click.option("--version", type=int, metavar="MAJOR", help="Version of PostgreSQL.  [default: the newest installed]")
+@click.option(
+    "--async", "asynchronous", is_flag=True, help="Let commits wait for no standby. A failover may then lose the last ones."
+)
 @click.option("--adopt", is_flag=True, help="Make the existing server on this port, with its databases, the first member.")
 @click.option(
     "--store", metavar="URL", help="Use an existing DCS, such as etcd3://etcd1,etcd2.  [default: etcd on the hosts]"
@@ -39,7 +37,7 @@ _QUIET = "set log_statement = none; set log_min_error_statement = panic; "
     "networks",
     multiple=True,
     metavar="ADDRESS/BITS",
-    help="Also admit applications from this network.  [default: the networks of the hosts]",
+    help="Admit the role of --database, else every application, from this network too, besides those of the hosts.",
 )
 @hosts.etcd
 @hosts.yes
@@ -47,6 +45,7 @@ _QUIET = "set log_statement = none; set log_min_error_statement = panic; "
 def setup(
     context: CommandContext,
     database: str | None,
+    networks: tuple[str, ...],
     etcd: str | None,
     yes: bool,
     dry_run: bool,
@@ -55,24 +54,23 @@ def setup(
     """Make this host the first one of a cluster.
 
     It gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the next
-    hosts. If a run is interrupted, the next one continues it.
+    hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
+    --network.
     """
     hosts.act_as_owner()
     here = hosts.read_host(context, etcd)
     if not dry_run:
         plan.check(here, etcd=False)
-    if database and (why := ca.name_error(database)) is not None:
-        raise UsageError(why, hint="A database's name must follow the rules for a host name.")
+    networks = applications.check(database, networks)
     text = hosts.own_file("make a new one")
-    if text and wanted["networks"]:
-        raise UsageError(
-            "the cluster is there already", hint="Let another network in by `pgctl edit-config`: postgresql.pg_hba."
-        )
+    if text and (wanted["version"] or wanted["asynchronous"]):
+        context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
     if text:
         member = first_host.read_member(text)
     else:
         ask = not (yes or dry_run)
         member = first_host.choose(context, here, first_host.Wanted(**wanted), ask=ask, read_only=dry_run)
+        member = member._replace(pg_hba=defaults.admitting(member.pg_hba, database, networks))
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
     steps = plan.first_host(member, here, hosts.LAYOUT, text)
@@ -92,33 +90,22 @@ def setup(
             "\nThe server was not interrupted. Before applications and other hosts reach it in the cluster, restart it:\n\n"
             f"    pgctl restart {member.scope} {member.name} --pending"
         )
+    applications.admit(context, cluster, database, networks)
     if database:
         servers = dsn.select_hosts(cluster, "any", None)
-        password = _make_database(context, database, servers[0])
+        password = applications.make_database(context, database, servers[0])
         known = "" if password else ", with the password that it has already"
         context.print_message(f"\nThe application {database} connects by this{known}:\n")
         context.print_text(f"    {url(database, password, dsn.render(servers, 'uri', 'read-write').strip())}\n")
     if len(cluster.members) > _MORE_HOSTS:
         return
+    if cluster.settings.synchronous:
+        context.print_message(
+            "\nReplication is synchronous: commits will wait for a standby, so that a failover loses none."
+        )
     context.print_message("\nThe cluster accepts writes. On the next two hosts, a line on each, within an hour:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")
-
-
-def _make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str | None:
-    """Creates the role and its database if they are missing. Returns the new password, or None if the role existed.
-
-    `name` has passed `ca.name_error`. Raises SqlError.
-    """
-    password = None
-    with session.Session(*leader, session.Login(*context.configuration().superuser, "postgres")) as opened:
-        quoted = sql_names.quoted(name)
-        if not opened.run(_ROLE.format(name=name)).rows:
-            password = secrets.token_urlsafe(18)
-            opened.run(f"{_QUIET}create role {quoted} login password '{password}'")
-        if not opened.run(_DATABASE.format(name=name)).rows:
-            opened.run(f"create database {quoted} owner {quoted}")
-    return password
 
 
 def url(name: str, password: str | None, servers: str) -> str:

@@ -1,0 +1,60 @@
+"""`setup --database` and `--network`: a role with its database, and the lines of pg_hba.conf that admit it."""
+
+import ipaddress
+import secrets
+from collections.abc import Sequence
+
+from pgctl.cli import session
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import settings as settings_operations
+from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values, sql_names
+from pgctl.primitives.errors import UsageError
+from pgctl.setup import ca, defaults
+
+_ROLE = "select 1 from pg_roles where rolname = '{name}'"
+_DATABASE = "select 1 from pg_database where datname = '{name}'"
+_QUIET = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
+"""Precedes a statement with a password, which must not be in the server's log."""
+_TAKEN = ("postgres", "replicator", "pgctl", "template0", "template1")
+
+
+def check(database: str | None, networks: Sequence[str]) -> tuple[str, ...]:
+    """Returns the networks as pg_hba.conf takes them. Raises UsageError for an invalid one, or an invalid name."""
+    if database and (why := ca.name_error(database)) is not None:
+        raise UsageError(why, hint="A database's name must follow the rules for a host name.")
+    if database in _TAKEN:
+        raise UsageError(f'the cluster itself uses the name "{database}"', hint="Choose another one for --database.")
+    try:
+        return tuple(str(ipaddress.ip_network(each)) for each in networks)
+    except ValueError as error:
+        raise UsageError(f"--network: {error}", hint="Write it as 192.0.2.0/24.") from error
+
+
+def admit(context: CommandContext, cluster: Cluster, database: str | None, networks: Sequence[str]) -> None:
+    """Adds the lines that the cluster's pg_hba lacks. Raises PgctlError."""
+    lines = json_values.texts(cluster.settings.postgresql.get("pg_hba"))
+    wanted = defaults.admitting(lines, database, networks)
+    if wanted == lines:
+        return
+    if not lines:
+        context.warn(f"each host has its own pg_hba.conf: add this there: {'; '.join(wanted)}")
+        return
+    settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(wanted)}}, "a change of pg_hba")
+    context.print_message(*(f"pg_hba: added {line}" for line in wanted[len(lines) :]))
+
+
+def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str | None:
+    """Creates the role and its database if they are missing. Returns the new password, or None if the role existed.
+
+    `name` has passed `check`. Raises SqlError.
+    """
+    password, quoted = None, sql_names.quoted(name)
+    with session.Session(*leader, session.agent_login(context, "postgres")) as opened:
+        if not opened.run(_ROLE.format(name=name)).rows:
+            password = secrets.token_urlsafe(18)
+            opened.run(_QUIET)
+            opened.run(f"create role {quoted} login password '{password}'")
+        if not opened.run(_DATABASE.format(name=name)).rows:
+            opened.run(f"create database {quoted} owner {quoted}")
+    return password
