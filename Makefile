@@ -30,7 +30,7 @@ FIRST = 0
 # make mutate: RULES="lead down.60", and how many seeds the simulator plays against each mutant
 RULES =
 
-# make release-check: PARTS="deb hosts"; by default those that have not passed
+# make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: files of scripts/hosts-test
 PARTS =
 
 .PHONY: help demo demo-stop test check release-check docs simulate chaos mutate fuzz bench services deb deb-test hosts-test venv clean
@@ -50,7 +50,7 @@ help:
 	@echo 'make services   PostgreSQL, etcd, Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest, Barman, Prometheus and a browser, by apt'
 	@echo 'make deb        a package for hosts with this release of Debian or Ubuntu'
 	@echo 'make deb-test   try that package under a systemd of its own (as root, some minutes)'
-	@echo 'make hosts-test three bare Debians become a cluster by that package, and lose their power (as root, some minutes)'
+	@echo 'make hosts-test three bare Debians become a cluster by that package, and lose their power (as root; PARTS="faults ...", IP="4 6")'
 	@echo 'make clean      remove what was built here'
 
 demo:
@@ -103,7 +103,7 @@ deb-test:
 	@scripts/deb-test.sh
 
 hosts-test:
-	@scripts/hosts-test.sh
+	@scripts/hosts-test.sh $(PARTS)
 
 venv:
 	@scripts/env.sh >/dev/null

@@ -1,7 +1,7 @@
 #!/bin/sh
 # hosts.sh: three bare Debians on a network of their own, each with its own systemd, for `make hosts-test` or to try things on.
 #
-#   hosts.sh boot [N]        db1, db2 and db3, or one of them, at 10.24.5.1 to .3, with PostgreSQL and etcd as packages leave them
+#   hosts.sh boot [N]        db1, db2 and db3, or one of them, at 10.24.5.N and fd00:24:5::N, with PostgreSQL and etcd as packaged
 #   hosts.sh on N COMMAND    runs a shell command as root on host N; without one, a shell
 #   hosts.sh beside COMMAND  runs one where an application would be: in their network, and on none of them
 #   hosts.sh cut N, mend N   pulls its network cable, and puts it back
@@ -40,6 +40,7 @@ network() {
     ip -n $tag-switch link add br0 type bridge
     ip -n $tag-switch link set br0 up
     ip -n $tag-switch address add 10.24.5.254/24 dev br0
+    ip -n $tag-switch address add fd00:24:5::fe/64 dev br0 nodad
     for n in 1 2 3; do
         ip netns add $tag-$n
         ip link add eth0 netns $tag-$n type veth peer name port$n netns $tag-switch
@@ -47,6 +48,7 @@ network() {
         ip -n $tag-$n link set lo up
         ip -n $tag-$n link set eth0 up
         ip -n $tag-$n address add 10.24.5.$n/24 dev eth0
+        ip -n $tag-$n address add fd00:24:5::$n/64 dev eth0 nodad
     done
 }
 
@@ -67,7 +69,7 @@ power() { # N
     disk=$disks/$1 group=$groups/$tag-$1
     mkdir -p "$group" "$disk/over/etc" "$disk/work" "$disk/root"
     echo "db$1" >"$disk/over/etc/hostname"
-    printf '127.0.0.1 localhost\n127.0.1.1 db%s\n' "$1" >"$disk/over/etc/hosts" # as Debian's installer has it
+    printf '127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 db%s\n' "$1" >"$disk/over/etc/hosts" # as Debian's installer has it
     cat >"$disk/boot.sh" <<'END'
 echo $$ >"$3/cgroup.procs"
 exec nsenter --net="/run/netns/$4" unshare --mount --pid --uts --ipc --cgroup --fork --kill-child --propagation private sh -euc '
