@@ -29,6 +29,7 @@ from pgctl.ha.types.effects import (
     AskPeers,
     CancelJob,
     EffectOutcome,
+    EndReplayBlockers,
     ExtendLease,
     FindMissingWal,
     HoldLease,
@@ -84,7 +85,7 @@ _AT_ONCE = (
 _STORE, _SERVER, _QUESTIONS = "the DCS", "the server", "the question to a server"
 CONFIGURATION, FENCE = "the work on the server's configuration", "the start of the fence process"
 _LANES: Mapping[type[Request[Any]], str] = {
-    **dict.fromkeys((WriteConf, NudgeStandbys, SetSlots, RunCallback), CONFIGURATION),
+    **dict.fromkeys((WriteConf, NudgeStandbys, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
     **dict.fromkeys((ReadUpstreamHistory, FindMissingWal, ReadActivity), _QUESTIONS),
 }
 
@@ -222,6 +223,9 @@ class Driver:
                 services.server.write_conf(conf, reload=True)
             case NudgeStandbys():
                 services.server.nudge_standbys(self._budget(1.0))
+            case EndReplayBlockers():
+                for client in services.server.end_replay_blockers():
+                    log.warning("disconnected %s: it held up replay, which the cluster's writes wait for", client)
             case SetSlots(slots):
                 for note in slots.notes:
                     self._warn_once(note, note)

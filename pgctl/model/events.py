@@ -71,6 +71,8 @@ class Event(NamedTuple):
     lost: LostWal | None = None
     poolers: str = ""
     """The result of pausing the poolers."""
+    disconnected: str = ""
+    """The clients that were disconnected because they held it up."""
 
 
 class Reported(NamedTuple):
@@ -139,7 +141,7 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     return Event(at, what, timeline=timeline, refused=refused, lost=_lost(document), **words)
 
 
-_SAME = ("member", "rule", "by", "why", "failed", "poolers")
+_SAME = ("member", "rule", "by", "why", "failed", "poolers", "disconnected")
 _WORDS = {"source": "from", "target": "to"} | dict(zip(_SAME, _SAME, strict=True))
 
 

@@ -6,7 +6,7 @@ The waiting time is not a guess: the event history records the write downtime of
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.model import election, replay
+from pgctl.model import election, holdups, replay
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Election, Reason
@@ -157,6 +157,7 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     return (
         f"{first}{new_leader} will be promoted.",
         *poolers_wait(cluster),
+        *holdups.forecast(statuses.get(leader or ""), next(iter(ranked), None)),
         *_rollback_ends(cluster),
         *(_describe_candidate(cluster, status) for status in ranked),
     )

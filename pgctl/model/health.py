@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
-from pgctl.primitives.units import show_bytes
+from pgctl.primitives.units import show_bytes, show_seconds
 
 SILENT = "silent"
 """The state of a member that is known, and whose key is not in the DCS."""
@@ -20,6 +20,23 @@ def is_leading(member: Member | None) -> bool:
 def is_streaming(member: Member | None) -> bool:
     """Whether its server runs and receives WAL from its upstream."""
     return member is not None and member.state == State.RUNNING and member.replication_state == "streaming"
+
+
+def catches_up_later(member: Member | None) -> bool:
+    """Whether a standby is delayed on purpose, and does not stream for that reason.
+
+    PostgreSQL connects again, as after a switchover, only when it has replayed all WAL that it has.
+    """
+    return member is not None and member.state == State.RUNNING and member.delayed_by > 0 and not is_streaming(member)
+
+
+def delays(cluster: Cluster) -> Mapping[str, str]:
+    """Member → why it does not stream, for those that catch up later. That is no problem."""
+    return {
+        member.name: f"it is delayed by {show_seconds(member.delayed_by)}, and streams again once it has replayed its WAL"
+        for member in cluster.members
+        if catches_up_later(member) and not member.tags.nostream
+    }
 
 
 def complete(cluster: Cluster, names: Collection[str]) -> bool:
@@ -112,6 +129,8 @@ def _own_problems(member: Member) -> list[str]:
 def _standby_problems(cluster: Cluster, member: Member) -> list[str]:
     if member.state != State.RUNNING:
         return [_with_problems(f"{member.name} is {member.state}", member)]
+    if catches_up_later(member):
+        return _own_problems(member)
     if member.replication_state != "streaming" and not member.tags.nostream:
         return [_with_problems(f"{member.name} does not stream", member)]
     limit = cluster.settings.maximum_lag_on_failover

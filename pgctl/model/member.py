@@ -141,6 +141,8 @@ class Member(NamedTuple):
     receive_lsn: Lsn | None = None
     replay_lsn: Lsn | None = None
     replication_state: str | None = None
+    delayed_by: float = 0.0
+    """recovery_min_apply_delay in seconds, while its replay holds WAL back for that reason."""
     tags: Tags = Tags()
     pending_restart: bool = False
     pending_restart_reason: tuple[PendingParameter, ...] = ()

@@ -35,6 +35,8 @@ class PeerStatus:
     """Seconds since it last read the DCS, by its own clock; 0 if it does not say."""
     senders: tuple[WalSender, ...] | None = None
     """The standbys that are connected to it; None if that is not known."""
+    holdups: tuple[str, ...] = ()
+    """Its clients that would hold up a switchover, in words."""
     up_to_date: bool = True
     """False: a pgctl member that has not yet seen that the leader is gone, so its positions may be older than that."""
     failsafe: bool = False

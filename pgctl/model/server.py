@@ -178,6 +178,12 @@ class ServerState:
     replay_lsn: Lsn | None = None
     replay_timestamp: str | None = None
     replay_paused: bool = False
+    replay_blockers: tuple[str, ...] = ()
+    """The sessions that replay waits for, in words."""
+    delayed_by: float = 0.0
+    """recovery_min_apply_delay in seconds, while replay has WAL that it holds back for that reason."""
+    awaits_wal: bool = False
+    """Replay has come to the end of the WAL that is here."""
     replication_state: str | None = None
     """`streaming`, `in archive recovery` or None."""
     upstream_lsn: Lsn | None = None

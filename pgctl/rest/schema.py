@@ -117,6 +117,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         withdrawn=json_values.text(own.get("withdrawn")) or "",
         dcs_unseen_for=_seconds_since(json_values.integer(body.get("dcs_last_seen")), date),
         senders=tuple(map(_sender, json_values.rows(own["senders"]))) if "senders" in own else None,
+        holdups=json_values.texts(own.get("holdups")),
         up_to_date="pgctl" not in body or json_values.flag(body.get("cluster_unlocked")),
         failsafe=json_values.flag(body.get("failsafe_mode_is_active")),
         live="pgctl" not in body,

@@ -13,7 +13,7 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events
+from pgctl.model import events, holdups
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import member as member_document
 from pgctl.model.member import Role
@@ -106,6 +106,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         **_for_doctor(server),
         **schema.write_wal_end(awaited.own_end(view)),
         **(schema.write_senders(own.senders) if own.primary else {}),
+        **({"holdups": list(clients)} if (clients := holdups.of_server(server)) else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),
         **({"may_lead_in_s": round(ineligible_for, 3)} if ineligible_for else {}),

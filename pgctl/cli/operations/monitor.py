@@ -5,15 +5,19 @@ from dataclasses import dataclass, field
 
 from pgctl.cli.context import CommandContext
 from pgctl.model.cluster import Cluster
-from pgctl.model.health import is_streaming
+from pgctl.model.health import catches_up_later, is_streaming
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 
 
 def standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
-    """Splits the members that streamed or led before into those that stream from the current leader, and the rest."""
+    """Splits the members that streamed or led before into those that stream from the current leader, and the rest.
+
+    A delayed standby that streams again only later is in neither.
+    """
     streamed = {member.name for member in before.members if is_streaming(member)}
-    expected = sorted(filter(None, {*streamed, before.leader_name} - {now.leader_name}))
+    delayed = {member.name for member in now.members if catches_up_later(member)}
+    expected = sorted(filter(None, {*streamed, before.leader_name} - {now.leader_name, *delayed}))
     timeline = now.leader_member.timeline if now.leader_member else None
     streams = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}
     return [name for name in expected if name in streams], [name for name in expected if name not in streams]

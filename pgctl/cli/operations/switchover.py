@@ -49,6 +49,12 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
     lines += [
         f"{each.name} is {each.state}" for each in now.members if each.name == former and each.state in _STOPPED_STATES
     ]
+    earlier = {(event.at, event.member) for event in _events(before)}
+    lines += [
+        f"{event.member} disconnected {event.disconnected}, which held it up"
+        for event in _events(now)
+        if event.disconnected and (event.at, event.member) not in earlier
+    ]
     if now.leader is None:
         lines.append(f"{former} has given up the lease" if former else "no member holds the lease")
     elif now.leader_name != former:
@@ -69,10 +75,13 @@ def waiting_for(before: Cluster, now: Cluster) -> str | None:
     return ", ".join(monitor.standbys(before, now)[1]) or None
 
 
+def _events(cluster: Cluster) -> tuple[Event, ...]:
+    """Returns all known events. A member's key has an event before the event history does."""
+    return (*cluster.journal.events, *(event for member in cluster.members for event in member.recent_events))
+
+
 def _last_demotion(cluster: Cluster) -> Event:
-    """Returns the latest demotion. A member's key has the event before the event history does."""
-    recent = (event for member in cluster.members for event in member.recent_events)
-    demotions = (event for event in (*cluster.journal.events, *recent) if event.what == "demotion")
+    demotions = (event for event in _events(cluster) if event.what == "demotion")
     return max(demotions, key=lambda event: event.at, default=Event("", "demotion"))
 
 

@@ -62,6 +62,7 @@ def _line(event: Event) -> str:
         _interruption(event),
         f"lost {event.lost}" if event.lost else "",
         f"poolers: {event.poolers}" if event.poolers else "",
+        f"disconnected {event.disconnected}" if event.disconnected else "",
         f"failed: {event.failed}" if event.failed else "",
         f"by {event.by}" if event.by else "",
         event.why if event.why != f"from {event.source}" else "",

@@ -24,6 +24,7 @@ from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import (
     CancelJob,
+    EndReplayBlockers,
     HoldLease,
     ReclaimLease,
     ReleaseLease,
@@ -35,6 +36,7 @@ from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model import holdups
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
@@ -310,9 +312,13 @@ def ask_again(view: View) -> Plan:
 
 def follow(view: View) -> Plan:
     leader = view.stored.leader_name
-    unsettled = view.server.replication_state != "streaming"
+    unsettled = view.server.replication_state != "streaming" and not view.server.delayed_by
     plan = reconcile.following(view)
     return replace(plan, reason=f"leader {leader}", wake_in=1.0 if unsettled else None, wake_on_members=unsettled)
+
+
+def unblock_replay(view: View) -> Plan:
+    return reconcile.add(follow_soon(view), EndReplayBlockers(), reason=holdups.show(view.server.replay_blockers))
 
 
 def follow_soon(view: View) -> Plan:

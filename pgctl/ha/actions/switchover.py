@@ -30,11 +30,12 @@ def step_aside(view: View) -> Plan:
     """
     request = view.stored.failover_request or FailoverRequest()
     timeout, back = view.settings.stop_timeout, request.restored_to
-    stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, timeout=timeout, keep=bool(back))
+    chosen = takeover.chosen(view)
+    stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, candidate=chosen, timeout=timeout, keep=bool(back))
     effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", recovered to {back}" if back else "")
-    return Plan(effects, view.memory.put(Handover(takeover.chosen(view))), reason=reason)
+    return Plan(effects, view.memory.put(Handover(chosen)), reason=reason)
 
 
 def switch_to_preferred(view: View) -> Plan:

@@ -16,6 +16,7 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model import health
 from pgctl.model.data_verdict import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
@@ -278,6 +279,23 @@ def members_agree(view: View) -> bool:
 @fact("commits wait for this standby", "no commit waits for this standby, or its release is overdue")
 def needed_for_commits(view: View) -> bool:
     return sync_release.release_needed(view)
+
+
+@fact("replay waits for a query", "replay waits for no query")
+def replay_blocked(view: View) -> bool:
+    return bool(view.server.replay_blockers)
+
+
+@fact(
+    "commits wait in strict mode until this standby streams",
+    "commits do not wait until this standby streams",
+)
+def commits_need_replay(view: View) -> bool:
+    """PostgreSQL connects to a new primary only when it has replayed all WAL that it has."""
+    strict = view.settings.synchronous and view.settings.synchronous_mode_strict
+    able = [each for each in view.stored.members if health.is_streaming(each) and not each.tags.nosync]
+    streams = view.server.replication_state == "streaming"
+    return strict and not streams and not view.host.tags.nosync and all(each.name == view.me for each in able)
 
 
 @fact("this standby must stop", "nothing asks this standby to stop")

@@ -11,7 +11,7 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import View
-from pgctl.model import replay, sync
+from pgctl.model import holdups, replay, sync
 from pgctl.model.cluster import Status
 from pgctl.model.member import Member, Role, State
 from pgctl.model.server import Phase
@@ -49,7 +49,15 @@ def problems(view: View) -> tuple[str, ...]:
     bad_name = sync.name_error(view.me) if view.settings.synchronous and not view.host.tags.nosync else None
     hint = "to rename it, stop its agent, change `name`, and start it again"
     name = None if bad_name is None else f"its name {bad_name}; {hint}"
-    found = (_restored(view), view.memory.needs_operator, failure, name, view.server.start_error, _far_behind(view))
+    found = (
+        _restored(view),
+        view.memory.needs_operator,
+        failure,
+        name,
+        view.server.start_error,
+        _far_behind(view),
+        _blocked(view),
+    )
     return (*filter(None, found), *logical_slots.invalidated(view), *rejected)
 
 
@@ -59,6 +67,16 @@ def _far_behind(view: View) -> str | None:
     if size < replay.FAR_BEHIND or view.host.tags.nofailover:
         return None
     return f"it has {show_bytes(size)} of WAL to replay, and could accept writes only after that ({replay.forecast(size)})"
+
+
+def _blocked(view: View) -> str | None:
+    """Why a standby does not stream: PostgreSQL connects again only when it has replayed all WAL that it has."""
+    server = view.server
+    if server.phase is not Phase.STANDBY or server.replication_state == "streaming" or server.restored_to:
+        return None
+    if server.replay_blockers:
+        return f"its replay waits for {holdups.show(server.replay_blockers)}"
+    return "its replay is paused" if server.replay_paused and not view.host.tags.nostream else None
 
 
 def _restored(view: View) -> str | None:
@@ -131,6 +149,7 @@ def member(view: View) -> Member:
         receive_lsn=server.receive_lsn if standby else None,
         replay_lsn=server.replay_lsn if standby else None,
         replication_state=server.replication_state if standby and not server.restored_to else None,
+        delayed_by=server.delayed_by,
         tags=sync_release.release_tags(tags) if view.recall(ReleaseRequest).since is not None else tags,
         pending_restart=bool(server.pending_restart),
         pending_restart_reason=server.pending_restart,

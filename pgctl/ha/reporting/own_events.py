@@ -14,6 +14,7 @@ from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Requ
 from pgctl.ha.types.jobs import Clone, Job, Promote, Restart, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, View
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model import holdups
 from pgctl.model.events import MAX_RECENT_EVENTS, Event, Refused
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step
@@ -122,7 +123,7 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     stopped = ended.job.event in ("stop", "demotion")
     at = ended.cut_off or open_event.begun_at if stopped else view.now
     event = event._replace(at=stamp(view, at), refused=_refused(view, ended, open_event), lost=ended.lost)
-    event = event._replace(poolers=ended.poolers[:LONGEST])
+    event = event._replace(poolers=ended.poolers[:LONGEST], disconnected=holdups.show(ended.disconnected)[:LONGEST])
     return _add(events._replace(open_event=None), event)
 
 

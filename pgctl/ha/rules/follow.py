@@ -42,5 +42,11 @@ FOLLOW = (
         [server.slots_need_restart],
         data.copy_slots,
     ),
+    rule(
+        "follow.82",
+        "replay waits for a query, and commits wait for a standby: end the query",
+        [server.replay_blocked, server.commits_need_replay],
+        lead.unblock_replay,
+    ),
     rule("follow.90", "another member is the leader: follow it", [], lead.follow),
 )

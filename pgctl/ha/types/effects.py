@@ -255,6 +255,10 @@ class NudgeStandbys(Request[Answer]):
     """Writes a little WAL: commits that wait are checked again only when a standby answers."""
 
 
+class EndReplayBlockers(Request[Answer]):
+    """Ends the sessions that this standby's replay waits for."""
+
+
 class SetSlots(Request[Answer]):
     plan: SlotPlan
 

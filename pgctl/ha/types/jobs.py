@@ -160,6 +160,8 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
     checkpoint: bool = False
     checkpoint_timeout: float = 300
     handover: bool = False
+    candidate: str = ""
+    """The member that is to get all WAL, however long that takes."""
     timeout: float = 0
 
     @property

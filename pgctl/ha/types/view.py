@@ -61,6 +61,8 @@ class JobState:
     """What the member key says while it runs, where the kind of job does not determine it."""
     poolers: str = ""
     """What became of the poolers whose clients were to wait for this job, in words."""
+    disconnected: tuple[str, ...] = ()
+    """The clients that it has disconnected because they held it up, in words."""
     not_begun: bool = False
     """It failed before it touched the data: the server to clone or to rewind from did not answer, or refused."""
     still_starting: bool = False

@@ -38,6 +38,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         pending_restart_reason=_read_reasons(document.get("pending_restart_reason")),
         scheduled_restart=_read_restart(document.get("scheduled_restart")),
         checkpoint_pending="checkpoint_after_promote" in document,
+        delayed_by=json_values.seconds(own.get("delayed_by")) or 0.0,
         recent_events=events.read_list(own.get("deeds")),
         overrides=json_values.texts(own.get("overrides")),
         problems=json_values.texts(own.get("problems")),
@@ -83,6 +84,7 @@ def to_mapping(member: Member) -> dict[str, object]:
 def _write_ours(member: Member) -> dict[str, object]:
     written = {
         "deeds": [events.to_mapping(event) for event in member.recent_events],
+        "delayed_by": member.delayed_by,
         "overrides": list(member.overrides),
         "problems": list(member.problems),
         "warnings": list(member.warnings),

@@ -30,10 +30,14 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
 _NUDGE = Seconds(0.02)
+_HELD_UP = Seconds(0.2)
+"""Seconds after which, and between which, `held_up` is called. Most promotions are over by then."""
 _ORDER = "promote"
 
 
-def promote(instance: Instance, timeline: int, deadline: Instant, point_of_no_return: Callable[[], bool]) -> int:
+def promote(
+    instance: Instance, timeline: int, deadline: Instant, point_of_no_return: Callable[[], bool], held_up: Callable[[], None]
+) -> int:
     """See `Server.promote`. Raises ServerError."""
     postmaster, before = postmasters.find(instance), controldata.read(instance)
     if postmaster is None or before is None:
@@ -48,7 +52,7 @@ def promote(instance: Instance, timeline: int, deadline: Instant, point_of_no_re
     _order(instance)
     postmasters.send(postmaster, signal.SIGUSR1)
     startup = [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
-    _wait(instance, startup, deadline)
+    _wait(instance, startup, deadline, held_up)
     now = segments.newest_timeline(instance) or free
     with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
         conn.begin("SELECT pg_switch_wal(); CHECKPOINT" if segments.timelines_within(instance, now) else "CHECKPOINT")
@@ -62,7 +66,8 @@ def _order(instance: Instance) -> None:
         path.touch(files.mode_below(instance.data_dir))
 
 
-def _wait(instance: Instance, startup: list[int], deadline: Instant) -> None:
+def _wait(instance: Instance, startup: list[int], deadline: Instant, held_up: Callable[[], None]) -> None:
+    late = instance.after(_HELD_UP)
     while not _in_production(instance):
         if postmasters.find(instance) is None:
             raise ServerError("the server ended while it was being promoted", hint="Read the server log.")
@@ -72,6 +77,9 @@ def _wait(instance: Instance, startup: list[int], deadline: Instant) -> None:
                 detail="the promotion was requested: it may still be promoted",
                 hint="Read the server log: replay of much WAL, or a restore_command, can take long.",
             )
+        if instance.clock.now() >= late:
+            held_up()
+            late = instance.after(_HELD_UP)
         instance.clock.sleep(_NUDGE)
         for pid in startup:
             with suppress(ProcessLookupError):

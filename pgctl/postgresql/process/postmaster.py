@@ -15,6 +15,7 @@ from pathlib import Path
 
 from pgctl.model.server import ControlData, Postmaster
 from pgctl.model.server_config import StopMode
+from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.primitives import linux
@@ -222,8 +223,9 @@ def stop(
     deadline: Instant | None = None,
     on_safe: Callable[[ControlData], None] | None = None,
     postmaster: Postmaster | None = None,
+    meanwhile: Callable[[], None] = run.ignore,
 ) -> None:
-    """Signals this postmaster or that of the data directory, and waits until it is gone. Raises ServerError."""
+    """Signals this postmaster or that of the data directory, and calls `meanwhile` until it is gone. Raises ServerError."""
     postmaster = postmaster or find(instance)
     if (fd := open_fd(postmaster)) is None:
         return
@@ -232,7 +234,7 @@ def stop(
         mode = StopMode.IMMEDIATE
     try:
         _send(fd, SIGNALS[mode])
-        if _wait_for_exit(instance, fd, deadline, on_safe):
+        if _wait_for_exit(instance, fd, deadline, on_safe, meanwhile):
             return
         log.warning("the server did not stop before the deadline: an immediate stop follows")
         _send(fd, signal.SIGQUIT)
@@ -257,7 +259,11 @@ def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> b
 
 
 def _wait_for_exit(
-    instance: Instance, fd: int, deadline: Instant | None, on_safe: Callable[[ControlData], None] | None
+    instance: Instance,
+    fd: int,
+    deadline: Instant | None,
+    on_safe: Callable[[ControlData], None] | None,
+    meanwhile: Callable[[], None],
 ) -> bool:
     """Waits for the exit; False if the deadline passes. Calls `on_safe` at most once. Raises ServerError if cancelled."""
     last = controldata.content(instance)
@@ -266,6 +272,7 @@ def _wait_for_exit(
             raise ServerError("the stop was cancelled", detail="the server is still stopping")
         if deadline is not None and instance.clock.now() >= deadline:
             return False
+        meanwhile()
         if on_safe is not None and (content := controldata.content(instance)) != last:
             last = content
             data = controldata.read_if_possible(instance)

@@ -15,7 +15,7 @@ from pgctl.model.server import UNANSWERED, ControlData, Phase, Postmaster, Serve
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, missing_wal, pending_restart, without_session
+from pgctl.postgresql.process import controldata, holdups, missing_wal, pending_restart, without_session
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, SessionRefused
@@ -157,8 +157,9 @@ class Probe:
         failure = ServerError("no query was tried")
         for _ in range(2):
             try:
-                row = queries.read_state(self.connection(self._instance, deadline), deadline)
-                self._last = self._state(postmaster, row)
+                conn = self.connection(self._instance, deadline)
+                row = queries.read_state(conn, deadline)
+                self._last = holdups.with_replay(self._state(postmaster, row), row, conn, deadline)
                 return self._last
             except (NoAnswer, SessionRefused) as error:
                 failure = error

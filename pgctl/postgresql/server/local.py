@@ -3,6 +3,7 @@
 import logging
 import signal
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -24,6 +25,7 @@ from pgctl.postgresql.operations import bootstrap, clone, restored, restored_by_
 from pgctl.postgresql.operations import promote as promotion
 from pgctl.postgresql.process import (
     controldata,
+    holdups,
     missing_wal,
     parameter_check,
     probe,
@@ -42,6 +44,7 @@ from pgctl.postgresql.slots import copy as slot_copy
 from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection, queries
+from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import archive, cluster_timelines
 from pgctl.postgresql.wal import timeline_history as timeline_histories
 from pgctl.primitives.clock import Clock
@@ -198,6 +201,23 @@ class Server:
         """Makes standbys report their positions, so that PostgreSQL checks waiting commits again. Raises ServerError."""
         queries.nudge_standbys(self.configured(), self._instance.after(budget))
 
+    def end_replay_blockers(self) -> tuple[str, ...]:
+        """Ends the sessions that this standby's replay waits for, and names them. Raises ServerError."""
+        deadline = self._instance.after(_ANSWER)
+        with self._session("holdups", deadline) as conn:
+            return holdups.end_replay_blockers(conn, deadline)
+
+    def watch_shutdown(self, spared: str) -> Callable[[], tuple[str, ...]]:
+        """Before a stop: what ends the walsenders that hold it up, but not the member `spared`. Raises ServerError."""
+        deadline = self._instance.after(_ANSWER)
+        with self._session("holdups", deadline) as conn:
+            return holdups.ShutdownWatch(self._instance, holdups.slow_receivers(conn, spared, deadline))
+
+    def _session(self, purpose: str, deadline: Instant) -> AbstractContextManager[Connection]:
+        """The cycle's session, as the server may allow no other; else a temporary one. Raises ServerError."""
+        kept = self._state.probe.session
+        return nullcontext(kept) if kept is not None else connection.local(self.configured(), purpose, deadline)
+
     def run_callback(self, action: str, role: str) -> None:
         """Starts the configured callback in the background, and ends one that still runs. Its result is only logged."""
         self._callbacks.run(self._configuration.options(), action, role)
@@ -277,6 +297,7 @@ class Server:
         deadline: Instant | None,
         on_safe: Callable[[ControlData], None] | None = None,
         on_signal: Callable[[], None] = run.ignore,
+        meanwhile: Callable[[], None] = run.ignore,
     ) -> ControlData | None:
         """Stops the server, if it runs, and returns the content of pg_control. Raises ServerError.
 
@@ -284,7 +305,7 @@ class Server:
         deadline it waits until the server is gone or the job is cancelled.
 
         `on_signal` is called just before the server stops accepting connections. `on_safe` is called once the shutdown
-        checkpoint is written, even if the archiver and walsenders still run.
+        checkpoint is written, even if the archiver and walsenders still run. `meanwhile` is called again and again.
         """
         if stranded := self._state.probe.without_data(self._instance):
             on_signal()
@@ -296,7 +317,7 @@ class Server:
         if mode is not StopMode.IMMEDIATE:
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         on_signal()
-        postmasters.stop(self._instance, mode, deadline, on_safe)
+        postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile)
         self._state.problem = ""
         return controldata.read(self._instance)
 
@@ -329,8 +350,17 @@ class Server:
         if self.is_running():
             self._configuration.check_files(conf)
 
-    def promote(self, *, timeline: int = 0, deadline: Instant, point_of_no_return: Callable[[], bool]) -> int:
+    def promote(
+        self,
+        *,
+        timeline: int = 0,
+        deadline: Instant,
+        point_of_no_return: Callable[[], bool],
+        held_up: Callable[[], None] = run.ignore,
+    ) -> int:
         """Runs pre_promote, asks `point_of_no_return` once, promotes, and returns the new timeline: at least `timeline`.
+
+        `held_up` is called now and then while replay takes long.
 
         Raises ServerError. Nothing was promoted if the script failed or `point_of_no_return` returned False; otherwise
         `detail` says what happened.
@@ -348,7 +378,7 @@ class Server:
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
-        return promotion.promote(self.configured(), timeline, deadline, last_moment)
+        return promotion.promote(self.configured(), timeline, deadline, last_moment, held_up)
 
     def bootstrap(
         self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = run.ignore

@@ -48,6 +48,9 @@ SELECT json_build_object({_POSITIONS},
                               write_lsn, flush_lsn, replay_lsn) ORDER BY application_name, pid)
               FROM pg_stat_replication),
   'checkpointer', (SELECT coalesce(wait_event, 'busy') FROM pg_stat_activity WHERE backend_type = 'checkpointer'),
+  'replay_wait', (SELECT json_build_array(wait_event_type, wait_event) FROM pg_stat_activity
+                  WHERE r.recovery AND backend_type = 'startup'),
+  'apply_delay', extract(epoch FROM current_setting('recovery_min_apply_delay')::interval),
   'slots', (SELECT json_agg(row_to_json(s) ORDER BY slot_name) FROM pg_replication_slots s),
   'archive_failure', CASE WHEN current_setting('server_version_num')::int >= 150000
                           THEN (SELECT last_failed_wal FROM pg_stat_archiver

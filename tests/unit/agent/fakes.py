@@ -200,6 +200,7 @@ class FakeServer(Server):
         self.reason = ""
         self.history: TimelineHistory | None = None
         self.lost = None
+        self.holdups: tuple[str, ...] = ()
         self.control = ControlData("shut down", "7000000000000000001", Lsn(1000), 1)
         self.bug: Exception | None = None
         self.named_poolers: tuple[Pooler, ...] = ()
@@ -288,6 +289,12 @@ class FakeServer(Server):
     def nudge_standbys(self, budget: Seconds) -> None:
         self._do("nudge_standbys")
 
+    def end_replay_blockers(self) -> tuple[str, ...]:
+        return self.holdups
+
+    def watch_shutdown(self, spared: str) -> Callable[[], tuple[str, ...]]:
+        return lambda: self.holdups
+
     def run_callback(self, action: str, role: str) -> None:
         self._do(f"{action} {role}")
 
@@ -314,17 +321,22 @@ class FakeServer(Server):
         deadline: Instant | None,
         on_safe: Callable[[ControlData], None] | None = None,
         on_signal: Callable[[], None] = lambda: None,
+        meanwhile: Callable[[], None] = lambda: None,
     ) -> ControlData | None:
         on_signal()
+        meanwhile()
         self._do(f"stop {mode}")
         self.stop_deadline = deadline
         self.phase = Phase.DOWN
         return self.control
 
-    def promote(self, *, timeline: int = 0, deadline: Instant, point_of_no_return: Callable[[], bool]) -> int:
+    def promote(
+        self, *, timeline: int = 0, deadline: Instant, point_of_no_return: Callable[[], bool], held_up: Callable[[], None]
+    ) -> int:
         self._do("pre_promote")
         if not point_of_no_return():
             raise ServerError("the promotion was refused")
+        held_up()
         self._do("promote")
         self.phase = Phase.PRIMARY
         return 2

@@ -32,7 +32,7 @@ def restart(steps: Steps, job: Restart) -> None:
         if job.at_once:
             steps.stop_at_once()
         else:
-            steps.shut_down(min(job.timeout, job.stop_timeout))
+            steps.shut_down(min(job.timeout, job.stop_timeout), steps.ending_slow_receivers())
     if job.primary:
         steps.start_primary(job.conf, deadline)
     else:
@@ -56,6 +56,8 @@ def stop(steps: Steps, job: Stop) -> str:
             deadline=steps.after(job.timeout) if job.timeout > 0 else None,
             on_signal=steps.cut_off,
             on_safe=lambda _: steps.wake(),
+            # A stop without a checkpoint has no time for a query.
+            meanwhile=steps.ending_slow_receivers(job.candidate) if job.checkpoint else lambda: None,
         )
     return f"state={control.state!r}" if control else ""
 
@@ -65,6 +67,7 @@ def promote(steps: Steps, job: Promote) -> str:
         timeline=job.timeline,
         deadline=steps.after(PROMOTE_WITHIN),
         point_of_no_return=lambda: _committed(steps),
+        held_up=steps.end_replay_blockers,
     )
     _note_lost(steps, job, timeline)
     return f"timeline={timeline}"

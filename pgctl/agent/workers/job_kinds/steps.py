@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from pgctl.agent.workers.poolers import PoolerWorker
@@ -76,6 +76,30 @@ class Steps:
             self.change(lambda state: replace(state, lost=lost))
             log.log(logging.WARNING if lost.commits else logging.INFO, "gives up what only this server has: %s", lost)
 
+    def end_replay_blockers(self) -> None:
+        """Ends the sessions that hold up a promotion. A failure does not stop the job, which asks again."""
+        with suppress(ServerError):
+            self._note_disconnected(self.server.end_replay_blockers(), "the promotion")
+
+    def ending_slow_receivers(self, spared: str = "") -> Callable[[], None]:
+        """What to call during a shutdown, so that no receiver of WAL holds it up. `spared` is to get all WAL."""
+        try:
+            watch = self.server.watch_shutdown(spared)
+        except ServerError as error:
+            log.info("could not list the walsenders before the stop: %s", error)
+            return lambda: None
+        return lambda: self._note_disconnected(watch(), "the shutdown")
+
+    def _note_disconnected(self, clients: tuple[str, ...], held_up: str) -> None:
+        def noted(state: JobState) -> JobState:
+            new = tuple(client for client in clients if client not in state.disconnected)
+            for client in new:
+                log.warning("disconnected %s: it held up %s", client, held_up)
+            return replace(state, disconnected=(*state.disconnected, *new))
+
+        if clients:
+            self.change(noted)
+
     # --- starting -----------------------------------------------------------------------------------------------------
 
     def start_standby(self, conf: ServerConfig, *, archive_first: bool = False) -> str:
@@ -106,9 +130,9 @@ class Steps:
 
     # --- stopping -----------------------------------------------------------------------------------------------------
 
-    def shut_down(self, within: float) -> None:
+    def shut_down(self, within: float, meanwhile: Callable[[], None] = lambda: None) -> None:
         """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
-        self.server.stop(StopMode.FAST, deadline=self.after(within), on_signal=self.cut_off)
+        self.server.stop(StopMode.FAST, deadline=self.after(within), on_signal=self.cut_off, meanwhile=meanwhile)
 
     def stop_at_once(self) -> None:
         """Stops the server immediately, as its data is no longer needed."""

@@ -1,0 +1,141 @@
+"""Nothing holds up a promotion, a switchover or a commit: no query, no consumer, no slow or delayed standby."""
+
+import signal
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+import psycopg2
+import pytest
+from psycopg2.extras import LogicalReplicationConnection
+
+from pgctl.model import health
+from pgctl.postgresql.process import postmaster as postmasters
+from tests.e2e import editing
+from tests.e2e.cluster import Cluster
+from tests.e2e.conftest import Build
+from tests.signals import send_all
+
+pytestmark = pytest.mark.e2e
+
+PATIENT = {"max_standby_streaming_delay": -1, "max_standby_archive_delay": -1, "wal_sender_timeout": 0}
+"""PostgreSQL itself ends none of these waits."""
+NEVER_FORCED = {"primary_stop_timeout": 600}
+REPLAY_WAITS = "SELECT wait_event_type || wait_event FROM pg_stat_activity WHERE backend_type = 'startup'"
+
+
+def replayed(cluster: Cluster, leader: str) -> None:
+    ((end,),) = cluster.query(leader, "SELECT pg_current_wal_lsn()")
+    for name in cluster.replicas():
+        done = f"SELECT pg_last_wal_replay_lsn() >= '{end}'"
+        cluster.wait(f"{name} has replayed all", lambda name=name, done=done: cluster.query(name, done) == [(True,)])
+
+
+@contextmanager
+def report(cluster: Cluster, leader: str, standby: str, conflict: str = "Lock") -> Iterator[int]:
+    """A transaction on the standby that its replay waits for; yields its pid."""
+    cluster.query(leader, "CREATE TABLE old AS SELECT generate_series(1, 1000) AS id")
+    replayed(cluster, leader)
+    with closing(cluster.connect(standby)) as session:
+        session.cursor().execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM old")
+        for statement in ["TRUNCATE old"] if conflict == "Lock" else ["DELETE FROM old", "VACUUM old"]:
+            cluster.query(leader, statement)
+        cluster.wait("replay waits", lambda: conflict in str(cluster.query(standby, REPLAY_WAITS)))
+        yield session.get_backend_pid()
+
+
+@contextmanager
+def deaf_consumer(cluster: Cluster, leader: str) -> Iterator[None]:
+    """A logical consumer that reads nothing, and whose socket is full."""
+    with closing(cluster.connect(leader)) as session:
+        keywords = {**session.get_dsn_parameters(), "password": cluster.plan.passwords["superuser"], "options": ""}
+    with closing(psycopg2.connect(connection_factory=LogicalReplicationConnection, **keywords)) as consumer:
+        cursor = consumer.cursor()
+        cursor.execute("CREATE_REPLICATION_SLOT feed TEMPORARY LOGICAL test_decoding")
+        cursor.start_replication("feed")
+        cluster.query(leader, "CREATE TABLE wide AS SELECT repeat('x', 1000000) FROM generate_series(1, 40)")
+        yield
+
+
+def switch_to(cluster: Cluster, candidate: str, *more: str) -> str:
+    done = cluster.pgctl("switchover", "--candidate", candidate, "--force", *more)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def test_a_switchover_disconnects_a_consumer_and_a_report_that_hold_it_up(build: Build) -> None:
+    cluster = build({**NEVER_FORCED, "postgresql": {"parameters": {**PATIENT, "wal_level": "logical"}}}, nodes=2).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    with (
+        deaf_consumer(cluster, leader),
+        report(cluster, leader, standby) as pid,
+        closing(cluster.connect(standby)) as innocent,
+    ):
+        innocent.cursor().execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        named = ("consumer of the slot feed", f"pid {pid},")
+        cluster.wait("both are named", lambda: all(each in switch_to(cluster, standby, "--dry-run") for each in named))
+        said = switch_to(cluster, standby)
+        innocent.cursor().execute("SELECT 1")
+    assert all(each in said for each in named), said
+    assert cluster.wait_leader() == standby
+    cluster.wait(
+        "the history names both", lambda: all(each in cluster.pgctl("history", "--events").stdout for each in named)
+    )
+
+
+@pytest.mark.slow
+def test_a_failover_ends_reports_on_the_candidate_and_where_strict_commits_wait(build: Build) -> None:
+    strict = {"synchronous_mode": True, "synchronous_mode_strict": True, "synchronous_node_count": 2}
+    cluster = build({**strict, "postgresql": {"parameters": PATIENT}}).start()
+    leader, (one, other) = cluster.wait_leader(), cluster.replicas()
+    cluster.wait("both are synchronous", lambda: len(cluster.read().sync.standbys) == 2)
+    cluster.query(leader, "CREATE TABLE also (id int)")
+    with closing(cluster.connect(other)) as session:
+        replayed(cluster, leader)
+        session.cursor().execute("BEGIN; SELECT * FROM also")
+        with report(cluster, leader, one, "Snapshot"):
+            cluster.query(leader, "TRUNCATE also")
+            cluster.lose_host(leader)
+            cluster.end_lease(leader)
+            cluster.query(cluster.wait_leader(other_than=leader), "INSERT INTO also VALUES (1)")
+    assert all("disconnected a query" in cluster.log(name) for name in (one, other))
+
+
+@pytest.mark.slow
+def test_a_frozen_standby_does_not_hold_up_a_switchover_to_another(build: Build) -> None:
+    cluster = build({**NEVER_FORCED, "postgresql": {"parameters": PATIENT}}).start()
+    leader, (frozen, candidate) = cluster.wait_leader(), cluster.replicas()
+    receiver = [pid for pid in postmasters.children(cluster.server(frozen).pid) if "walreceiver" in postmasters.title(pid)]
+    send_all(receiver, signal.SIGSTOP)
+    try:
+        cluster.query(leader, "CREATE TABLE wide AS SELECT generate_series(1, 500000)")
+        switch_to(cluster, candidate, "--no-wait")
+        assert cluster.wait_leader(other_than=leader) == candidate
+    finally:
+        send_all(receiver, signal.SIGCONT)
+    assert "disconnected a standby" in cluster.log(leader)
+    cluster.wait_healthy()
+
+
+@pytest.mark.slow
+def test_a_delayed_standby_is_no_problem_after_a_switchover_and_streams_again(build: Build) -> None:
+    cluster = build().start()
+    leader, (delayed, candidate) = cluster.wait_leader(), cluster.replicas()
+
+    def delay(time: str) -> None:
+        settings = {"recovery_conf": {"recovery_min_apply_delay": time}}
+        editing.edit(cluster.plan, delayed, lambda document: editing.section(document, "postgresql").update(settings))
+        cluster.signal_agent(delayed, signal.SIGHUP)
+        cluster.wait("the delay is set", lambda: cluster.query(delayed, "SHOW recovery_min_apply_delay") == [(time,)])
+
+    cluster.query(leader, "CREATE TABLE precious AS SELECT 1 AS id")
+    replayed(cluster, leader)
+    delay("1h")
+    cluster.query(leader, "DELETE FROM precious")
+    assert "not yet streaming" not in switch_to(cluster, candidate)
+    cluster.query(candidate, "CREATE TABLE more AS SELECT generate_series(1, 50000)")
+    cluster.wait("it is far behind", lambda: health.lag(cluster.read(), cluster.member(delayed)) > 1 << 20)
+    cluster.wait("there is no problem", lambda: cluster.pgctl("list", "--check").returncode == 0)
+    assert f"{delayed}: it is delayed by 60min" in cluster.pgctl("list").stdout
+    assert cluster.query(delayed, "SELECT id FROM precious") == [(1,)]
+    delay("0")
+    cluster.wait_healthy()
