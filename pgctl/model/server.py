@@ -231,6 +231,8 @@ class ServerState:
     """When the last segment was archived, else when the statistics began; known from PostgreSQL 15 on."""
     archive_failing_since: float | None = None
     """Since when `archive_failure` has been seen here."""
+    archive_hole: str = ""
+    """The last segment of a hole in the archive that this primary cannot fill, until a base backup begins after it."""
     last_backup: LastBackup | None = None
     """None: no archive of base backups is configured, or it was not asked yet."""
     restored_to: str = ""

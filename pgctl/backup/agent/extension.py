@@ -5,7 +5,7 @@ import logging
 from pgctl.agent.api.access import Level
 from pgctl.agent.api.validation.request import Route
 from pgctl.agent.extension import Extension
-from pgctl.backup.agent import commands, jobs, listing, validation
+from pgctl.backup.agent import archive_watch, commands, jobs, listing, validation
 from pgctl.backup.postgresql import recover_beside
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.postgresql.instance import Instance
@@ -31,6 +31,10 @@ EXTENSION = Extension(
     },
     commands={"recover": commands.recover},
     long_commands={schema.BACKUPS: listing.answer},
+    probes=(archive_watch.with_hole,),
     cleanups=(_clean_up,),
-    periodic=(listing.watch,),
+    periodic=(
+        listing.watch,
+        archive_watch.watch,
+    ),
 )

@@ -208,7 +208,7 @@ def archive_problems(view: View) -> tuple[str, ...]:
     """
     if view.server.phase is not Phase.PRIMARY or not view.leads:
         return ()
-    return tuple(filter(None, (_archiver(view), _backups(view))))
+    return tuple(filter(None, (_archiver(view), _hole(view), _backups(view))))
 
 
 def _archiver(view: View) -> str | None:
@@ -217,6 +217,12 @@ def _archiver(view: View) -> str | None:
         return None
     last = f" since {_time(server.archived_at)}" if server.archived_at is not None else ""
     return f"no WAL has been archived{last}: archive_command fails on {server.archive_failure}; the server's log says why"
+
+
+def _hole(view: View) -> str | None:
+    if not (last := view.server.archive_hole):
+        return None
+    return f"the WAL archive has a hole that ends with {last}: nothing later can be restored until the next base backup"
 
 
 def _backups(view: View) -> str | None:

@@ -25,7 +25,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import reserved_timelines, segments
+from pgctl.postgresql.wal import archive_backlog, reserved_timelines, segments
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
@@ -54,6 +54,7 @@ def promote(
     startup = [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
     _wait(instance, startup, deadline, held_up)
     now = segments.newest_timeline(instance) or free
+    archive_backlog.hold(instance, now)
     with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
         conn.begin("SELECT pg_switch_wal(); CHECKPOINT" if segments.timelines_within(instance, now) else "CHECKPOINT")
     return now

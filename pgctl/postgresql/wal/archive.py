@@ -5,12 +5,12 @@ A failure is only logged, as a dead archive must not keep a member from rejoinin
 
 import logging
 import re
+from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.model.server import ControlData
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.options import Options
 from pgctl.postgresql.wal import segments
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import parse_bool
@@ -24,7 +24,7 @@ def archive_ready_segments(instance: Instance) -> None:
     """Archives the rest of a crashed primary's WAL, which pg_rewind removes and point-in-time recovery may need. Ends with
     the first failure.
     """
-    command = _command(instance.options)
+    command = command_in(instance.options.parameters)
     for mark in sorted(_status(instance).glob("*.ready")) if command else ():
         if not _archived(instance, command, mark.stem):
             return
@@ -39,7 +39,7 @@ def archive_last_segment(instance: Instance, control: ControlData | None) -> Non
     """
     if control is None:
         return
-    command, segment = _command(instance.options), control.redo_wal_file
+    command, segment = command_in(instance.options.parameters), control.redo_wal_file
     done = _status(instance) / f"{segment}.done"
     if not command or control.state != "shut down" or not segment or done.exists():
         return
@@ -53,27 +53,33 @@ def _status(instance: Instance) -> Path:
     return instance.wal_dir / "archive_status"
 
 
-def _command(options: Options) -> str:
+def always(parameters: Mapping[str, object]) -> bool:
+    """Whether a server with these parameters archives as a standby too."""
+    return str(parameters.get("archive_mode")).lower() == "always"
+
+
+def command_in(parameters: Mapping[str, object]) -> str:
     """The archive_command of a server that archives; empty otherwise."""
-    mode = options.parameters.get("archive_mode")
-    on = str(mode or "off").lower() == "always" or parse_bool(mode)
-    return str(options.parameters.get("archive_command") or "") if on else ""
+    on = always(parameters) or parse_bool(parameters.get("archive_mode"))
+    return str(parameters.get("archive_command") or "") if on else ""
+
+
+def run_command(instance: Instance, command: str, name: str) -> int:
+    """Runs archive_command on a file of pg_wal as the server does, and returns its status. Raises ServerError."""
+    words = ["/bin/sh", "-c", with_names(command, path=f"pg_wal/{name}", name=name)]
+    until = instance.after(_ARCHIVE)
+    return instance.run(words, until, cwd=instance.data_dir, own_locale=True, cancelled=instance.cancelled).status
 
 
 def _archived(instance: Instance, command: str, segment: str) -> bool:
     try:
-        done = instance.run(
-            ["/bin/sh", "-c", with_names(command, path=f"pg_wal/{segment}", name=segment)],
-            instance.after(_ARCHIVE),
-            cwd=instance.data_dir,
-            own_locale=True,
-        )
+        status = run_command(instance, command, segment)
     except ServerError as error:
         log.error("could not archive %s: %s", segment, error)
         return False
-    if not done.ok:
-        log.error("could not archive %s: archive_command ended with status %d", segment, done.status)
-    return done.ok
+    if status:
+        log.error("could not archive %s: archive_command ended with status %d", segment, status)
+    return not status
 
 
 def with_names(command: str, *, path: str, name: str, **others: str) -> str:

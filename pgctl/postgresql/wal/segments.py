@@ -18,6 +18,10 @@ _NAME = re.compile(r"[0-9A-F]{24}")
 _IDS = 1 << 32
 
 
+def is_name(name: str) -> bool:
+    return _NAME.fullmatch(name) is not None
+
+
 def names_in(wal: Path) -> list[str]:
     """The names of the segments in a directory, sorted. Raises OSError."""
     return sorted(filter(_NAME.fullmatch, os.listdir(wal)))

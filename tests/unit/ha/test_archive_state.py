@@ -23,6 +23,7 @@ def said(*, leader="a", **server):
         ({}, ()),
         ({"archive_failure": "0A", "archive_failing_since": 200, "archived_at": 9 * DAY}, ()),
         ({"archive_failure": "0A", "archive_failing_since": 400, "archived_at": 400}, ("since 2023-11-14T22:06:40", "0A")),
+        ({"archive_hole": "0B"}, ("hole", "0B", "base backup")),
         ({"last_backup": LastBackup()}, ("there is no base backup",)),
         ({"last_backup": LastBackup(fault="no such stanza")}, ("no such stanza",)),
         ({"last_backup": LastBackup(reader.WALL - 7 * DAY)}, ()),

@@ -82,9 +82,18 @@ class PgBackRest(Source):
     def __str__(self) -> str:
         return "pgBackRest"
 
+    @property
+    def _program(self) -> list[str]:
+        general = (option for option in self.words.options if option.lstrip("-").startswith(_PGBACKREST_GENERAL))
+        return [*self.words.program, *general]
+
+    @property
+    def fetch_command(self) -> str:
+        """Not asynchronous, as the running standby uses the queue."""
+        return f'{shlex.join(self._program).replace("%", "%%")} --pg1-path="$PWD" --no-archive-async archive-get %f %p'
+
     def backups(self, ask: Ask) -> tuple[Backup, ...]:
-        general = [option for option in self.words.options if option.lstrip("-").startswith(_PGBACKREST_GENERAL)]
-        lines = ask([*self.words.program, *general, "--output=json", "info"])
+        lines = ask([*self._program, "--output=json", "info"])
         found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
         if found is None:
             raise ServerError("pgBackRest did not list its backups", detail="; ".join(lines[-3:]))

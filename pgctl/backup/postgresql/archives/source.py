@@ -18,6 +18,11 @@ class Source(Protocol):
         """The restore_command for these backups. If empty, the one written by the restore or the configured one applies."""
         return ""
 
+    @property
+    def fetch_command(self) -> str:
+        """A restore_command that works before a backup is restored. If empty, the configured one applies."""
+        return self.restore_command
+
     def backups(self, ask: Ask) -> tuple[Backup, ...]:
         """The complete backups. Raises ServerError."""
 

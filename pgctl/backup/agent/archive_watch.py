@@ -1,0 +1,95 @@
+"""Keeps the WAL archive continuous across changes of the primary, beside the cycles, and reports a hole that stays."""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.backup.postgresql import archive_holes
+from pgctl.model.server import Phase, ServerState
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
+from pgctl.primitives.errors import ServerError
+
+log = logging.getLogger(__name__)
+
+_EVERY = 3.0
+_LONGEST_PAUSE = 60.0
+
+
+class Watch:
+    """What one agent remembers between its rounds. All else is in pg_wal, so that the next agent continues."""
+
+    def __init__(self) -> None:
+        self._timeline = 0
+        self._failures = 0
+        self._due = 0.0
+        self._history_due = 0.0
+        self._history_archived = (0, "")
+
+    def primary(self, instance: Instance) -> None:
+        """Raises ServerError."""
+        backlog = archive_backlog.read(instance.data_dir)
+        if backlog.timeline != self._timeline:
+            self._timeline, self._failures, self._due = backlog.timeline, 0, 0.0
+        archive_holes.unblock(instance, backlog)
+        if backlog.timeline and self._attempt(instance):
+            left = archive_holes.fill(instance, backlog, first=self._failures == 1 and not backlog.missing)
+            if left.missing and not backlog.missing:
+                log.error("the WAL archive has a hole that cannot be filled: take a base backup  segment=%s", left.missing)
+            if archive_backlog.read(instance.data_dir) == backlog:  # no other promotion meanwhile
+                archive_backlog.write(instance.data_dir, left)
+        if instance.clock.now() >= self._history_due:
+            self._history_due = instance.after(_LONGEST_PAUSE)
+            self._history(instance)
+
+    def _history(self, instance: Instance) -> None:
+        timeline, command = wanted = segments.newest_timeline(instance) or 1, archive_holes.archive_command(instance)
+        due = command and wanted != self._history_archived and timeline_history.local(instance, timeline) is not None
+        if due and archive_holes.archive_history(instance, timeline):
+            self._history_archived = wanted
+
+    def standby(self, instance: Instance) -> None:
+        """With `archive_mode = always` the server's own archiver does this. Raises ServerError."""
+        self._history_due = 0.0
+        names = archive_holes.left_behind(instance)
+        due = names and not archive.always(instance.options.parameters) and self._attempt(instance)
+        if due and archive_holes.archive_left_behind(instance, names):
+            self._failures, self._due = 0, 0.0
+
+    def _attempt(self, instance: Instance) -> bool:
+        """Whether the next attempt is due. The pause after each is twice the one before."""
+        if instance.clock.now() < self._due:
+            return False
+        self._due = instance.after(min(_LONGEST_PAUSE, 2.0 ** min(self._failures, 10)))
+        self._failures += 1
+        return True
+
+
+def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:
+    state = Watch()
+
+    def poll() -> None:
+        if not runner.server.is_running():
+            return
+        instance = replace(runner.server.configured(), cancelled=runner.stopped)
+        try:
+            if (instance.data_dir / "standby.signal").exists():
+                state.standby(instance)
+            elif is_leader():
+                state.primary(instance)
+        except ServerError as error:
+            if not runner.stopped():
+                log.warning("could not complete the WAL archive: %s", error)
+
+    runner.repeat(_EVERY, poll)
+
+
+def with_hole(state: ServerState, data_dir: Path) -> ServerState:
+    """Adds the hole to the state of a primary."""
+    with suppress(ServerError):
+        if state.phase is Phase.PRIMARY and (missing := archive_backlog.read(data_dir).missing):
+            return replace(state, archive_hole=missing)
+    return state

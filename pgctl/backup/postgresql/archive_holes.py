@@ -1,0 +1,168 @@
+"""Closes the holes that a change of the primary leaves in the WAL archive. `archive_backlog` says how they come about.
+
+The agent runs archive_command itself: many commands refuse a file that the archive has, and PostgreSQL's archiver would
+then try that file forever, and archive nothing else. Where a restore_command reads the archive, only what is missing is
+archived. Without one, all is offered, oldest first, and refusals before the first success count as duplicates.
+"""
+
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import takewhile
+
+from pgctl.backup import continuity
+from pgctl.backup.postgresql import base_backup
+from pgctl.backup.postgresql.archives import wal as archived_wal
+from pgctl.backup.postgresql.archives.wal import Fetcher
+from pgctl.model.timeline import TimelineHistory
+from pgctl.postgresql import files
+from pgctl.postgresql.config import own_file, paths
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import controldata
+from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
+from pgctl.postgresql.wal.archive_backlog import Backlog, mark
+from pgctl.primitives.errors import ServerError
+
+log = logging.getLogger(__name__)
+
+_IN_A_ROW = 16
+"""So many consecutive segments in the archive show that it has the earlier ones, also if it is filled in parallel."""
+
+
+def archive_command(instance: Instance) -> str:
+    """The command in the server's files, also one of ALTER SYSTEM; empty if it archives by none. Raises ServerError."""
+    found = own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
+    return "" if found.get("archive_library") else archive.command_in(found)
+
+
+def unblock(instance: Instance, backlog: Backlog) -> None:
+    """Takes the held segments from the archiver, to which a checkpoint has given them. Raises ServerError."""
+    given = [path for name in backlog.held if (path := mark(instance, name, "ready")).exists()]
+    for path in given if given and archive_command(instance) else ():
+        files.remove_if_there(path)
+
+
+def fill(instance: Instance, backlog: Backlog, *, first: bool) -> Backlog:
+    """Archives what the archive lacks, and returns what is left. Raises ServerError.
+
+    A failure of the `first` attempt is not reported if the archive can be asked again: the former primary may be
+    archiving the same file.
+    """
+    if not mark(instance, continuity.history_name(backlog.timeline), "done").exists():
+        return backlog  # the archiver begins with this file, so the archive is out of reach, and says nothing about ours
+    here = (name for name in backlog.held if (instance.wal_dir / name).exists())
+    held = [name for name in here if not mark(instance, name, "done").exists()]
+    with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
+        first = first and bool(fetcher.command)
+        if fetcher.command and fetcher.history(backlog.timeline) is not None:
+            lacking = _lacking(fetcher, held)
+            reaches = len(lacking) < len(held) or not backlog.before or _has(fetcher, backlog.before)
+            left, before = [name for name in lacking if not _replace(fetcher, name)], "" if reaches else backlog.before
+        elif backlog.missing or first:
+            left, before = [name for name in held if not _offer(instance, name)], backlog.before
+        else:
+            refused = [name for name in held if not _offer(instance, name)]
+            left, before = [name for at, name in enumerate(refused) if name != held[at]], ""
+    if not archive_command(instance):  # an archive_library, which only the archiver can call
+        held = [name for name in held if not mark(instance, name, "ready").exists()]
+    missing = left[-1] if left else before
+    if missing and not first and _backed_up_after(instance, missing):
+        left, before, missing = [], "", ""
+    for name in set(held) - set(left):
+        _done(instance, name)
+    return Backlog(backlog.timeline, tuple(left), before, "" if first else missing)
+
+
+def _lacking(fetcher: Fetcher, held: Sequence[str]) -> list[str]:
+    """Those of `held` that are not in the archive, oldest first."""
+    lacking: list[str] = []
+    in_a_row = 0
+    for name in reversed(held):
+        if in_a_row >= _IN_A_ROW or _has(fetcher, name):
+            in_a_row += 1
+            _done(fetcher.instance, name)
+        else:
+            lacking, in_a_row = [name, *lacking], 0
+    return lacking
+
+
+def _has(fetcher: Fetcher, name: str) -> bool:
+    """Whether the segment is whole in the archive. A host that was lost while it copied one has left a part."""
+    path = fetcher.fetch(name)
+    return path is not None and path.stat().st_size == segments.size(fetcher.instance)
+
+
+def _replace(fetcher: Fetcher, name: str) -> bool:
+    """Archives a segment. Some commands report success, and keep the part of it that is there."""
+    if _offer(fetcher.instance, name) and (_has(fetcher, name) or not fetcher.file.exists()):
+        return True
+    files.remove_if_there(mark(fetcher.instance, name, "done"))
+    return False
+
+
+def _offer(instance: Instance, name: str) -> bool:
+    """Whether archive_command accepts the file. Without such a command the file is left to the archiver."""
+    command, ready = archive_command(instance), mark(instance, name, "ready")
+    files.write(ready, "")  # asynchronous programs archive the files that have this mark, whichever they are given
+    if not command:
+        return True
+    try:
+        accepted = archive.run_command(instance, command, name) == 0
+        if accepted:
+            log.info("archived a file that the archive may have lacked  file=%s", name)
+            _done(instance, name)
+        return accepted
+    finally:
+        files.remove_if_there(ready)
+
+
+def _done(instance: Instance, name: str) -> None:
+    files.write(mark(instance, name, "done"), "")
+    files.remove_if_there(mark(instance, name, "ready"))
+
+
+def _backed_up_after(instance: Instance, segment: str) -> bool:
+    """Whether a base backup needs only later WAL. Each that is taken from this server leaves a `.backup` file in pg_wal."""
+    wal = continuity.Wal(TimelineHistory(0), segments.size(instance))
+    starts = [wal.number(path.name) for path in instance.wal_dir.glob("*.backup") if segments.is_name(path.name[:24])]
+    with suppress(ServerError):
+        own = ("", controldata.identifier(instance))
+        starts += [wal.needed_by(each)[0] for each in base_backup.read_backups(instance)[1] if each.identifier in own]
+    return max(starts, default=0) > wal.number(segment)
+
+
+def archive_history(instance: Instance, timeline: int) -> bool:
+    """Archives the history file of a primary's timeline, if it is missing. Returns whether it is settled.
+
+    The archiver offers it only once. Archiving may have been off then, or gone elsewhere. Raises ServerError.
+    """
+    name = continuity.history_name(timeline)
+    if mark(instance, name, "ready").exists() and not mark(instance, name, "done").exists():
+        return False
+    _done(instance, name)  # so that a `.ready` beside it is known as the agent's, if that is killed
+    with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
+        there = bool(fetcher.command) and fetcher.history(timeline) is not None
+        return there or _offer(instance, name) or not fetcher.command
+
+
+def left_behind(instance: Instance) -> list[str]:
+    """The segments that this standby had yet to archive when it was the primary, oldest first."""
+    ready = {path.stem for path in (instance.wal_dir / "archive_status").glob("*.ready") if segments.is_name(path.stem)}
+    history = timeline_history.of(instance, segments.newest_timeline(instance) or 1) if ready else None
+    if history is None:
+        return []
+    oldest = min(name[8:] for name in ready)
+    recent = takewhile(lambda name: name[8:] >= oldest, archive_backlog.inherited(history, segments.size(instance)))
+    return sorted(ready.intersection(recent))
+
+
+def archive_left_behind(instance: Instance, names: Sequence[str]) -> bool:
+    """Archives them in order, as the new primary may not have the oldest. False if one fails. Raises ServerError."""
+    command = archive_command(instance)
+    with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
+        for name in names:
+            there = bool(fetcher.command) and _has(fetcher, name)
+            if not there and (not command or archive.run_command(instance, command, name) != 0):
+                return False
+            _done(instance, name)
+    return True

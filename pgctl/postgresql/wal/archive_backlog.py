@@ -1,0 +1,90 @@
+"""The segments that a promoted server has from its former primary, which may not have archived them.
+
+A standby marks all that it receives as `.done`, so nobody archives what the former primary's archiver had yet to do. Marking
+them `.ready` would block the archiver on the first duplicate that archive_command refuses. So they lose their marks: the
+archiver ignores such a segment, and a checkpoint marks it `.ready` instead of removing it. `pgctl.backup` then archives
+those that the archive lacks. Source: PostgreSQL 15, xlogarchive.c (XLogArchiveCheckDone), walreceiver.c.
+"""
+
+import logging
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from pgctl.model.lsn import Lsn
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.values import json_values
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.wal import segments, timeline_history
+from pgctl.primitives import file_versions
+from pgctl.primitives.errors import ServerError
+
+log = logging.getLogger(__name__)
+
+
+class Backlog(NamedTuple):
+    """What is left to do since the promotion to `timeline`. It is kept in pg_wal, which a base backup does not copy."""
+
+    timeline: int = 0
+    held: tuple[str, ...] = ()
+    """The segments here that are not known to be in the archive, oldest first."""
+    before: str = ""
+    """The newest segment that is not here any more, until it is known to be in the archive."""
+    missing: str = ""
+    """The newest segment that the archive lacks, and that could not be archived."""
+
+
+def read(data_dir: Path) -> Backlog:
+    """Raises ServerError."""
+    found = json_values.fields(json_values.load(files.read_own(_file(data_dir)) or "{}"))
+    before, missing = (name if segments.is_name(name := str(found.get(key))) else "" for key in ("before", "missing"))
+    held = tuple(filter(segments.is_name, json_values.texts(found.get("held"))))
+    return Backlog(json_values.number(found.get("timeline")), held, before, missing)
+
+
+def write(data_dir: Path, backlog: Backlog) -> None:
+    """Removes the file if nothing is left to do. Raises ServerError."""
+    if backlog.held or backlog.before:
+        files.write_if_changed(_file(data_dir), file_versions.dumps(backlog._asdict()))
+    else:
+        files.remove_if_there(_file(data_dir))
+
+
+def _file(data_dir: Path) -> Path:
+    return data_dir / "pg_wal" / "pgctl.backlog.json"
+
+
+def mark(instance: Instance, name: str, state: str) -> Path:
+    """The file that says that a file of pg_wal is `ready` for the archiver, or `done`."""
+    return instance.wal_dir / "archive_status" / f"{name}.{state}"
+
+
+def inherited(history: TimelineHistory, size: int) -> Iterator[str]:
+    """The complete segments of the ancestors in this history, newest first."""
+    if history.switches and size:
+        for number in range(history.switches[-1].lsn // size - 1, 0, -1):
+            timeline = next(switch.timeline for switch in history.switches if number < switch.lsn // size)
+            yield segments.name_of(timeline, Lsn(number * size), size)
+
+
+def hold(instance: Instance, timeline: int) -> None:
+    """Keeps the inherited segments from the first checkpoint after the promotion to `timeline`. A failure is only logged."""
+    history = timeline_history.of(instance, timeline)
+    archives = any(mark(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
+    if history is None or not archives:
+        return
+    try:
+        present, held, before = set(segments.names(instance)), list[str](), ""
+        former = set(read(instance.data_dir).held)
+        for name in inherited(history, segments.size(instance)):
+            if name not in present:
+                before = name
+                break
+            if name in former or not mark(instance, name, "ready").exists():
+                held.append(name)
+        write(instance.data_dir, Backlog(timeline, tuple(reversed(held)), before))
+        for name in held:
+            files.remove_if_there(mark(instance, name, "done"))
+    except ServerError as error:
+        log.warning("WAL that the former primary has not archived may never be: %s", error)
