@@ -4,6 +4,7 @@ A feature is a package. Each of its parts is imported only by the program that n
 
 * `rules.table` has `EXTENSION`, its rules and what they remember (`ha.rules.tables.Extension`).
 * `agent.extension` has `EXTENSION`, its jobs, routes, commands, probes and cleanups (`agent.extension.Extension`).
+* `verdict` has `EXTENSION`, its checks and lines in the verdict on a cluster (`verdict.checks.Extension`).
 * `cli.table` has `COMMANDS`, its rows for `cli.command_table`, and `cli.doctor` has `CHECKS`, its checks for `pgctl doctor`.
 """
 

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import extension, reload, shutdown
+from pgctl.agent import extension, notifier, reload, shutdown
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands.execute import CommandExecutor
@@ -23,6 +23,7 @@ from pgctl.agent.fencing import other_fences
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.loop import Loop
+from pgctl.agent.notifier import Notifier
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, CommandQueue
 from pgctl.agent.shared.failsafe_promise import PromiseFile, SharedPromise
@@ -98,8 +99,11 @@ class Agent:
         server, store, clock = services.server, services.store, services.clock
         self._driver = Driver(services, settings)
         self._admission = Admission(store, clock)
+        self._notifier = Notifier(services)
         set_up = dict.fromkeys((schema.JOIN, schema.RESTART_ETCD), self._set_up)
-        self._long_commands = LongCommands(server, {**set_up, **FEATURES.long_commands}, clock)
+        self._long_commands = LongCommands(
+            server, {**set_up, schema.NOTIFY: self._notifier.test, **FEATURES.long_commands}, clock
+        )
         self._host_fault = ""
         self._executor = CommandExecutor(
             services,
@@ -177,6 +181,7 @@ class Agent:
         self._watcher.start()
         for start in FEATURES.periodic:
             start(self._long_commands, lambda: self.services.lease.read().held)
+        self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
         if renewal.has_ca(self._configuration):
             self._long_commands.repeat(_HOST_EVERY, self._look_after_host)
         systemd.notify(self._environment, systemd.READY)

@@ -14,6 +14,7 @@ from pgctl import features
 Commands = dict[str, tuple[str, str]]
 
 INSPECT = {
+    "status": ("inspect.status:status", "Show whether the cluster is healthy, and what to do if not."),
     "list": ("inspect.list:list_", "Show the members of a cluster."),
     "topology": ("inspect.list:topology", "Show who replicates from whom."),
     "history": ("inspect.history:history", "Show past leaders by timeline."),
@@ -37,6 +38,7 @@ CONTROL = {
 }
 
 RARE_CONTROL = {
+    "notify": ("control.notify:notify", "Send a test alert to the webhook or command of the setting `notify`."),
     "forget": ("control.forget:forget", "Forget a permanently lost member, and drop its replication slot."),
     "demote-cluster": ("control.standby_cluster:demote_cluster", "Make a whole cluster follow a primary elsewhere."),
     "promote-cluster": ("control.standby_cluster:promote_cluster", "Make a standby cluster accept writes."),

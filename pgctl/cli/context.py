@@ -59,6 +59,8 @@ class CommandContext:
     """Suppresses progress messages, because cron mails all output."""
     show_value: Callable[[object], str] | None = None
     """Formats a value from a database in place of `query`'s own format."""
+    own_words: bool = True
+    """Whether tables and refusals for people are pgctl's own, and not those that scripts know from patronictl."""
     dsn_names_all: bool = True
     """Whether `dsn -r any` names every server, for libpq to try them in turn."""
 

@@ -31,6 +31,7 @@ class PatronictlContext(CommandContext):
     """One run under the name `patronictl`."""
 
     show_value = staticmethod(_as_python)
+    own_words = False
     dsn_names_all = False
     _command = ""
     _parameters: Parameters = {}

@@ -31,6 +31,12 @@ def on_terminal(context: CommandContext) -> bool:
     return context.output_format is Format.PRETTY and sys.stdout.isatty()
 
 
+def lines_left() -> int:
+    """While a screen is drawn: how many more lines fit on it, below the time and above the cursor."""
+    used = sum(each.getvalue().count("\n") for each in (sys.stdout, sys.stderr) if isinstance(each, _Picture))
+    return (messages.terminal_size().lines or 24) - 2 - used
+
+
 def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitCode:
     """Draws once, or with an `interval` until Ctrl-C, which then counts as success."""
     if interval is None:

@@ -137,6 +137,14 @@ def _shapes(reader: Reader) -> None:
             reader.shaped(key.place, key.shape)
 
 
+_SYNONYMS = (
+    ("cafile", "cacert", "sslrootcert"),
+    ("certfile", "cert", "sslcert"),
+    ("keyfile", "key", "sslkey"),
+)
+"""Sections name the same TLS file differently, and the nearest spelling would be another file."""
+
+
 def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
     """Warns of unknown keys at any depth, except below keys whose content is free."""
     known = {key.place[len(prefix) :].split(".")[0] for key in table.TABLE if key.place.startswith(prefix)}
@@ -144,8 +152,9 @@ def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
     for key, value in section.items():
         place = f"{prefix}{key}"
         if key not in known and not (prefix == "" and (key in dynamic or key == "raft")):
-            home = _home(str(key), prefix)
-            hint = f": it belongs to {home}" if home is not None else spelling.in_brackets(str(key), known)
+            synonym = next((name for names in _SYNONYMS if key in names for name in names if name in known), None)
+            home = None if synonym else _home(str(key), prefix)
+            hint = f": it belongs to {home}" if home is not None else spelling.in_brackets(synonym or str(key), known)
             reader.report(place, f"is no known key{hint}", error=False)
         elif isinstance(value, Mapping) and place not in _FREE:
             _unknown(reader, value, f"{place}.")

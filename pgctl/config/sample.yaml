@@ -175,6 +175,7 @@ bootstrap:
     # pause: false  # maintenance: touch nothing, do not fail over
     # member_slots_ttl: 1800  # how long the slot of a member that is gone is kept; 0: not at all
     # maximum_backup_age: 691200  # the last base backup is reported when it is older; 0: any age will do
+    # notify: null  # where alerts go: `url`, a webhook, or `command`, a program
   initdb:
     - encoding: UTF8
     - data-checksums

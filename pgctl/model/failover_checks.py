@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import election
+from pgctl.model import election, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
@@ -25,6 +25,8 @@ class Rejection:
     status: int
     text: str
     hint: str = ""
+    own_text: str = ""
+    """What pgctl's own command and page say instead of `text`, which is Patroni's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +93,7 @@ def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, fi
     if not election.eligible(held, members, ignoring):
         reasons = election.explain(held, members, ignoring) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
-        yield Rejection(412, text, " ".join(f"{reason}." for reason in reasons))
+        yield Rejection(412, text, " ".join(f"{reason}." for reason in reasons), "no standby is eligible")
 
 
 def _leader_is(case: _Case) -> str:
@@ -113,9 +115,11 @@ def _at_any_time(case: _Case) -> Iterator[Rejection]:
     request, paused, at = case.request, case.cluster.settings.pause, case.request.scheduled_at
     zoneless = request.schedule_error.endswith(json_values.NO_ZONE) or (at is not None and at.tzinfo is None)
     if case.failover and not request.candidate:
-        yield Rejection(400, "Failover could be performed only to a specific candidate", _known(case))
+        text = "Failover could be performed only to a specific candidate"
+        yield Rejection(400, text, _known(case), "a failover needs a candidate")
     if not case.failover and not request.leader:
-        yield Rejection(400, "Switchover could be performed only from a specific leader", _leader_is(case))
+        text = "Switchover could be performed only from a specific leader"
+        yield Rejection(400, text, _leader_is(case), "there is no leader to switch over from")
     if case.failover and case.scheduled:
         yield Rejection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
     if not case.failover and case.scheduled and paused:
@@ -132,7 +136,8 @@ def _at_any_time(case: _Case) -> Iterator[Rejection]:
     if paused and request.switchover and not request.candidate:
         yield Rejection(400, "Switchover is possible only to a specific candidate in a paused state", _known(case))
     if request.switchover and request.leader == request.candidate:
-        yield Rejection(400, "Switchover target and source are the same", _known(case))
+        own = f"{request.candidate} is the leader already"
+        yield Rejection(400, "Switchover target and source are the same", _known(case), own)
 
 
 def _at_once(case: _Case) -> Iterator[Rejection]:
@@ -140,12 +145,15 @@ def _at_once(case: _Case) -> Iterator[Rejection]:
     request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
-        yield Rejection(412, "leader name does not match", _leader_is(case))
+        yield Rejection(412, "leader name does not match", _leader_is(case), f"{request.leader} is not the leader")
     if request.switchover and case.plain_sync and request.candidate and not cluster.sync.is_standby(request.candidate):
-        yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case))
+        own = f"{request.candidate} is not a synchronous standby"
+        yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case), own)
     if request.candidate and not cluster.member(request.candidate):
-        yield Rejection(412, "candidate does not exists", _known(case))
+        known = request.candidate in health.silent(cluster)
+        own = "its agent does not report to the DCS" if known else f"{request.candidate} is not a member"
+        yield Rejection(412, "candidate does not exists", _known(case), own)
     if case.plain_sync and not request.candidate and not listed:
-        yield Rejection(412, f"{impossible}: can not find sync_standby", _sync_are(case))
+        yield Rejection(412, f"{impossible}: can not find sync_standby", _sync_are(case), "no standby is synchronous")
     if not case.others:
         yield Rejection(412, f"{impossible}: cluster does not have members except leader", _leader_is(case))

@@ -93,6 +93,12 @@ def silent(cluster: Cluster) -> dict[str, str]:
     return {name: url for name, url in urls.items() if name and name.lower() not in registered}
 
 
+def last_leader(cluster: Cluster) -> str:
+    """The leader, or the last one if there is none; empty if the DCS does not say."""
+    promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
+    return cluster.leader_name or cluster.journal.reported.leader or cluster.sync.leader or promoted
+
+
 def lag(cluster: Cluster, member: Member) -> int:
     """Bytes that a standby is behind the cluster's last known position; 0 if its own position is unknown."""
     position = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from pgctl.model.member import nothing
 from pgctl.model.values import plain_values, postgresql_section
 from pgctl.model.values.merge import merge_patch as merge_patch
-from pgctl.model.values.setting_types import MOST, READERS, Kind, plain_number, shown, slot_errors
+from pgctl.model.values.setting_types import MOST, READERS, Kind, Notify, plain_number, shown, slot_errors
 from pgctl.model.values.setting_types import StandbyCluster as StandbyCluster
 from pgctl.model.values.setting_types import SyncMode as SyncMode
 
@@ -35,6 +35,7 @@ class Settings(NamedTuple):
     standby_cluster: StandbyCluster | None = None
     member_slots_ttl: float = 1800
     maximum_backup_age: float = 8 * 86400
+    notify: Notify | None = None
     slots: Mapping[str, object] = nothing()
     ignore_slots: tuple[Mapping[str, object], ...] = ()
     postgresql: Mapping[str, object] = nothing()
@@ -118,6 +119,7 @@ TABLE: tuple[Setting, ...] = (
         "the last base backup is reported when it is older; 0: any age will do",
         0,
     ),
+    Setting("notify", Kind.NOTIFY, "where alerts go: `url`, a webhook, or `command`, a program"),
     Setting(
         "slots", Kind.SLOTS, "permanent replication slots", None, ("permanent_replication_slots", "permanent_slots"), True
     ),

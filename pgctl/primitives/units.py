@@ -132,6 +132,14 @@ def show_count(number: int, what: str) -> str:
     return f"{number or 'no'} {what}{'' if number == 1 else 's'}"
 
 
+def show_span(seconds: float) -> str:
+    """A rounded duration in a sentence: `40 s`, `4 min`, `3 days`."""
+    for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
+        if seconds < limit:
+            return f"{max(0, round(seconds / size))} {unit}"
+    return f"{round(seconds / 86400)} days"
+
+
 def show_seconds(duration: float) -> str:
     """A duration for people: `0.3s`, `27s`, `4min`, `2.5h`."""
     for limit, unit, size in ((120.0, "s", 1.0), (7200.0, "min", 60.0), (172800.0, "h", 3600.0)):

@@ -4,6 +4,8 @@ A check is a function from a reading to facts. Its row adds the severity, the ri
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from enum import StrEnum
+from functools import partial
 from typing import NamedTuple
 
 from pgctl.model.cluster import Cluster
@@ -27,37 +29,58 @@ class Finding(NamedTuple):
     remedy: str
 
 
+class Impact(StrEnum):
+    """What a finding means for the verdict."""
+
+    PROBLEM = "problem"  # the cluster is degraded, and `list --check` fails
+    RISK = "risk"  # the cluster is degraded, perhaps on purpose, or only as seen from here
+    ADVICE = "advice"  # the cluster is healthy all the same
+
+
 class Check(NamedTuple):
     id: str
     severity: Severity
     risk: str
     find: Callable[[Reading], Iterable[Fact]]
+    impact: Impact = Impact.ADVICE
     after: str | None = None
     """For a check of another table: the id of the check in `CHECKS` that it follows. By default it comes last."""
 
 
+class Extension(NamedTuple):
+    """What a feature adds to the verdict. `lines` gives (label, text) for `pgctl status`."""
+
+    checks: tuple[Check, ...] = ()
+    lines: Callable[[Reading], Iterable[tuple[str, str]]] = lambda reading: ()
+
+
 def stored(find: Callable[[Cluster, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
     """Wraps a check so that it runs only if the DCS has answered."""
-    return lambda reading: find(reading.cluster, reading) if reading.cluster else ()
+    return lambda reading: find(reading.current(reading.cluster), reading) if reading.cluster else ()
 
 
 def _store(reading: Reading) -> Iterator[Fact]:
     if error := reading.store_error:
         known = reading.host.certificates if reading.host else ()
-        own_etcd = any(each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known)
+        own_etcd = reading.own_etcd or any(
+            each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known
+        )
         remedy = _START_ETCD if own_etcd else error.hint or "check the servers of the DCS"
         if own_etcd and ca.NOT_YET_VALID in (error.detail or ""):
             remedy = f"set the clock of this host if it is behind. {ca.BEGIN_AGAIN}"
         yield Fact(error.message, error.detail or "no answer in time", remedy)
 
 
-def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
-    """Checks that etcd can keep a quorum, and its size. Another check warns of a cluster with only one member."""
+def _etcd_members(reading: Reading) -> Iterator[Fact]:
     for vote in reading.votes:
         if vote.problem:
             gone = reading.command("forget", vote.name)
             remedy = f"on its host: journalctl -u pgctl-etcd, and df for a full disk. If it is permanently lost: {gone}"
             yield Fact(f"etcd on {vote.name} does not answer", f"{vote.url}: {vote.problem}", remedy, vote.name)
+
+
+def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
+    """Checks that etcd can keep a quorum, and its size. Another check warns of a cluster with only one member."""
     have = {vote.name for vote in reading.votes}
     others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
     print_line = "run what this prints: pgctl token new"
@@ -79,24 +102,32 @@ _START_ETCD = (
     "on the hosts: systemctl restart pgctl-etcd. More than half of them have to run; if the quorum is permanently lost, "
     "on one that is left: pgctl reset-votes --dry-run"
 )
+_NO_QUORUM = "Without a quorum etcd stops, and no member can be promoted."
 _MOST_ETCD = 2 * 1024**3
 """Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
 _MUCH_ETCD = _MOST_ETCD * 3 // 4
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
+_PROBLEM, _RISK = Impact.PROBLEM, Impact.RISK
 
 CHECKS = (
-    Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.", _store),
-    Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader)),
-    Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.", stored(cluster.candidate)),
-    Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys)),
-    Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable),
-    Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.", members.replay),
-    Check("vote", _WARNING, "Without a quorum etcd stops, and no member can be promoted.", _etcd_quorum),
-    Check("disk", _WARNING, "A server whose disk is full stops.", members.disks),
-    Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots)),
-    Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving),
-    Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused)),
-    Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible)),
+    Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.",
+          _store, _PROBLEM),
+    Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader), _PROBLEM),
+    Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
+          stored(cluster.candidate), _RISK),
+    Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
+    Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _RISK),
+    Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True)),
+    Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.",
+          members.replay, _PROBLEM),
+    Check("vote", _WARNING, _NO_QUORUM, _etcd_members, _PROBLEM),
+    Check("vote", _WARNING, _NO_QUORUM, _etcd_quorum, _RISK),
+    Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK),
+    Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots), _RISK),
+    Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving, _RISK),
+    Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused), _RISK),
+    Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible), _RISK),
+    Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
     Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
     Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),
     Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.", members.clocks),

@@ -2,9 +2,10 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import election, health, settings
+from pgctl.model import election, forecast, health, settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import slot_name
 from pgctl.primitives.units import show_bytes, show_seconds
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
@@ -14,22 +15,50 @@ def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the leader's problems, as `list --check` does."""
     name = cluster.leader_name or ""
     for problem in health.problems_by_member(cluster).get(name, ()):
-        yield Fact(problem, _seen(cluster, reading, name), reading.command("explain"), name)
+        remedy = _fix(cluster, reading, name) if name else _without_leader(cluster, reading)
+        yield Fact(problem, _seen(cluster, reading, name), remedy, name)
+
+
+def _without_leader(cluster: Cluster, reading: Reading) -> str:
+    """Returns how the cluster gets a leader again, and what that costs."""
+    if not cluster.settings.pause and (able := [name for name, why in reading.blockers(cluster).items() if why is None]):
+        return f"wait: {' or '.join(able)} can take over. If it does not: {reading.command('explain', '-v')}"
+    former = health.last_leader(cluster) or "the former primary"
+    back = f"start pgctl-agent on the host of {former}, which loses nothing"
+    forced = election.of_answers(cluster, reading.statuses, FailoverRequest(None, None))
+    names = election.eligible(forced, election.candidates(cluster, reading.statuses))
+    if not names:
+        return f"no member could be promoted: {back}. {reading.command('explain', '-v')} says what each one waits for"
+    command = reading.command("failover", "--candidate", names[0])
+    loss = forecast.of_switchover(cluster, FailoverRequest(None, names[0]), reading.statuses, "failover").loss
+    return f"{back}. Or run `{command}`, which loses {loss}"
+
+
+def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
+    """Returns what to do about a member with a problem."""
+    member, logs = cluster.member(name), "journalctl -u pgctl-agent"
+    if member is None:
+        if name in reading.by_name and reading.by_name[name].body:
+            return f"on its host: {logs}: it says why the DCS cannot be reached from there"
+        lost = f". If the host is permanently lost: `{reading.command('forget', name)}`"
+        return f"on its host: systemctl restart pgctl-agent{'' if name == cluster.leader_name else lost}"
+    if name == cluster.leader_name or (member.problems and health.is_streaming(member)):
+        return f"on its host, `{logs}` and the server's log have the details"
+    if not health.is_streaming(member):
+        again = reading.command("reinit", name)
+        return f"on its host, `{logs}` and the server's log say why. If it cannot catch up: `{again}`"
+    sending = reading.command("query", "-r", "leader", "-c", _SENDING)
+    return f"check its network (write_lag) and its disk (flush_lag): `{sending}`"
+
+
+_SENDING = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replication"
 
 
 def standbys(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the other members' problems, as `list --check` does."""
-    silent = health.silent(cluster)
     for name, problems in health.problems_by_member(cluster).items():
-        if name in ("", cluster.leader_name):
-            continue
-        remedy = reading.command("explain", name)
-        if name in silent:
-            answers = name in reading.by_name and reading.by_name[name].body
-            does = "journalctl -u pgctl-agent: it says why the DCS cannot be reached from there"
-            remedy = f"on its host: {does if answers else 'systemctl restart pgctl-agent'}"
-        for problem in problems:
-            yield Fact(problem, _seen(cluster, reading, name), remedy, name)
+        for problem in problems if name not in ("", cluster.leader_name) else ():
+            yield Fact(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
 
 
 def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
@@ -39,7 +68,8 @@ def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
     answer = reading.by_name.get(name)
     gone = "its key in the DCS is gone: its agent has not reported for a ttl" + _kept_slot(cluster, name)
     if answer is None or not answer.body:
-        return gone if name in health.silent(cluster) else f"its agent does not answer: {answer.problem if answer else ''}"
+        unheard = f"its agent does not answer: {answer.problem}" if answer else "its key in the DCS says so"
+        return gone if name in health.silent(cluster) else unheard
     says = f"its agent answers: {answer.role or 'no role'}, {answer.state or 'no state'}"
     return f"{gone}; {says}" if name in health.silent(cluster) else says
 
@@ -52,7 +82,7 @@ def _kept_slot(cluster: Cluster, name: str) -> str:
 
 def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Checks that a standby could take over if the leader failed now."""
-    blockers = election.blockers_now(cluster, reading.by_name)
+    blockers = reading.blockers(cluster)
     if cluster.leader_name is None or None in blockers.values():
         return
     alone = len(cluster.members) < 2 and not health.silent(cluster)
@@ -68,8 +98,8 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
 def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports standbys that stream but are not eligible."""
     reported = health.problems_by_member(cluster).keys()
-    held = election.of_answers(cluster, reading.by_name)
-    for member in election.candidates(cluster, reading.by_name):
+    held = election.of_answers(cluster, reading.at_failure)
+    for member in election.candidates(cluster, reading.at_failure) if cluster.leader else ():
         # Any standby may become a synchronous one, and the tag nofailover is intended.
         blocker = election.blocker(held, member, {Reason.NOT_SYNCHRONOUS})
         if member.name in reported or not member.body or blocker is None or blocker.reason is Reason.NOFAILOVER:

@@ -29,11 +29,14 @@ _SIZES = (
 )
 
 
-def unreachable(reading: Reading) -> Iterator[Fact]:
-    """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS."""
+def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Fact]:
+    """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS.
+
+    `from_here` selects those that say more about the caller than about the cluster: see `Reading.statuses`.
+    """
     silent = health.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
-        if not answer.body and answer.name not in silent:
+        if not answer.body and answer.name not in silent and from_here is (reading.statuses[answer.name] is not answer):
             does = "answers, and refuses this command" if answer.refused else "does not answer"
             yield Fact(
                 f"the agent of {answer.name} {does}",
@@ -136,6 +139,13 @@ def archiving(reading: Reading) -> Iterator[Fact]:
                 f"fix archive_command, and archiving resumes; the server's log has its output. To show it: {shown}",
                 answer.name,
             )
+
+
+def alerts(reading: Reading) -> Iterator[Fact]:
+    for answer in reading.answers:
+        if failure := json_values.text(json_values.fields(own_fields(answer).get("alerts")).get("failure")):
+            remedy = f"correct the setting `notify`, or the way to its host, then: {reading.command('notify', '--test')}"
+            yield Fact(f"{answer.name} could not deliver an alert", failure, remedy, answer.name)
 
 
 def rewind(reading: Reading) -> Iterator[Fact]:

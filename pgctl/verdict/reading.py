@@ -2,14 +2,18 @@
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
+from pgctl.model import data_verdict, election, health
 from pgctl.model.cluster import Cluster
+from pgctl.model.election import Blocker
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import EtcdStatus
@@ -84,10 +88,56 @@ class Reading:
     host: Host | None = None
     votes: tuple[EtcdStatus, ...] = ()
     """The members of etcd, if it runs on the cluster's own hosts."""
+    listening: bool = False
+    """The leader's agent does not answer, and its server does."""
+    last: Cluster | None = None
+    """The cluster as it was last known, while the DCS does not answer."""
+    own_etcd: bool = False
+    """The DCS that does not answer is the etcd that `pgctl setup` runs."""
 
     @property
     def by_name(self) -> Mapping[str, PeerStatus]:
         return {answer.name: answer for answer in self.answers}
+
+    @property
+    def known(self) -> Cluster | None:
+        return self.cluster or self.last
+
+    @property
+    def last_leader(self) -> str:
+        """The leader, or the last one if there is none; empty if that is unknown."""
+        return health.last_leader(self.known) if self.known else ""
+
+    @property
+    def statuses(self) -> Mapping[str, PeerStatus]:
+        """Each member's answer. Its key in the DCS stands in if it was not asked, or cannot be asked from here."""
+        cut_off = not any(answer.body for answer in self.answers)
+        stored = {str(each.name): election.stored_status(each) for each in self.cluster.members} if self.cluster else {}
+        heard = {each.name: each for each in self.answers if each.name not in stored or not (cut_off or each.refused)}
+        return {**stored, **heard}
+
+    def current(self, cluster: Cluster) -> Cluster:
+        """The cluster with the positions that the standbys have now.
+
+        A standby's key is up to a loop_wait older than the leader's position, so after a WAL switch it seems 16 MB behind.
+        """
+        answers, leader = self.by_name, self.by_name.get(cluster.leader_name or "")
+
+        def advanced(member: Member) -> Member:
+            now = data_verdict.received(answers.get(member.name) or PeerStatus(member.name, False), leader)
+            return member._replace(receive_lsn=max(now, member.receive_lsn)) if member.receive_lsn else member
+
+        return cluster._replace(members=tuple(map(advanced, cluster.members)))
+
+    @property
+    def at_failure(self) -> Mapping[str, PeerStatus]:
+        """The statuses as an election would see them: the leader's position is its last one in the DCS."""
+        leader = self.cluster.leader_name if self.cluster else None
+        return {name: replace(each, lsn=Lsn(0)) if name == leader else each for name, each in self.statuses.items()}
+
+    def blockers(self, cluster: Cluster) -> Mapping[str, Blocker | None]:
+        """For each standby, why it could not take over if the leader failed now."""
+        return election.blockers_now(cluster, self.at_failure)
 
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""

@@ -60,7 +60,7 @@ def test_twenty_switchovers_in_a_row(cluster: Cluster) -> None:
 
 def test_a_refused_switchover_changes_nothing(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
-    for candidate, why in ((leader, "source are the same"), ("nobody", "candidate does not exist")):
+    for candidate, why in ((leader, "is the leader already"), ("nobody", "is not a member")):
         done = cluster.pgctl("switchover", "--candidate", candidate, "--force")
         assert done.returncode == 1, done.stdout + done.stderr
         assert why in done.stderr

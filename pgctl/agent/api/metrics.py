@@ -7,14 +7,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from pgctl.agent.api import overview
 from pgctl.agent.api import status as api_status
+from pgctl.agent.api.members import NO_ANSWERS
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.retries import Retries
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values.etcd_status import largest
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import Instant, Wall
 from pgctl.rest.schema import COMPATIBLE_VERSION
+from pgctl.verdict import judge
 
 TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -34,7 +37,8 @@ class Sample:
 def render(snapshot: AgentSnapshot, now: Instant) -> str:
     """All samples, each with its HELP and TYPE."""
     own = {"scope": snapshot.scope, "name": str(snapshot.view.me)}
-    return "".join(_lines(sample, own) for sample in (*_patroni(snapshot, now), *_pgctl(snapshot, now)))
+    samples = (*_patroni(snapshot, now), *_pgctl(snapshot, now), *_verdict(snapshot, now))
+    return "".join(_lines(sample, own) for sample in samples)
 
 
 def _lines(sample: Sample, own: Mapping[str, str]) -> str:
@@ -142,6 +146,19 @@ def _etcd(snapshot: AgentSnapshot) -> list[Sample]:
         Sample("pgctl_etcd_info", "1; the label has the versions of etcd", 1,
                labels={"version": ",".join(sorted({vote.version for vote in votes if vote.version}))}),
     ] if votes else []  # fmt: skip
+
+
+def _verdict(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
+    """A scrape asks no other member: their keys in the DCS stand in. The worst of all members' verdicts counts."""
+    wall = Wall(snapshot.view.wall + now - snapshot.view.now)
+    verdict = judge.judge(overview.reading(snapshot, NO_ANSWERS, now, wall))
+    checks = ",".join(sorted({finding.check for finding in verdict.needs_person}))
+    return [
+        Sample("pgctl_verdict", "0 healthy, 1 degraded, 2 down, as far as this member knows", verdict.level.number),
+        Sample("pgctl_verdict_info", "1; the label has the ids of the checks that need a person", 1,
+               labels={"checks": checks}),
+        Sample("pgctl_failover_ready", "1 if a standby would replace a lost leader", bool(verdict.failover.candidates)),
+    ]  # fmt: skip
 
 
 def _pgctl(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:

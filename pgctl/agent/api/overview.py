@@ -8,34 +8,30 @@ import json
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import NamedTuple
 
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import election, events, health
+from pgctl.model import events, health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import Role, State
+from pgctl.model.events import Reported
+from pgctl.model.member import State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
 from pgctl.model.values.etcd_status import describe
+from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Wall
 from pgctl.rest import documents, schema
+from pgctl.verdict import judge
+from pgctl.verdict.reading import Reading
 
 Document = dict[str, object]
 Statuses = Mapping[str, PeerStatus]
 
 _OWN = ("name", "sentence", "reason", "since_s", "cycle_age_s", "job", "cut", "failsafe", "leaderless_s")
 """The fields of `/explain` that the overview includes."""
-
-
-class Writes(NamedTuple):
-    """Whether the cluster accepts writes, with the reason if not, or with a warning."""
-
-    work: bool
-    why: str = ""
 
 
 def all_statuses(snapshot: AgentSnapshot, heard: Heard, now: Instant) -> Statuses:
@@ -49,32 +45,17 @@ def last_leader(snapshot: AgentSnapshot) -> str:
     return (snapshot.cluster and snapshot.cluster.leader_name) or snapshot.view.memory.of(Vacancy).former_leader or ""
 
 
-def writes(snapshot: AgentSnapshot, heard: Heard, statuses: Statuses) -> Writes:
-    """Whether the cluster accepts writes now, by what its servers say."""
-    cluster, leader = snapshot.cluster, last_leader(snapshot)
-    primary = next((each for each in statuses.values() if each.role == Role.PRIMARY and each.state == State.RUNNING), None)
-    if primary is not None:
-        why = _commits_wait(cluster, primary) if cluster is not None else None
-        return Writes(why is None, why or "")
-    if cluster is not None and cluster.settings.standby_cluster is not None:
-        return Writes(False, "this cluster follows another one")
-    if leader and leader == heard.listening:
-        return Writes(True, f"the agent of {leader} does not answer, and its server does")
-    status = statuses.get(leader)
-    if status is None or not answered(status):
-        return Writes(False, f"{leader} does not answer" if leader else "there is no leader")
-    if status.state != State.RUNNING:
-        return Writes(False, f"the server of {leader} is {status.state}")
-    return Writes(
-        False, f"the server of {leader} is read-only" if cluster is None or cluster.leader else "there is no leader"
-    )
-
-
-def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str | None:
-    """A message if commits wait for a missing synchronous standby, else None."""
-    wanted = cluster.settings.synchronous and (cluster.sync.standbys or cluster.settings.synchronous_mode_strict)
-    there = any(row.get("sync_state") in ("sync", "quorum") for row in _mappings(primary.body.get("replication")))
-    return "commits wait for a synchronous standby, and none is there" if wanted and not there else None
+def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall) -> Reading:
+    """What this member knows of the cluster, as input for the verdict."""
+    view, cluster = snapshot.view, snapshot.cluster
+    if cluster is not None and cluster.leader is None and (former := last_leader(snapshot)):  # Patroni records none
+        cluster = cluster._replace(journal=cluster.journal._replace(reported=Reported(former)))
+    answers, date = tuple(all_statuses(snapshot, heard, now).values()), datetime.fromtimestamp(wall, UTC)
+    found = Reading(snapshot.scope, date, cluster, None, answers, None, snapshot.votes, bool(heard.listening))
+    if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
+        return found
+    error = StoreUnreachable(f"{view.me} cannot read the DCS", detail=view.dcs_problem)
+    return replace(found, cluster=None, last=cluster, store_error=error, votes=(), own_etcd=bool(snapshot.votes))
 
 
 def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:
@@ -89,8 +70,9 @@ def _refused_since(snapshot: AgentSnapshot, heard: Heard) -> Instant | None:
 
 def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, may: str) -> Document:
     """The document of `/overview`. `may`: what the requester may do."""
-    statuses = all_statuses(snapshot, heard, now)
-    cluster, found = snapshot.cluster, writes(snapshot, heard, statuses)
+    known = reading(snapshot, heard, now, wall)
+    verdict, statuses = judge.judge(known), known.by_name
+    cluster, found = snapshot.cluster, verdict.writes
     idle = not any(status.primary for status in statuses.values())
     since = _refused_since(snapshot, heard) if idle and not found.work else None
 
@@ -102,30 +84,31 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
         "scope": snapshot.scope,
         "name": snapshot.view.me,
         "may": may,
+        "verdict": judge.document(verdict),
         "writes": {"work": found.work, "why": found.why, **({"since": date(since)} if since is not None else {})},
         "leader": last_leader(snapshot) or None,
         "leads": cluster is not None and cluster.leader is not None,
-        "store_read": api_status.known_cluster(snapshot, now) is not None and not snapshot.view.dcs_problem,
+        "store_read": known.cluster is not None,
         "own": {key: explained[key] for key in _OWN},
     }
     if snapshot.votes:
         document["votes"] = {"text": describe(snapshot.votes), "each": [vote._asdict() for vote in snapshot.votes]}
     if cluster is None:
         return document
-    reading = documents.cluster(cluster)
-    document |= {key: reading[key] for key in ("pause", "scheduled_switchover") if key in reading}
+    stored = documents.cluster(known.current(cluster))
+    document |= {key: stored[key] for key in ("pause", "scheduled_switchover") if key in stored}
     if snapshot.cluster_read_at is not None:
         document["store_read_at"] = date(snapshot.cluster_read_at)
     document["standby_cluster"] = cluster.settings.standby_cluster is not None
-    document["last_change"] = _last_change(cluster)
-    document["takeover"] = _takeover(cluster, heard, statuses, now)
+    document["last_change"] = events.to_mapping(change) if (change := judge.last_change(cluster)) else None
+    document["takeover"] = _takeover(cluster, heard, known, now)
     end = max((each.lsn for each in statuses.values() if each.primary), default=cluster.status.optime)
-    listed = {str(each["name"]): each for each in _mappings(reading["members"])}
+    listed = {str(each["name"]): each for each in _mappings(stored["members"])}
     document["members"] = [
         _member(listed.get(member.name, {"name": member.name}), statuses.get(member.name), heard, end, now)
         for member in sorted(health.with_silent(cluster), key=lambda member: member.name)
     ]
-    document["problems"] = _problems(cluster, heard, statuses, _mappings(reading.get("problems")))
+    document["problems"] = _problems(cluster, heard, statuses, _mappings(stored.get("problems")))
     return document
 
 
@@ -133,21 +116,9 @@ def _mappings(value: object) -> list[Mapping[str, object]]:
     return [each for each in value if isinstance(each, Mapping)] if isinstance(value, list) else []
 
 
-def _last_change(cluster: Cluster) -> Document | None:
-    """How the cluster got its leader, by the event history or else by the timeline history."""
-    changes = [event for event in cluster.journal.events if event.what in events.LEADER_CHANGES and not event.failed]
-    if changes:
-        return events.to_mapping(max(changes, key=lambda event: event.at))
-    if not cluster.history.lines:
-        return None
-    last = cluster.history.lines[-1]
-    known = {"at": last.timestamp, "to": last.leader}
-    return {"what": "promotion", "timeline": last.timeline + 1, **{key: value for key, value in known.items() if value}}
-
-
-def _takeover(cluster: Cluster, heard: Heard, statuses: Statuses, now: Instant) -> Document:
+def _takeover(cluster: Cluster, heard: Heard, known: Reading, now: Instant) -> Document:
     """Why each member could not take over (empty if it could), and `within_s`: when a lost leader's lease expires."""
-    blockers = sorted(election.blockers_now(cluster, statuses).items())
+    blockers = sorted(known.blockers(cluster).items())
     found: Document = {"members": [{"name": name, "why": blocker.text if blocker else ""} for name, blocker in blockers]}
     leader = cluster.leader_name or ""
     if leader in heard.silent_since and leader != heard.listening:

@@ -28,7 +28,7 @@ from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.failover_checks import rejections
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.failsafe import Ping
-from pgctl.model.values import json_values
+from pgctl.model.values import json_values, program_settings
 from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import documents, schema
 
@@ -184,7 +184,7 @@ def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wal
     found = rejections(cluster, wanted, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True)
     told = forecast.of_switchover(cluster, wanted, statuses)
     steps = (*told.steps, *(f"{line[:1].upper()}{line[1:]}." for line in forecast.cautions(cluster, wanted)))
-    problems = tuple(f"{each.text}. {each.hint}".strip() for each in found)
+    problems = tuple(f"{each.own_text or each.text}. {each.hint}".strip() for each in found)
     return _json(200, forecast.document(cluster.scope, told._replace(steps=steps, problems=problems)))
 
 
@@ -205,7 +205,7 @@ _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
     schema.EVENTS: lambda cluster: [
         events.to_mapping(event) for event in sorted(cluster.journal.events, key=lambda event: event.at)
     ],
-    schema.CONFIG: lambda cluster: None if cluster.config is None else dict(cluster.config),
+    schema.CONFIG: lambda cluster: None if cluster.config is None else program_settings.without_secrets(cluster.config),
 }
 _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] = {
     schema.STATUS: _status,

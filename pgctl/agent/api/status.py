@@ -123,6 +123,8 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
             [round(each.age), each.size, None if each.seconds is None else round(each.seconds)] for each in snapshot.lag(now)
         ]
     }
+    if snapshot.alerts is not None:
+        found["alerts"] = snapshot.alerts
     held = [(slot.restart_lsn, slot.name) for slot in server.slots if slot.restart_lsn and not slot.temporary]
     if held and server.lsn:
         oldest, name = min(held)

@@ -36,8 +36,9 @@ def change(
 
     `kept` is this member's copy of the settings. A patch applies to it if the DCS has lost them.
     """
-    cluster, body = store.read(budget=budget()), command.body
+    cluster = store.read(budget=budget())
     known = kept if cluster.config is None else cluster.config
+    body = program_settings.with_secrets(command.body, known or {})
     if command.method == "PUT":
         wanted: Mapping[str, object] = body
         changed, expected = cluster.config is None or not merge.same(cluster.config, body), None
@@ -46,7 +47,7 @@ def change(
     else:
         wanted, changed = merge.patch_settings(known, body)
         changed, expected = changed or cluster.config is None, cluster.revision("config")
-    answer = Reply(200, json_values.dump(dict(wanted)), JSON)
+    answer = Reply(200, json_values.dump(program_settings.without_secrets(wanted)), JSON)
     if not changed:
         return answer, None
     before = known or {}

@@ -5,7 +5,7 @@ immutable values.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -50,6 +50,7 @@ class AgentSnapshot:
     lag: Callable[[Instant], tuple[Lag, ...]] = lambda now: ()
     writable_at: Instant | None = None
     votes: tuple[EtcdStatus, ...] = ()
+    alerts: Mapping[str, object] | None = None
 
 
 class PublishedState:
@@ -80,6 +81,8 @@ class PublishedState:
         self._awaiting: deque[Callable[[View], None]] = deque(maxlen=_MOST_AWAITING)
         self.votes: tuple[EtcdStatus, ...] = ()
         """The voting members of etcd, and whether each answers."""
+        self.alerts: Mapping[str, object] | None = None
+        """Which alerts have been sent, for the other members. None while alerts are off."""
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
@@ -134,7 +137,9 @@ class PublishedState:
             server = replace(server, phase=Phase.STOPPING)
         if server is not view.server:
             view = replace(view, server=server)
-        return replace(snapshot, view=view, lease=self._lease.read(), promise=self._promise.read(), votes=self.votes)
+        return replace(
+            snapshot, view=view, lease=self._lease.read(), promise=self._promise.read(), votes=self.votes, alerts=self.alerts
+        )
 
 
 def _takes_writes(view: View) -> bool:

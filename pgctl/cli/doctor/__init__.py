@@ -1,1 +1,1 @@
-"""What `pgctl doctor` adds to the verdict: the checks of this host. `read` does the I/O, and `checks` has the table."""
+"""Reads for the verdict (`survey`), and adds the checks of this host for `pgctl doctor` (`read`, `checks`)."""

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 
 from pgctl import features
 from pgctl.cli.doctor import host
-from pgctl.verdict import checks
+from pgctl.verdict import checks, judge
 from pgctl.verdict.checks import Check, Finding
 from pgctl.verdict.reading import Fact, Host, Reading, Severity
 
@@ -32,7 +32,8 @@ CHECKS = (
 
 def all_checks() -> list[Check]:
     """Returns every check, in the order in which findings are shown."""
-    return checks.merged((*(check for table in features.load("cli.doctor", "CHECKS") for check in table), *CHECKS))
+    tables = (*(each.checks for each in judge.extensions()), *features.load("cli.doctor", "CHECKS"), CHECKS)
+    return checks.merged(check for table in tables for check in table)
 
 
 def findings(reading: Reading) -> tuple[Finding, ...]:

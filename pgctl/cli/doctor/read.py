@@ -10,21 +10,20 @@ from datetime import UTC, datetime
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext, local_user
+from pgctl.cli.doctor import survey
 from pgctl.cli.session import Session, SqlError
-from pgctl.cli.setup import votes
-from pgctl.cli.views import without_store
 from pgctl.config import build, check, load, table
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.config.text_files import decode
-from pgctl.model import addresses, health
+from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State
 from pgctl.model.values import poolers
-from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import parse_bool
-from pgctl.rest import certificates, schema
+from pgctl.rest import certificates
 from pgctl.verdict.reading import Certificate, Host, Login, Reading
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
@@ -151,29 +150,12 @@ def read(context: CommandContext, name: str | None) -> Reading:
     try:
         scope = context.scope(name)
         host = host if host and host.scope == scope else None
-        cluster, error = _read_cluster(context, scope)
+        reading = survey.read(context, scope)
     except ConfigError:
         if host is None or not any(fault.error for fault in host.faults):
             raise
         return Reading(name or host.scope, _now(context), host=host)
-    if cluster is not None:
-        api_urls = {str(member.name): member.api_url or "" for member in health.with_silent(cluster)}
-    else:
-        api_urls = without_store.api_urls(without_store.last_cluster(context, scope) or {})
-    now = _now(context)  # taken just before the members are asked, to compare their clocks with it
-    budget = context.budget(3.0) if error is None else without_store.BUDGET
-    answers = context.client.status(tuple(api_urls.items()), budget=budget, path=schema.DETAILED)
-    if host is not None and cluster is not None:
-        host = tried(host, cluster)
-    etcd = context.own_etcd if error is None else None
-    return Reading(scope, now, cluster, error, answers, host, votes.read(context, etcd) if etcd else ())
-
-
-def _read_cluster(context: CommandContext, scope: str) -> tuple[Cluster | None, StoreUnreachable | None]:
-    try:
-        return context.read_cluster(scope), None
-    except StoreUnreachable as error:
-        return None, error
+    return replace(reading, host=tried(host, reading.cluster) if host is not None and reading.cluster is not None else host)
 
 
 def _now(context: CommandContext) -> datetime:

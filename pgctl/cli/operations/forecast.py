@@ -19,13 +19,17 @@ def render(scope: str, forecast: Forecast) -> CommandOutput:
     value = document(scope, forecast)
     lines = (
         *forecast.steps,
-        f"writes would wait: {forecast.writes.text}",
-        f"could be lost: {forecast.loss}",
+        *costs(forecast),
         f"{forecast.action} of {scope}: {value['result']}; nothing was changed",
     )
     cells = ("; ".join(map(str, cell)) if isinstance(cell, list) else str(cell or "") for cell in value.values())
     code = ExitCode.FAILED if forecast.problems else ExitCode.DONE
     return CommandOutput(lines, Table(tuple(value), (tuple(cells),)), value, forecast.problems, code)
+
+
+def costs(forecast: Forecast) -> tuple[str, str]:
+    """Returns the expected write downtime and loss, a line each."""
+    return f"writes would wait: {forecast.writes.text}", f"could be lost: {forecast.loss}"
 
 
 def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str) -> None:

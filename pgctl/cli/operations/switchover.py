@@ -138,6 +138,7 @@ def check_request(
     action: str = "switchover",
     *,
     final: bool = False,
+    own_words: bool = True,
 ) -> None:
     """Raises RequestRefused with every blocker. If no agent answers, only the state in the DCS is checked."""
     any_answer = any(status.body for status in statuses.values())
@@ -155,7 +156,7 @@ def check_request(
         goal = f"{action} to {request.candidate}" if request.candidate else action
         raise RequestRefused(
             f"no {goal}",
-            detail="; ".join(blocker.text for blocker in blockers),
+            detail="; ".join((own_words and blocker.own_text) or blocker.text for blocker in blockers),
             hint=" ".join(dict.fromkeys(filter(None, hints))),
         )
 

@@ -2,11 +2,12 @@
 
 from datetime import UTC, datetime
 
-from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.model import events
 from pgctl.model.events import LEADER_CHANGES, Event, Journal, Refused
+from pgctl.model.history import History
 from pgctl.model.values.json_values import timestamp
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_bytes, show_seconds
 
 _COLUMNS = (
     "At",
@@ -44,6 +45,22 @@ def render(journal: Journal, since: datetime | None, limit: int | None) -> Comma
         lines = ["times are UTC, by the clock of each member", *(_line(event) for event in selected)]
     table = Table(_COLUMNS, tuple(_row(event) for event in selected))
     return CommandOutput(tuple(lines), table, [events.to_mapping(event) for event in selected])
+
+
+def timelines(history: History, journal: Journal) -> Table:
+    """Returns how each timeline began, as far as the event history still knows."""
+    promotions = (event for event in journal.events if event.what in _INTERRUPTS_WRITES and not event.failed)
+    by_timeline = {event.timeline: event for event in promotions}
+    rows = []
+    for line in history.lines:
+        event = by_timeline.get(line.timeline + 1) or Event(line.timestamp, "promotion", target=line.leader)
+        time, why = _time(event), ", ".join(filter(None, (event.by and f"by {event.by}", event.why)))
+        story = f"{event.what} {_who(event)}".strip() + (f": {why}" if why else "")
+        began = f"{time.astimezone(UTC):%Y-%m-%d %H:%M}" if time.year > 1 else event.at
+        downtime = _range(event.refused) if event.refused else "unknown"
+        lost = show_bytes(event.lost.size) if event.lost else "nothing" if event.what == "switchover" else "unknown"
+        rows.append((str(line.timeline + 1), began, story, downtime, lost))
+    return Table(("TL", "Began (UTC)", "How", "Downtime", "Lost"), tuple(rows), frozenset({0}), narrow=Narrow(prose=2))
 
 
 def _row(event: Event) -> tuple[str, ...]:

@@ -4,7 +4,9 @@ The agent's last reading names the members, but may be old. So every member is a
 command still exits with the status for an unreachable DCS.
 """
 
+import sys
 from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
@@ -21,6 +23,8 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
+from pgctl.verdict import judge
+from pgctl.verdict.reading import Reading
 
 BUDGET = Seconds(2.0)
 """The time limit for the agent, and again for the members, as the DCS has used up --timeout by now."""
@@ -52,18 +56,28 @@ def api_urls(cluster: Mapping[str, object]) -> dict[str, str]:
     return {str(member.get("name")): str(member.get("api_url") or "") for member in json_values.rows(cluster.get("members"))}
 
 
+def reading(context: CommandContext, scope: str, error: StoreUnreachable) -> Reading:
+    """Asks the members that this host's agent knows. There are none if it does not answer, or serves another cluster."""
+    document = last_cluster(context, scope)
+    now = datetime.fromtimestamp(context.clock.wall(), UTC)
+    answers = context.client.status(tuple(api_urls(document or {}).items()), budget=BUDGET, path=schema.DETAILED)
+    last = None if document is None else brought_up_to_date(document, answers)
+    return Reading(scope, now, None, error, answers, last=last, own_etcd=context.own_etcd is not None)
+
+
 def show(
     context: CommandContext, scope: str, render: Callable[[tuple[Cluster]], CommandOutput], error: StoreUnreachable
 ) -> ExitCode:
-    """Shows what the members answer. Raises `error` if this host's agent does not know them, or serves another cluster."""
-    document = last_cluster(context, scope)
-    if document is None:
+    """Shows what the members answer, and whether writes work. Raises `error` if the members are not known."""
+    found = reading(context, scope, error)
+    if found.last is None:
         raise error
-    statuses = context.client.status(tuple(api_urls(document).items()), budget=BUDGET)
-    output = render((brought_up_to_date(document, statuses),))
+    output = render((found.last,))
     source = {"source": context.configuration().api_url}
     context.print_output(output._replace(value=[row | source for row in output.value]))
-    return report_error(context, error, *describe_sources(statuses))
+    code = report_error(context, error, *describe_sources(found.answers))
+    messages.write_lines(sys.stderr, judge.judge(found).headline)
+    return code
 
 
 def report_error(context: CommandContext, error: StoreUnreachable, *warnings: str) -> ExitCode:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from pgctl.model.values import json_values, postgresql_section
 from pgctl.model.values.merge import SLOTS
 
+HIDDEN = "(hidden)"
 _PARAMETER = re.compile(
     r"\Ainclude|\.on_\w*init\Z|\.start_proc\Z|"
     r"(command|librar(y|ies)|provider|file|filename|director(y|ies)|location|classpath|vmoptions|library_path|control_path)\Z",
@@ -29,8 +30,21 @@ def named(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[st
         *(f"postgresql.{key}" for key, value in new.items() if value != old.get(key) and not _is_harmless(key)),
         # The remote primary supplies the cluster's roles and functions, and receives the replication password.
         *(f"standby_cluster.{key}" for key, value in remote[1].items() if value != remote[0].get(key)),
+        *(["notify"] if after.get("notify") != before.get("notify") else []),  # the agents call what it names
         *(f"slots.{name}.plugin" for name, slot in slots[1].items() if slot != slots[0].get(name) and _has_path(slot)),
     )
+
+
+def without_secrets(document: Mapping[str, object]) -> dict[str, object]:
+    """The document as the REST API shows it, which anybody may be able to read: without the URL of the webhook."""
+    notify = json_values.fields(document.get("notify"))
+    return dict(document) | ({"notify": {**notify, "url": HIDDEN}} if notify.get("url") else {})
+
+
+def with_secrets(document: Mapping[str, object], stored: Mapping[str, object]) -> Mapping[str, object]:
+    """The document with the stored URL in place of the hidden one, so that a client can write back what it has read."""
+    notify, url = json_values.fields(document.get("notify")), json_values.fields(stored.get("notify")).get("url")
+    return {**document, "notify": {**notify, "url": url}} if url and notify.get("url") == HIDDEN else document
 
 
 def includes(document: Mapping[str, object]) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from enum import StrEnum
 from typing import Any, NamedTuple
+from urllib.parse import urlsplit
 
 from pgctl.model.values import json_values, postgresql_section
 from pgctl.primitives import spelling
@@ -32,6 +33,16 @@ class StandbyCluster(NamedTuple):
     recovery_min_apply_delay: str | None = None
 
 
+class Notify(NamedTuple):
+    """Where alerts go: to a webhook, or to a program."""
+
+    url: str = ""
+    command: str = ""
+
+    def __repr__(self) -> str:
+        return "Notify(...)"  # the URL is a secret
+
+
 class Kind(StrEnum):
     """What a setting's value is, in words for the reference."""
 
@@ -42,6 +53,7 @@ class Kind(StrEnum):
     FLAG = "boolean"
     SYNC = "off, on or quorum"
     STANDBY = "standby cluster"
+    NOTIFY = "url or command"
     SLOTS = "slots"
     MATCHERS = "list of mappings"
     MAPPING = "mapping"
@@ -144,6 +156,27 @@ def _standby(value: object) -> tuple[StandbyCluster | None, str]:
     return (remote if counts else None), why
 
 
+def _notify(value: object) -> tuple[Notify | None, str]:
+    """Reads `notify`. No error quotes a value, because the URL is a secret."""
+    section = json_values.mapping(value)
+    if section is None or not section.keys() <= set(Notify._fields):
+        raise ValueError("must be a mapping with the key url or command, such as notify.url=https://...")
+    given = {key: text for key, text in section.items() if text not in (None, "")}
+    if len(given) > 1 or not all(isinstance(text, str) and text.strip() for text in given.values()):
+        raise ValueError("must have one text: either url or command")
+    found = Notify(**{key: str(text).strip() for key, text in given.items()})
+    if found.url and not (re.fullmatch(_URL, found.url) and _names_server(found.url)):
+        raise ValueError("has a url that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")
+    return (found if given else None), ""
+
+
+def _names_server(url: str) -> bool:
+    try:
+        return bool(urlsplit(url).hostname) and urlsplit(url).port != 0
+    except ValueError:
+        return False
+
+
 def _slots(value: object) -> tuple[Mapping[str, object], str]:
     slots, _ = _mapping(value)
     bad = [name for name in slots if not re.match(_SLOT, name)]
@@ -175,6 +208,7 @@ def shown(value: object) -> str:
     return "nothing" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
 
 
+_URL = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
 _SLOT = r"[a-z0-9_]{1,63}\Z"
 READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.TIMING: _timing,
@@ -184,6 +218,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.FLAG: _flag,
     Kind.SYNC: _sync_mode,
     Kind.STANDBY: _standby,
+    Kind.NOTIFY: _notify,
     Kind.SLOTS: _slots,
     Kind.MATCHERS: _matchers,
     Kind.MAPPING: _postgresql,

@@ -6,6 +6,7 @@ from pgctl.agent.commands import change_settings
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import settings
+from pgctl.model.values import program_settings
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore, SharedStore
 from tests.unit.agent.fakes import FakeClock
@@ -61,3 +62,31 @@ def test_a_store_that_lost_the_settings_gets_the_changed_copy() -> None:
     assert (reply.status, stored) == (200, '{"ttl":20}')
     assert patch(None, {"pause": None}, {"ttl": 20}) == (reply, stored)
     assert patch(None, {"pause": None})[0].status == 503
+
+
+def test_the_url_of_the_webhook_is_hidden_and_can_be_written_back() -> None:
+    stored = '{"ttl": 30, "notify": {"url": "https://hooks.example.org/s3cr3t"}}'
+    reply, now = patch(stored, {"ttl": 40, "notify": {"url": "(hidden)"}})
+    assert reply.status == 200 and "s3cr3t" not in reply.body and "(hidden)" in reply.body
+    assert now is not None and "s3cr3t" in now and "40" in now
+
+
+@pytest.mark.parametrize(
+    "notify",
+    [
+        "https://hooks.example.org/s3cr3t",
+        {"url": "hooks.example.org/s3cr3t"},
+        {"url": "https://user:s3cr3t@hooks.example.org/"},
+        {"url": "https://hooks.example.org:99999/s3cr3t"},
+        {"url": "https://hooks.example.org/s3cr3t x"},
+        {"url": "https://hooks.example.org/s3cr3t", "command": "true"},
+        {"webhook": "https://hooks.example.org/s3cr3t"},
+    ],
+)
+def test_a_wrong_notify_is_refused_without_being_quoted(notify: object) -> None:
+    said = " ".join((*settings.errors({"notify": notify}), *settings.read({"notify": notify})[1]))
+    assert said.startswith("notify ") and "s3cr3t" not in said
+
+
+def test_where_alerts_go_is_guarded_like_a_program() -> None:
+    assert program_settings.named({}, {"notify": {"url": "https://hooks.example.org/x"}}) == ("notify",)

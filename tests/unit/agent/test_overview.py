@@ -83,7 +83,7 @@ def test_the_votes_of_etcd_are_told_where_there_are_some(agent: Agent) -> None:
         (
             site.leaderless,
             False,
-            "b does not answer",
+            "there is no leader, and b does not answer",
             {name: f"is {size} GB behind, more than maximum_lag_on_failover" for name, size in (("a", 2), ("c", 3))},
         ),
         (site.alone, True, "", {}),
@@ -153,6 +153,12 @@ def test_what_an_order_would_do(agent: Agent) -> None:
     restart = json.loads(ask(agent, "/restart?member=b")[1])
     assert restart["steps"] == ["b is restarted, and stays the leader."]
     assert json.loads(ask(agent, "/restart?member=x")[1])["problems"] == ["x is no member"]
+
+
+def test_a_switchover_to_a_site_is_refused(agent: Agent) -> None:
+    site.well(agent)
+    status, text = ask(agent, "/switchover", "POST", body={"leader": "b", "site": "east"})
+    assert status == 400 and "site" in text and agent.orders.empty
 
 
 def test_orders_for_another_member_are_handed_on(agent: Agent) -> None:

@@ -88,7 +88,7 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
         (
             site.leaderless,
             "Writes: no, since ",
-            ["b was the last leader. No standby can take over.", "a cannot: it is 2 GB behind"],
+            ["b was the last leader. No standby can take over.", "a cannot: it is 2 GB behind", "--candidate a"],
         ),
         (site.paused, "Writes: yes", ["No standby takes over in maintenance mode.", "pgctl resume prod"]),
         (site.alone, "Writes: yes", ["There is no standby that could take over."]),
@@ -97,9 +97,9 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
             "Writes: yes",
             [
                 "c cannot: it is 20 GB behind",
-                "b has 4\xa0GB of 500\xa0GB left",
+                "b has 4 GB left for its data",
                 "7\xa0h ago",
-                "restart of d",
+                "pgctl restart prod --pending",
                 "restart pending",
             ],
         ),
@@ -141,17 +141,16 @@ def test_whatever_a_name_holds_is_text_and_nobody_else_is_asked(page: Browser, a
     event = Event("2026-01-01T00:00:00+00:00", "failover", odd, "b", odd, 3, refused=Refused(0.5, 2.0), why="<svg onload=x>")
     agent.sees(cluster._replace(members=(first, leader, last, more), journal=Journal((event,), known=True)))
     page.open(f"http://{agent.address}/ui")
-    page.wait_for(TEXT, lambda text: f"{odd} reports a problem" in text)
+    page.wait_for(TEXT, lambda text: f"{odd}: </script>" in text)
     shown = page.evaluate(TEXT)
     for text in (odd, "</script><script>document.title", r"zone: <b>\x1b[31m\u202eeast", f"b → {odd}", "<svg onload=x>"):
         assert text in shown, text
     quoted = odd.replace("'", r"'\''")
-    assert f"pgctl explain prod '{quoted}'" in shown, "a shell takes the name as it is"
     page.evaluate(
         "[...document.querySelectorAll('[data-action=switchover]')].find(each => each.dataset.member[0] === '<').click()"
     )
     page.wait_for(DIALOG, lambda text: f"{odd} will be promoted" in text)
-    assert f"pgctl switchover prod --candidate '{quoted}'" in page.evaluate(DIALOG)
+    assert f"pgctl switchover prod --candidate '{quoted}'" in page.evaluate(DIALOG), "a shell takes the name as it is"
     assert (
         page.evaluate("document.querySelectorAll('img, b b, main script, dialog script, [onerror], [onload]').length") == 0
     )

@@ -193,6 +193,7 @@ class FakeCluster:
                 "role": role,
                 "timeline": timeline,
                 "xlog": xlog,
+                **({} if leads else {"replication_state": document["replication_state"]}),
                 "server_version": 160004,
                 "postmaster_start_time": "2030-01-01 00:00:00.000000+00:00",
                 "tags": fields.get("tags", {}),

@@ -30,6 +30,7 @@ CHANGING = (
     (r"^ *\d+\.\ds  ", "   0.0s  "),
     (r"127\.0\.0\.1:\d+", "127.0.0.1:8008"),
     (r"python -m pgctl\.cli\.main", "pgctl"),
+    (r"for \d+ (s|min|h|days),", "for 3 days,"),
     (re.escape(local_user()), "alice@db1"),
 )
 
@@ -87,10 +88,51 @@ def waits(cluster: FakeCluster, name: str) -> None:
     cluster.agent("a").answers["POST", schema.SWITCHOVER] = switch_over
 
 
+def lags(cluster: FakeCluster, name: str) -> None:
+    cluster.member(name, lag=20 * 1024**2)
+
+
+def lost(cluster: FakeCluster, name: str) -> None:
+    """The leader's host is gone, and its lease has expired."""
+    silent(cluster, name)
+    cluster.store.delete("leader", budget=BUDGET)
+
+
+def without_dcs(cluster: FakeCluster, name: str) -> None:
+    """The command runs on that member's host, whose agent remembers the cluster."""
+    members = [
+        {"name": each, "role": "leader" if each == "a" else "replica", "api_url": agent.url, "host": f"{each}.example"}
+        for each, agent in cluster.agents.items()
+    ]
+    cluster.agent(name).answers["GET", schema.CLUSTER] = (503, {"scope": "prod", "members": members})
+    cluster.use_agent_configuration(name)
+
+
+def read_only(cluster: FakeCluster, name: str) -> None:
+    """The primary was demoted when its lease ended."""
+    cluster.member(name)
+
+
+def changes(cluster: FakeCluster) -> None:
+    """The event history knows how the last two timelines began."""
+    failover = {"what": "failover", "from": "a", "to": "b", "why": "the lease of a expired", "refused_s": [7.4, 9.1]}
+    switchover = {"what": "switchover", "from": "b", "to": "a", "by": "bob (from 10.0.0.7)", "refused_s": 0.3}
+    events = [
+        {"at": "2030-01-01T00:00:00+00:00", "timeline": 2, "lost_bytes": 8192, **failover},
+        {"at": "2030-01-02T00:00:00+00:00", "timeline": 3, **switchover},
+    ]
+    cluster.put("events", {"events": events, "seen": {"leader": "a", "timeline": 3}})
+
+
 GIVEN: Mapping[str, Callable[..., None]] = {
     "silent": silent,
     "patroni": patroni,
     "slow": slow,
+    "lags": lags,
+    "lost": lost,
+    "without-dcs": without_dcs,
+    "read-only": read_only,
+    "changes": changes,
     "waits": waits,
 }
 

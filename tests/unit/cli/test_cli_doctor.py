@@ -53,6 +53,7 @@ def test_a_finding_says_what_is_seen_what_is_at_stake_and_what_to_do(prod: FakeC
         "  risk: No standby takes over if the leader fails.",
         "  do:   pgctl resume prod",
         "",
+        "prod: degraded. Primary a accepts writes, but the cluster is in maintenance mode.",
         "prod: no errors, 1 warning",
     ]
 
@@ -63,7 +64,7 @@ def test_what_list_check_reports_is_an_error(prod: FakeCluster) -> None:
     rows = found(prod)
     problems = [line.partition(": prod: ")[2] for line in prod.run("list", "--check").stderr.splitlines()]
     assert {rows["standby b"]["problem"], rows["standby gone"]["problem"]} == set(problems)
-    assert rows["standby b"]["remedy"] == "pgctl explain prod b"
+    assert "`pgctl reinit prod b`" in rows["standby b"]["remedy"]
     assert "its slot is kept for 30min" in rows["standby gone"]["evidence"]
 
 
@@ -76,7 +77,7 @@ def test_a_silent_member_whose_agent_answers_cannot_reach_the_store(prod: FakeCl
     assert "journalctl -u pgctl-agent" in row["remedy"]
     prod.agent("b").answers["GET", "/patroni"] = (404, "")
     rows = found(prod)
-    assert rows["standby b"]["remedy"] == "on its host: systemctl restart pgctl-agent" and "agent b" not in rows
+    assert rows["standby b"]["remedy"].startswith("on its host: systemctl restart pgctl-agent.") and "agent b" not in rows
 
 
 def test_without_a_leader(prod: FakeCluster) -> None:

@@ -218,7 +218,7 @@ def test_store_away_asks_each_member_that_the_agent_of_this_host_remembers(prod:
     assert result.exit_code == 4
     rows = {row["Member"]: row for row in json.loads(result.stdout)}
     assert {name: (row["Role"], row["State"], row["TL"]) for name, row in rows.items()} == {
-        "a": ("Replica", "running", 3),
+        "a": ("Replica", "streaming", 3),
         "b": ("Leader", "running", 4),
         "c": ("Sync Standby", "silent", 3),
     }
@@ -288,3 +288,13 @@ def test_a_warning_of_a_member_is_for_people_and_json_and_does_not_fail(prod: Fa
     with prod.terminal("list", "--check") as terminal:
         terminal.until("prod: b: anybody may change the cluster")
         assert terminal.end() == 0
+
+
+def test_a_watch_on_a_small_terminal_shows_the_newest_event(prod: FakeCluster) -> None:
+    events = [
+        {"at": f"2030-01-01T00:00:{n:02}+00:00", "what": "settings", "why": f"{'long ' * 20}number-{n}"} for n in range(12)
+    ]
+    prod.put("events", {"events": events, "seen": {"leader": "a"}})
+    with prod.terminal("list", "-W", COLUMNS="80", LINES="24", TERM="xterm") as terminal:
+        terminal.until("\x1b[J")
+    assert "number-11" in terminal.shown

@@ -166,7 +166,7 @@ def test_explain_says_first_why_nobody_is_promoted(prod: FakeCluster) -> None:
     prod.agent("b").answers["GET", "/explain"] = (200, waiting)
     for name in ("a", "c"):
         prod.member(name, reachable=False)
-    lines = prod.run("explain").stdout.splitlines()
+    lines = prod.run("explain").stdout.partition("\n\n")[2].splitlines()  # below the verdict
     assert (
         lines[0]
         == "There is no leader, for 12s. z was the last leader, and does not report. Why each member is not promoted:"

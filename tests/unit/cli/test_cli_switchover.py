@@ -79,7 +79,7 @@ def test_every_objection_is_named_and_nothing_is_ordered(prod: FakeCluster) -> N
     prod.agent("a").answers["POST", "/switchover"] = (200, "")
     result = prod.run("switchover", "--leader", "x", "--candidate", "y", "--force")
     assert result.exit_code == 1
-    assert "leader name does not match" in result.stderr and "candidate does not exists" in result.stderr
+    assert "x is not the leader" in result.stderr and "y is not a member" in result.stderr
     assert not prod.agent("a").changes() and prod.get("failover") is None
 
 
@@ -252,7 +252,7 @@ def test_failover_without_a_leader(prod: FakeCluster) -> None:
 
 def test_failover_needs_a_candidate(prod: FakeCluster) -> None:
     result = prod.run("failover", "--force")
-    assert result.exit_code == 1 and "only to a specific candidate" in result.stderr
+    assert result.exit_code == 1 and "a failover needs a candidate" in result.stderr
 
 
 def test_failover_to_an_asynchronous_member_warns(cluster: FakeCluster) -> None:

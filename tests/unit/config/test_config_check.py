@@ -176,6 +176,7 @@ def test_other_accounts_need_the_one_by_which_members_know_each_other() -> None:
         ({"postgresql.paramters": {}}, 'postgresql.paramters: unknown key (did you mean "parameters"?)'),
         ({"restapi.conect_address": "x"}, 'restapi.conect_address: is no known key (did you mean "connect_address"?)'),
         ({"restapi.authentication.user": "x"}, 'restapi.authentication.user: is no known key (did you mean "username"?)'),
+        ({"ctl.cafile": "/ca.crt"}, 'ctl.cafile: is no known key (did you mean "cacert"?)'),
         ({"zzz": 1}, "zzz: is no known key"),
         ({"restapi.username": "x"}, "restapi.username: is no known key: it belongs to restapi.authentication"),
         ({"data_dir": "x"}, "data_dir: is no known key: it belongs to postgresql"),

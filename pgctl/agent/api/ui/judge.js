@@ -1,22 +1,19 @@
 // What to say first, and what else is wrong. All of it comes from the agent's overview.
 
-const SCARCE = 0.1  // of a disk
-
 /** {level, text, facts, command, on}: the answer to whether writes work. `on`: the host to type the command at. */
 function verdict() {
-  const {writes, leader, leads, scope, store_read: read, standby_cluster: follows} = known.overview
+  const {writes, leader, leads, standby_cluster: follows} = known.overview
   if (known.failures) return unanswered()
   if (follows) {
     const text = leads ? "Standby cluster: well" : "Standby cluster: no leader"
     const facts = [`It accepts no writes, because it follows another cluster. ${leading()}`, takeover()]
     return {level: leads ? worst() : "bad", text, facts}
   }
-  if (writes.work) return {level: worst(), text: "Writes: yes", facts: [sentence(writes.why), leading(), takeover()]}
+  if (writes.work) return {level: worst(), text: "Writes: yes", facts: [sentence(writes.why), leading(), takeover(), ...subjects()]}
   const since = writes.since ? `, since ${clock(writes.since)}` : ""
   const why = writes.since ? `For ${span(ago(writes.since))}: ${writes.why}.` : sentence(writes.why)
   const before = leader && !leads && `${leader} was the last leader.`
-  const next = read ? command("explain", scope) : ""
-  return {level: "bad", text: `Writes: no${since}`, facts: [why, [before, takeover()].filter(Boolean).join(" ")], command: next}
+  return {level: "bad", text: `Writes: no${since}`, facts: [why, [before, takeover()].filter(Boolean).join(" "), ...subjects()]}
 }
 
 function unanswered() {
@@ -52,57 +49,27 @@ function takeover() {
   return [who, ...unable, waits].filter(Boolean).join(" ")
 }
 
-const worst = () => findings().some(each => each.level !== "note") || !couldTakeOver() ? "warn" : "good"
-const couldTakeOver = () => (known.overview.takeover?.members ?? []).some(each => !each.why)
+const worst = () => ({healthy: "good", degraded: "warn"})[known.overview.verdict.level] ?? "bad"
+
+/** Such as the backups. etcd has its own place, below the members. */
+const subjects = () => Object.entries(known.overview.verdict.lines)
+  .filter(([label]) => !["etcd", "DCS"].includes(label)).map(([label, text]) => sentence(`${label}: ${text}`))
 
 /** What else is wrong, the worst first. */
 function findings() {
-  const {scope, name, members = [], problems = [], pause, scheduled_switchover: planned, own, store_read: read} = known.overview
   if (known.failures) return []
-  const found = []
+  const {name, verdict, scheduled_switchover: planned, own} = known.overview
+  const found = verdict.findings.map(({impact, severity, problem, evidence, remedy}) => ({
+    level: impact === "advice" ? "note" : severity === "error" ? "bad" : "warn",
+    text: problem.replace(/^(the|no|changed|there) /, word => word[0].toUpperCase() + word.slice(1)),
+    facts: [evidence], remedy,
+  }))
   if (own.cycle_age_s > 20 && !own.cut) {
     const facts = [`Its last cycle ended ${span(own.cycle_age_s)} ago.`]
-    found.push({level: "bad", text: `The agent of ${name} is stuck`, facts, command: "systemctl restart pgctl-agent", on: name})
-  } else if (!read) {
-    const since = known.overview.store_read_at && `It was read last at ${clock(known.overview.store_read_at)}.`
-    const mode = own.failsafe && "Failsafe mode: the leader continues while all members agree."
-    found.push({level: "bad", text: `${name} cannot read the DCS`, facts: [own.cut, [since, mode].filter(Boolean).join(" ")]})
+    found.unshift({level: "bad", text: `The agent of ${name} is stuck`, facts, command: "systemctl restart pgctl-agent", on: name})
   }
-  if (pause) {
-    const facts = ["Servers are started, stopped and promoted only on request."]
-    found.push({level: "warn", text: `${scope} is in maintenance mode`, facts, command: command("resume", scope)})
-  }
-  for (const {member, problem} of problems) if (member && !said(member)) found.push(trouble(member, problem))
-  for (const {name, problem} of known.overview.votes?.each ?? []) {
-    if (problem) found.push({level: "warn", text: `etcd on ${name} does not answer`, command: "systemctl status pgctl-etcd", on: name})
-  }
-  for (const {name, disk} of members) {
-    for (const [what, {free, total}] of Object.entries(disk ?? {})) {
-      if (free < SCARCE * total) found.push({level: "warn", text: `${name} has ${bytes(free)} of ${bytes(total)} left for ${what}`})
-    }
-  }
-  const waiting = members.filter(each => each.pending_restart).map(each => each.name)
-  if (waiting.length) {
-    const text = `Changed parameters wait for a restart of ${list(waiting, "and")}`
-    found.push({level: "note", text, command: command("restart", scope, "--pending")})
-  }
+  if (own.failsafe) found.push({level: "note", text: "Failsafe mode: the leader continues while all members agree"})
   if (planned) found.push({level: "note", text: `A switchover${planned.to ? ` to ${planned.to}` : ""} is planned for ${planned.at}`})
   const order = ["bad", "warn", "note"]
   return found.sort((a, b) => order.indexOf(a.level) - order.indexOf(b.level))
-}
-
-/** The first lines name this one already. */
-function said(name) {
-  const {writes, leader, members = []} = known.overview
-  return name === leader && (!writes.work || writes.why) && members.some(each => each.name === name && !each.answers)
-}
-
-function trouble(name, problem) {
-  const {scope, members} = known.overview
-  const [text, ...more] = problem.startsWith(`${name}: `)
-    ? [`${name} reports a problem`, problem.slice(name.length + 2)]
-    : problem.replace(/^the /, "The ").split(": ")
-  const answers = members.some(each => each.name === name && each.answers)
-  const how = answers ? {command: command("explain", scope, name)} : {command: "systemctl status pgctl-agent", on: name}
-  return {level: "warn", text, facts: [more.join(": ")], ...how}
 }

@@ -57,10 +57,12 @@ function show() {
   renew(document.querySelector("link"), make("link", {rel: "icon", href: `data:image/svg+xml,${encodeURIComponent(drawn)}`}))
 }
 
-function details({facts = [], command, on}) {
+function details({facts = [], command, on, remedy = ""}) {
+  if (remedy.startsWith("pgctl ")) [command, remedy] = [remedy, ""]
+  const fix = remedy && make("p", {}, "To do: ", remedy.split("`").map((part, place) => place % 2 ? make("code", {}, part) : part))
   const place = on && make("span", {}, `on ${on}:`)
   const typed = command && make("div", {class: "command"}, place, make("code", {tabindex: "0"}, command))
-  return [...facts.filter(Boolean).map(each => make("p", {}, each)), typed]
+  return [...facts.filter(Boolean).map(each => make("p", {}, each)), fix, typed]
 }
 
 /** However long it is ago. */
@@ -133,7 +135,7 @@ function levelOf({name, answers, primary}) {
   if (known.failures) return "gone"
   if (!answers) return "bad"
   if (name === known.overview.leader && !primary && !known.overview.standby_cluster) return "bad"
-  return known.overview.problems.some(each => each.member === name) ? "warn" : "good"
+  return known.overview.verdict.findings.some(each => each.member === name && each.impact !== "advice") ? "warn" : "good"
 }
 
 /** To the member's own page, which helps when this one's agent is gone. A proxy that has a path for each member names them

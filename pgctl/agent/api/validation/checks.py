@@ -25,6 +25,8 @@ JOIN_WITHIN = 30.0
 ETCD_WITHIN = 90.0
 """Seconds: etcd reads all its data when it starts."""
 
+_NOTIFY_WITHIN = 15.0
+
 
 def config(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, body_of(change, required=True))
@@ -60,6 +62,8 @@ def switchover(change: ChangeRequest) -> AcceptedCommand:
     body = body_of(change, required=True)
     if change.snapshot.decision is not None:
         cluster_of(change)
+    if body.get("site") not in (None, ""):  # to ignore it could move the primary to another site than the one meant
+        raise Refused(400, "site is not supported: name a candidate instead")
     leader = json_values.name(body.get("leader"))
     candidate = json_values.name(body.get("candidate")) or json_values.name(body.get("member"))
     checked = {"leader": leader, "candidate": candidate}
@@ -78,6 +82,10 @@ def forget(change: ChangeRequest) -> AcceptedCommand:
     if name is None:
         raise Refused(400, "member should be the name of the member to forget")
     return accepted(change, {"member": name})
+
+
+def notify(change: ChangeRequest) -> AcceptedCommand:
+    return accepted(change, {}, _NOTIFY_WITHIN)
 
 
 def join(change: ChangeRequest) -> AcceptedCommand:

@@ -23,6 +23,7 @@ ROUTES: Routes = {
     ("DELETE", schema.SWITCHOVER): Route(_OPERATE, checks.plain, "unschedule_switchover"),
     ("POST", schema.FAILSAFE): Route(_OPERATE, checks.promise),
     ("POST", schema.FORGET): Route(_OPERATE, checks.forget, "forget"),
+    ("POST", schema.NOTIFY): Route(_OPERATE, checks.notify, "begin_long"),
     ("POST", schema.JOIN): Route(Level.NOTHING, checks.join, "begin_long"),
     ("POST", schema.RESTART_ETCD): Route(_OPERATE, checks.restart_etcd, "begin_long"),
     ("POST", schema.CITUS): Route(_OPERATE, checks.citus),

@@ -81,16 +81,18 @@ def _request(
 ) -> ExitCode:
     """Checks, says what will happen, and asks; `operations.switchover` does the rest."""
     statuses = member_operations.ask_cluster(context, cluster)
-    switchover_operations.check_request(cluster, request, statuses, context.local_time(), action)
+    switchover_operations.check_request(
+        cluster, request, statuses, context.local_time(), action, own_words=context.own_words
+    )
     context.warn(*cautions(cluster, request))
     if dry_run:
         switchover_operations.rehearse(context, cluster, request, action)
         return context.print_output(forecast.render(cluster.scope, of_switchover(cluster, request, statuses, action)))
     at = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
     if not force:
-        forecast.confirm(
-            context, cluster, f"{action.capitalize()} {cluster.scope}{at}?", *switchover_steps(cluster, request, statuses)
-        )
+        expected = of_switchover(cluster, request, statuses, action)
+        lines = (*switchover_steps(cluster, request, statuses), *forecast.costs(expected))
+        forecast.confirm(context, cluster, f"{action.capitalize()} {cluster.scope}{at}?", *lines)
     context.sent_requests.append(f"{action} of {cluster.scope}{at}")
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
     return context.print_output(render(cluster.scope, action, request, result))

@@ -10,7 +10,9 @@ from pgctl.cli.doctor import checks, read
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
+from pgctl.verdict import judge
 from pgctl.verdict.checks import Finding
+from pgctl.verdict.judge import Level
 from pgctl.verdict.reading import Reading, Severity
 
 
@@ -35,6 +37,8 @@ def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
     """Returns four lines for each finding and the totals, or for programs a list of findings."""
     lines = [line for finding in found for line in lines_of(finding)]
     errors = sum(finding.severity is Severity.ERROR for finding in found)
+    verdict = judge.judge(reading)
+    lines += [] if verdict.level is Level.HEALTHY else [verdict.headline]
     total = f"{reading.scope}: {show_count(errors, 'error')}, {show_count(len(found) - errors, 'warning')}"
     rows = tuple(tuple(map(str, finding)) for finding in found)
     value = [finding._asdict() for finding in found]

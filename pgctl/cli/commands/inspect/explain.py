@@ -6,14 +6,18 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import survey
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import explain as explain_view
+from pgctl.cli.views import verdict as verdict_view
 from pgctl.cli.views import without_store
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult
+from pgctl.verdict import judge
+from pgctl.verdict.reading import Reading
 
 _COLUMNS = ("Member", "Role", "Rule", "Sentence", "Reason", "Since", "Facts")
 _SHORT_COLUMNS = ("Member", "Role", "Rule", "Why", "Since")
@@ -28,20 +32,22 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     An agent acts by the first rule that applies. Without a leader, the first lines say why no member is promoted. A
     member that is named is shown in full: its rule, since when, what it waits for, and why no earlier rule applied.
     """
-    members, store_error = find_members(context, words)
+    members, reading = find_members(context, words)
+    store_error = reading.store_error
     requests = [ApiCall(name, api_url, "GET", schema.EXPLAIN) for name, api_url in members]
     budget = context.budget(3.0) if store_error is None else without_store.BUDGET
     answers = context.client.call_all(requests, budget=budget)
     explanations = [read_explanation(answer) for answer in answers]
     named = any(explanation["name"] in words for explanation in explanations)
-    code = context.print_output(render(explanations, verbose or named))
+    output = render(explanations, verbose or named)
+    code = context.print_output(output._replace(pretty=(*_conditions(reading, members if named else ()), *output.pretty)))
     if store_error is not None:
         messages.print_error(store_error.message, detail=store_error.detail, hint=store_error.hint)
         return store_error.exit_code
     return code
 
 
-def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tuple[str, str]], StoreUnreachable | None]:
+def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tuple[str, str]], Reading]:
     """Returns (name, API URL) of the members to ask. While the DCS does not answer, they come from this host's agent."""
     try:
         cluster, names = target.read_target(context, words)
@@ -49,14 +55,23 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[list[tu
             raise PgctlError(
                 f"no agent of {cluster.scope} reports to the DCS", hint="Start pgctl-agent on the members' hosts."
             )
-        return [(member.name, member.api_url or "") for member in target.select_members(cluster, names)], None
+        members = [(str(member.name), member.api_url or "") for member in target.select_members(cluster, names)]
+        return members, survey.with_answers(context, cluster)
     except StoreUnreachable as error:
         scope = context.configuration().scope
-        api_urls = without_store.api_urls(without_store.last_cluster(context, scope) or {}) if scope else {}
-        if not api_urls or (words and words[0] not in (scope, *api_urls)):  # the first word may be another cluster
+        reading = without_store.reading(context, scope, error) if scope else None
+        api_urls = {str(each.name): each.api_url or "" for each in reading.last.members} if reading and reading.last else {}
+        if reading is None or not api_urls or (words and words[0] not in (scope, *api_urls)):  # or another cluster is meant
             raise
         named = set(words) & api_urls.keys()
-        return [(name, url) for name, url in api_urls.items() if name in named or not named], error
+        return [(name, url) for name, url in api_urls.items() if name in named or not named], reading
+
+
+def _conditions(reading: Reading, named: Sequence[tuple[str, str]]) -> list[str]:
+    """What is wrong with the cluster, or with the named members, and its fix. A rule says only what an agent does."""
+    verdict = judge.judge(reading)
+    found = [each for each in verdict.needs_person if not named or each.member in ("", *dict(named))]
+    return [verdict.headline, *verdict_view.fixes(found), ""] if found else []
 
 
 def read_explanation(answer: CallResult) -> Mapping[str, object]:

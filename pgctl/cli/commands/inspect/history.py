@@ -2,7 +2,7 @@
 
 import click
 
-from pgctl.cli import options
+from pgctl.cli import options, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
@@ -29,9 +29,9 @@ _LOST = "Lost WAL"
 def history(context: CommandContext, cluster: str | None, events: bool, limit: int | None, since: str | None) -> ExitCode:
     """Show past leaders by timeline.
 
-    Each line shows where and why a timeline ended, and which member was promoted. It also shows how much WAL was lost, if
-    the event history records that. JSON, YAML and TSV give positions and sizes in bytes. --events shows about the last
-    200 events, the newest last.
+    On a terminal each line shows how a timeline began: by a switchover or a failover, why or at whose request, the write
+    downtime, and what was lost. A pipe and the other formats get where each timeline ended, as patronictl has it.
+    --events shows about the last 200 events, the newest last.
     """
     if not events and (limit or since):
         raise UsageError("--limit and --since are for events", hint="Add --events.")
@@ -49,7 +49,10 @@ def history(context: CommandContext, cluster: str | None, events: bool, limit: i
         return without_store.report_error(context, error)
     if events:
         return context.print_output(events_view.render(found.journal, start, limit))
-    return context.print_output(render(found.history, found.journal))
+    output = render(found.history, found.journal)
+    if context.own_words and watch.on_terminal(context) and found.history.lines:
+        output = output._replace(pretty=(events_view.timelines(found.history, found.journal),))
+    return context.print_output(output)
 
 
 def render(history: History, journal: Journal = Journal()) -> CommandOutput:

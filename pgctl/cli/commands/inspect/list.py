@@ -65,37 +65,43 @@ def show(
 
     With an `interval` it also shows the latest events, if the terminal has room for them.
     """
-    events = interval is not None and watch.on_terminal(context)
-    render = partial(cluster_view.render, timestamp=_now(context) if timestamp else "", extended=extended, tree=tree)
+    for_people, stamp = context.own_words and watch.on_terminal(context), _now(context) if timestamp else ""
+    render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people)
     try:
-        clusters = read_clusters(context, names, journal=events)
+        clusters = read_clusters(context, names, journal=check or watch.on_terminal(context))
     except StoreUnreachable as error:
         if len(set(names)) > 1:
             raise
         scope = context.scope(names[0] if names else None)
         return load_module("views.without_store").show(context, scope, render, error), None
-    output = render(clusters)
-    context.print_output(output)
+    context.print_output(render(clusters))
     if context.output_format is Format.PRETTY and (etcd := context.own_etcd):
         context.print_text(load_module("setup.votes").line(context, etcd))
-    if events:
-        _print_last_events(context, clusters, formats.format_output(output, Format.PRETTY).count("\n"))
+    # Only now are the members asked: the table needs the DCS alone, and so does a script that reads it.
+    judged = for_people or check
+    quick = interval is not None
+    verdicts = [load_module("doctor.survey").verdict(context, each, quick=quick) for each in clusters if judged]
+    for verdict in verdicts if for_people else ():
+        messages.write_lines(sys.stdout, verdict.headline)
+    if interval is not None and watch.on_terminal(context):
+        _print_last_events(context, clusters)
     if check and sys.stderr and sys.stderr.isatty():  # cron would send a mail for each; JSON and YAML have them too
         _warn(context, clusters)
-    problems = [
-        f"{cluster.scope}: {problem}"
-        for cluster in clusters
-        for problem in (*health.problems(cluster), *health.archive_problems(cluster))
-    ]
+    problems = [f"{verdict.scope}: {finding.problem}" for verdict in verdicts for finding in verdict.problems]
+    problems += [f"{cluster.scope}: {problem}" for cluster in clusters for problem in health.archive_problems(cluster)]
     return _judge(problems if check else ()), clusters[0]
 
 
-def _print_last_events(context: CommandContext, clusters: Sequence[Cluster], used: int) -> None:
-    """Prints as many events as fit below the `used` lines, at most ten."""
-    room = min(10, (messages.terminal_size().lines or 24) - used - 4)
-    if len(clusters) == 1 and clusters[0].journal.events and room > 0:
-        context.print_text("\n")
-        context.print_output(load_module("views.events").render(clusters[0].journal, None, room))
+def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> None:
+    """Prints the newest events that fit on the screen, at most ten."""
+    if len(clusters) > 1 or not clusters[0].journal.events:
+        return
+    room = watch.lines_left() - 1
+    for count in range(min(10, room), 0, -1):
+        text = formats.format_output(load_module("views.events").render(clusters[0].journal, None, count), Format.PRETTY)
+        if text.count("\n") <= room:  # a long event takes several lines
+            context.print_text(f"\n{text}")
+            return
 
 
 def _show_all(context: CommandContext, timestamp: bool, check: bool) -> tuple[ExitCode, None]:

@@ -1,0 +1,40 @@
+"""`pgctl notify --test`: try the way by which alerts reach a person."""
+
+import click
+
+from pgctl.cli import options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.output import formats
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.rest import schema
+
+_WITHIN = 20.0
+
+
+@options.command("notify")
+@options.cluster
+@click.option("--test", is_flag=True, help="Have an agent send a test alert now.")
+def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode:
+    """Send a test alert to the webhook or command of the setting `notify`.
+
+    The agents send an alert on a failover, and when the verdict of `pgctl status` gets worse or recovers. To turn that on:
+    pgctl edit-config -s notify.url=https://...
+    """
+    if not test:
+        raise UsageError("the agents send alerts by themselves", hint="Add --test to have one sent now.")
+    found = context.read_cluster(cluster)
+    if found.settings.notify is None:
+        hint = "Name a webhook: pgctl edit-config -s notify.url=https://..., or a program: -s notify.command=/path"
+        raise PgctlError(f"{found.scope} has no setting `notify`", hint=hint)
+    statuses = member_operations.ask_cluster(context, found)
+    able = [each for each in found.members if each.name in statuses and "pgctl" in statuses[each.name].body]
+    if not able:
+        raise PgctlError(f"no agent of pgctl answers in {found.scope}", hint="`pgctl doctor` says why.")
+    sender = min(able, key=lambda member: member.name)  # as for a real alert
+    request = member_operations.request(sender, "POST", schema.NOTIFY, {})
+    answer = context.client.call(request, budget=context.budget(_WITHIN))
+    if answer.status != 200:
+        raise PgctlError(f"{sender.name} could not send the alert", detail=answer.text)
+    value = {"cluster": found.scope, "action": "notify", "result": "done", "member": sender.name}
+    return context.print_output(formats.single_result(f"{sender.name} has sent a test alert", value))

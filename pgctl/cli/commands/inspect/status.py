@@ -1,0 +1,40 @@
+"""`pgctl status`: the verdict on a cluster."""
+
+import click
+
+from pgctl.cli import options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import survey
+from pgctl.cli.views import verdict as verdict_view
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.escapes import escape
+from pgctl.verdict import judge
+from pgctl.verdict.judge import Level
+
+
+@options.command("status")
+@options.cluster
+@click.option("--nagios", is_flag=True, help="One line, and the exit codes of a plugin for Nagios or Icinga.")
+def status(context: CommandContext, cluster: str | None, nagios: bool) -> int:
+    """Show whether the cluster is healthy, and what to do if not.
+
+    The first line says whether it accepts writes. Then follow whether a failover would work and what it could lose, the
+    backups, the members, and what needs a person. Exits with status 0 if the cluster is healthy, 1 if it is degraded or
+    down, and 4 if the DCS does not answer. With --nagios: 0 healthy, 1 degraded, 2 down, 3 unknown.
+    """
+    if nagios:
+        return _as_plugin(context, cluster)
+    reading = survey.read(context, context.scope(cluster))
+    return context.print_output(verdict_view.render(reading, judge.judge(reading)))
+
+
+def _as_plugin(context: CommandContext, cluster: str | None) -> int:
+    """A plugin reports its own errors too: on stdout, as unknown."""
+    try:
+        reading = survey.read(context, context.scope(cluster))
+        verdict = judge.judge(reading)
+        level, line = verdict.level, verdict_view.nagios(verdict.level, verdict.headline, verdict_view.members(reading))
+    except PgctlError as error:
+        level, line = Level.UNKNOWN, verdict_view.nagios(Level.UNKNOWN, error.with_hint)
+    context.print_text(f"{escape(line)}\n")
+    return level.number

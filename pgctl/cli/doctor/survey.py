@@ -1,0 +1,49 @@
+"""Reads all that the verdict needs: the DCS, every member at once, and etcd's members. Changes nothing."""
+
+from datetime import UTC, datetime
+
+from pgctl.cli.context import CommandContext
+from pgctl.cli.setup import votes
+from pgctl.cli.views import without_store
+from pgctl.model import health
+from pgctl.model.cluster import Cluster
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+from pgctl.verdict import judge
+from pgctl.verdict.judge import Verdict
+from pgctl.verdict.reading import Reading
+
+_KNOCK = Seconds(0.5)
+"""Time for a server to accept a connection."""
+
+
+def read(context: CommandContext, scope: str) -> Reading:
+    """Reads the cluster as far as possible. Raises ConfigError, NoSuchCluster."""
+    try:
+        return with_answers(context, context.read_cluster(scope))
+    except StoreUnreachable as error:
+        return without_store.reading(context, scope, error)
+
+
+def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0) -> Reading:
+    """Completes a reading of the DCS with what the members answer `within` so many seconds."""
+    now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
+    api_urls = [(str(member.name), member.api_url or "") for member in health.with_silent(cluster)]
+    answers = context.client.status(api_urls, budget=context.budget(within), path=schema.DETAILED)
+    leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.body}
+    hidden = leader is not None and bool(answered) and leader.name not in answered
+    listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)
+    etcd = context.own_etcd
+    return Reading(cluster.scope, now, cluster, None, answers, None, votes.read(context, etcd) if etcd else (), listening)
+
+
+def verdict(context: CommandContext, cluster: Cluster, *, quick: bool = False) -> Verdict:
+    """Judges a cluster that was just read. If this user cannot call the members at all, the DCS alone decides.
+
+    `quick` is for a watch, which a lost host must not slow down.
+    """
+    try:
+        return judge.judge(with_answers(context, cluster, 1.0 if quick else 3.0))
+    except ConfigError:
+        return judge.judge(Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster))

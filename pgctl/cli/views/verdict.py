@@ -1,0 +1,87 @@
+"""The verdict as `pgctl status` shows it: on one screen, for programs, or as the line of a Nagios plugin."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import lsn as lsns
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.units import show_bytes, show_count, show_seconds
+from pgctl.verdict import judge
+from pgctl.verdict.checks import Finding
+from pgctl.verdict.judge import Level, Verdict
+from pgctl.verdict.reading import Reading, own_fields
+
+_MOST_FINDINGS = 2
+"""More would not fit on a screen of 24 lines."""
+_NAGIOS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
+
+
+class MemberLine(NamedTuple):
+    """The fields are those of JSON and YAML. The lag is that of replay; None if unknown, and for the leader."""
+
+    name: str
+    role: str
+    state: str
+    lag_bytes: int | None
+    lag_seconds: float | None
+
+
+def members(reading: Reading) -> tuple[MemberLine, ...]:
+    """The leader first. What a member answers takes precedence over its key in the DCS."""
+    if reading.known is None:
+        return ()
+    cluster = reading.current(reading.known)
+    lines = []
+    for row in sorted(cluster_view.rows(cluster, for_people=True), key=lambda row: not row.leader):
+        status = reading.statuses.get(row.name)
+        if status is None or not status.state:
+            lines.append(MemberLine(row.name, row.role, "unreachable", None, None))
+            continue
+        streams = status.body and not row.leader and json_values.text(status.body.get("replication_state"))
+        state = streams or (status.state if status.body and status.state != row.member.state else row.state)
+        known = status.replayed is not None and not row.leader
+        lag = lsns.lag(cluster.status.optime, status.replayed or 0) if known else None
+        record = own_fields(status).get("lag")
+        last = record[-1] if isinstance(record, list) and record and isinstance(record[-1], list) else []
+        seconds = 0.0 if lag == 0 else json_values.seconds(last[-1]) if lag and last else None
+        lines.append(MemberLine(row.name, row.role, state, lag, seconds))
+    return tuple(lines)
+
+
+def render(reading: Reading, verdict: Verdict) -> CommandOutput:
+    """Returns the verdict, the members, and the most urgent findings."""
+    found = members(reading)
+    labelled = (("Failover", verdict.failover.text), *verdict.lines)
+    cells = tuple((line.name, line.role, line.state, _lag(line)) for line in found)
+    table = [Table(("Member", "Role", "State", "Lag"), cells, frozenset({3}))] if found else []
+    shown = verdict.needs_person[:_MOST_FINDINGS]
+    rest = len(verdict.needs_person) + len(verdict.advice) - len(shown)
+    more = [f"`{reading.command('doctor')}` has {show_count(rest, 'more finding' if shown else 'finding')}."] if rest else []
+    head = (verdict.headline, *(f"{label + ':':<11}{text}" for label, text in labelled))
+    pretty: tuple[Table | str, ...] = (*head, *table, *fixes(shown), *more)
+    rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in found)
+    value = judge.document(verdict) | {"members": [line._asdict() for line in found]}
+    code = ExitCode.DONE if verdict.level is Level.HEALTHY else ExitCode.FAILED
+    code = reading.store_error.exit_code if reading.store_error else code
+    return CommandOutput(pretty, Table(("cluster", "level", *MemberLine._fields), rows), value, code=code)
+
+
+def fixes(findings: Iterable[Finding]) -> list[str]:
+    """Each condition, and below it what fixes it."""
+    return [line for each in findings for line in (f"{each.severity}: {each.problem}", f"  do: {each.remedy}")]
+
+
+def _lag(line: MemberLine) -> str:
+    if not line.lag_bytes:
+        return "" if line.lag_bytes is None else "0"
+    return show_bytes(line.lag_bytes) + (f", {show_seconds(line.lag_seconds)}" if line.lag_seconds else "")
+
+
+def nagios(level: Level, text: str, found: Iterable[MemberLine] = ()) -> str:
+    """One line with performance data. Source: Monitoring Plugins Development Guidelines, "Plugin Output"."""
+    lags = [line.lag_bytes for line in found if line.lag_bytes is not None]
+    data = f" | standbys={len(lags)} lag={max(lags)}B" if lags else ""
+    return f"{_NAGIOS[level.number]} - {' '.join(text.replace('|', '/').split())}{data}"

@@ -1,0 +1,180 @@
+"""When an alert is due, which member sends it, and what it says. Pure.
+
+Alerts must also work without a leader and without the DCS, so they depend on neither. Every member polls the others and
+judges the cluster. Each publishes what it knows to have been reported, and adopts a later record from any other. The sender
+is chosen from the members that answer, by what they publish, so all choose the same one. An alert is sent at least once: a
+partition, or the loss of a sender just after it has sent, can repeat it.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from pgctl.model.events import Event
+from pgctl.model.values import json_values
+from pgctl.primitives.escapes import escape_lines
+from pgctl.primitives.units import show_seconds
+from pgctl.verdict import judge
+from pgctl.verdict.judge import Level, Verdict
+from pgctl.verdict.reading import Reading, own_fields
+
+WORSE_FOR = 20.0
+"""Seconds for which trouble must last. A switchover or a restart is over sooner."""
+BETTER_FOR = 60.0
+"""Seconds for which a recovery must last."""
+RELAPSE = 900.0
+"""Trouble that returns within so many seconds of a recovery must then stay away as long, so that alerts do not flap."""
+_RETRY = (5.0, 300.0)
+"""The first and the longest wait after a failed delivery."""
+_MOST_FINDINGS = 5
+
+
+class Record(NamedTuple):
+    """What has been reported. `failover` is the time of the last one in the event history; None before that was read."""
+
+    serial: int = 0
+    level: Level = Level.HEALTHY
+    findings: frozenset[str] = frozenset()
+    failover: str | None = None
+
+
+class Alerting(NamedTuple):
+    """One member's state. Times are those of its monotonic clock."""
+
+    record: Record = Record()
+    reads_dcs: bool = True
+    failure: str = ""
+    """Why its last delivery failed."""
+    retry_at: float = 0.0
+    retry_after: float = 0.0
+    worse_since: float | None = None
+    better_since: float | None = None
+    recovered_at: float | None = None
+    calm_for: float = BETTER_FOR
+
+
+class Alert(NamedTuple):
+    """`kind` is `failover`, `test` or a level. `record` is what counts as reported once it is delivered."""
+
+    kind: str
+    cluster: str
+    text: str
+    record: Record = Record()
+
+
+def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerting, Alert | None]:
+    """The state after one poll, and the alert that this member has to send now."""
+    others = {each.name: published for each in reading.answers if (published := _published(own_fields(each)))}
+    others.pop(me, None)
+    state = _with_record(state, _latest((state.record, *(each.record for each in others.values()))), now)
+    verdict, failover = judge.judge(reading), _last_failover(reading)
+    last, seen = state.record, frozenset(f"{each.check} {each.member}" for each in verdict.needs_person)
+    if last.failover is None and reading.known is not None:  # what happened before alerts began is not news
+        last = last._replace(failover=failover.at if failover else "")
+    better = verdict.level.number < last.level.number
+    more = verdict.level is Level.DEGRADED and not seen <= last.findings
+    worse = not better and (verdict.level is not last.level or more)
+    state = state._replace(
+        record=last,
+        reads_dcs=reading.cluster is not None,
+        worse_since=_since(state.worse_since, now) if worse else None,
+        better_since=_since(state.better_since, now) if better else None,
+    )
+    news = failover if failover is not None and failover.at > (last.failover or "") else None
+    calm_for = state.calm_for if verdict.level is Level.HEALTHY else WORSE_FOR
+    lasted = now - _since(state.worse_since, now) >= WORSE_FOR or now - _since(state.better_since, now) >= calm_for
+    if not (news or lasted) or now < state.retry_at or not _sends(me, {**others, me: state}):
+        return state, None
+    record = Record(last.serial + 1, verdict.level, seen, news.at if news else last.failover)
+    return state, Alert("failover" if news else verdict.level, reading.scope, _text(verdict, me, news), record)
+
+
+def delivered(state: Alerting, alert: Alert, now: float) -> Alerting:
+    return _with_record(state, alert.record, now)
+
+
+def failed(state: Alerting, why: str, now: float) -> Alerting:
+    """The alert stays due. A member whose delivery has not failed now goes first."""
+    wait = min(_RETRY[1], max(_RETRY[0], 2 * state.retry_after))
+    return state._replace(failure=why, retry_at=now + wait, retry_after=wait)
+
+
+def trial(me: str, reading: Reading) -> Alert:
+    """The alert of `pgctl notify --test`."""
+    return Alert("test", reading.scope, f"This is a test of pgctl's alerts.\n{_text(judge.judge(reading), me, None)}")
+
+
+def body(alert: Alert) -> dict[str, object]:
+    """The body for a webhook. Slack, Teams and Mattermost show `text`.
+
+    It is a code block without backquotes or `<`, so that no name or message becomes markup, a link or a mention.
+    """
+    inert = alert.text.replace("`", "'").replace("<", "\N{SINGLE LEFT-POINTING ANGLE QUOTATION MARK}")
+    return {"text": f"```\n{inert}\n```", "pgctl": {"event": alert.kind, "cluster": alert.cluster, "message": alert.text}}
+
+
+def to_mapping(state: Alerting) -> dict[str, object]:
+    """What a member publishes in its detailed status."""
+    record = state.record._asdict() | {"findings": sorted(state.record.findings)}
+    return {**record, "reads_dcs": state.reads_dcs, "failure": state.failure}
+
+
+def _published(own: Mapping[str, object]) -> Alerting | None:
+    """None for a member that sends no alerts, such as Patroni."""
+    found = json_values.mapping(own.get("alerts"))
+    if found is None:
+        return None
+    level = next((level for level in Level if level == found.get("level")), Level.HEALTHY)
+    failover = found.get("failover")
+    findings, serial = frozenset(json_values.texts(found.get("findings"))), json_values.integer(found.get("serial")) or 0
+    record = Record(serial, level, findings, failover if isinstance(failover, str) else None)
+    return Alerting(record, json_values.flag(found.get("reads_dcs")), json_values.text(found.get("failure")) or "")
+
+
+def _latest(records: tuple[Record, ...]) -> Record:
+    """Of equally recent records, the one to which more is news: an agent that has just started must not hide a failover."""
+    return min(records, key=lambda each: (-each.serial, each.failover is None, each.failover or "", -each.level.number))
+
+
+def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
+    """The state once `record` has been reported, by any member."""
+    if record.serial == state.record.serial:
+        return state._replace(record=record)
+    if record.level is Level.HEALTHY:
+        return Alerting(record, state.reads_dcs, recovered_at=now)
+    relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE
+    return Alerting(record, state.reads_dcs, calm_for=RELAPSE if relapse else state.calm_for)
+
+
+def _since(since: float | None, now: float) -> float:
+    return now if since is None else since
+
+
+def _sends(me: str, members: Mapping[str, Alerting]) -> bool:
+    """A member that reads the DCS knows more than one that does not. If no delivery works, each keeps trying."""
+    first = min(members, key=lambda name: (bool(members[name].failure), not members[name].reads_dcs, name))
+    return first == me or (bool(members[first].failure) and members[me].reads_dcs >= members[first].reads_dcs)
+
+
+def _last_failover(reading: Reading) -> Event | None:
+    found = (each for each in reading.known.journal.events if each.what == "failover") if reading.known else ()
+    return max((each for each in found if not each.failed), key=lambda each: each.at, default=None)
+
+
+def _text(verdict: Verdict, me: str, failover: Event | None) -> str:
+    """What happened, how the cluster is now, and what to do."""
+    lines = [_describe(verdict.scope, failover)] if failover else []
+    lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
+    for finding in verdict.needs_person[:_MOST_FINDINGS]:
+        lines += [f"{finding.severity}: {finding.problem}", f"  do: {finding.remedy}"]
+    return escape_lines("\n".join((*lines, f"As seen by {me}.")))
+
+
+def _describe(scope: str, event: Event) -> str:
+    downtime = event.refused and (event.refused.most or event.refused.least)
+    parts = (
+        f"failover{f' from {event.source}' if event.source else ''} to {event.target or event.member} at {event.at}",
+        f"requested by {event.by}" if event.by else event.why,
+        f"about {show_seconds(downtime)} of write downtime" if downtime else "",
+        f"lost {event.lost}" if event.lost else "",
+    )
+    return f"{scope}: {'; '.join(filter(None, parts))}."

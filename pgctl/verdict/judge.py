@@ -1,0 +1,227 @@
+"""Judges a cluster: do writes work, would a failover work and what could it lose, and what needs a person."""
+
+from datetime import datetime
+from enum import StrEnum
+from typing import NamedTuple
+
+from pgctl import features
+from pgctl.model import election, events
+from pgctl.model import lsn as lsns
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import Event
+from pgctl.model.member import Role, State
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.values import json_values
+from pgctl.primitives.units import show_bytes, show_span
+from pgctl.verdict import checks
+from pgctl.verdict.checks import Extension, Finding, Impact
+from pgctl.verdict.reading import Reading, Severity
+
+
+class Level(StrEnum):
+    """From best to worst. The position is the exit code of a Nagios plugin."""
+
+    HEALTHY = "healthy"
+    DEGRADED = "degraded"  # it serves, and something needs a person
+    DOWN = "down"  # it accepts no writes; a standby cluster has no leader
+    UNKNOWN = "unknown"  # neither the DCS nor any member answers
+
+    @property
+    def number(self) -> int:
+        return list(Level).index(self)
+
+
+class Writes(NamedTuple):
+    """Whether the cluster accepts writes, with the reason if not, or with a warning."""
+
+    work: bool
+    why: str = ""
+    primary: PeerStatus | None = None
+
+
+class Failover(NamedTuple):
+    """Who would take over by itself, best first, and whether it has every acknowledged commit."""
+
+    text: str
+    candidates: tuple[str, ...] = ()
+    lossless: bool = False
+
+
+class Verdict(NamedTuple):
+    """`lines` are (label, text) for the subjects other than failover. The findings are split by their `Impact`."""
+
+    scope: str
+    level: Level
+    summary: str
+    writes: Writes
+    failover: Failover
+    lines: tuple[tuple[str, str], ...] = ()
+    problems: tuple[Finding, ...] = ()
+    risks: tuple[Finding, ...] = ()
+    advice: tuple[Finding, ...] = ()
+
+    @property
+    def headline(self) -> str:
+        return f"{self.scope}: {self.level}. {self.summary}"
+
+    @property
+    def needs_person(self) -> tuple[Finding, ...]:
+        """The most urgent first."""
+        return tuple(sorted((*self.problems, *self.risks), key=lambda finding: finding.severity is not Severity.ERROR))
+
+
+def extensions() -> tuple[Extension, ...]:
+    """What the features add to the verdict."""
+    return features.load("verdict", "EXTENSION")
+
+
+def judge(reading: Reading) -> Verdict:
+    """The verdict on the cluster, as far as it was read."""
+    added = extensions()
+    table = checks.merged(check for each in added for check in each.checks)
+    problems, risks, advice = (checks.run([row for row in table if row.impact is impact], reading) for impact in Impact)
+    lines = (*(line for each in added for line in each.lines(reading)), *_dcs(reading))
+    found = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
+    level = _level(reading, found)
+    return found._replace(level=level, summary=_summary(reading, found, level))
+
+
+def document(verdict: Verdict) -> dict[str, object]:
+    """The verdict for programs."""
+    by_impact = zip(Impact, (verdict.problems, verdict.risks, verdict.advice), strict=True)
+    failover = verdict.failover
+    return {
+        "cluster": verdict.scope,
+        "level": verdict.level,
+        "summary": verdict.summary,
+        "writes": {"work": verdict.writes.work, "why": verdict.writes.why},
+        "failover": {"ready": bool(failover.candidates), **failover._asdict()},
+        "lines": dict(verdict.lines),
+        "findings": [{**finding._asdict(), "impact": impact} for impact, found in by_impact for finding in found],
+    }
+
+
+def _level(reading: Reading, found: Verdict) -> Level:
+    if reading.cluster is None and not any(answer.body for answer in reading.answers):
+        return Level.UNKNOWN
+    if not found.writes.work and _standby_leader(reading) is None:
+        return Level.DOWN
+    return Level.DEGRADED if found.needs_person else Level.HEALTHY
+
+
+def _summary(reading: Reading, found: Verdict, level: Level) -> str:
+    if level is Level.UNKNOWN:
+        return "Neither the DCS nor any agent answers."
+    if level is Level.DOWN:
+        return "The standby cluster has no leader." if _follows(reading) else f"No writes: {found.writes.why}."
+    leader = found.writes.primary or _standby_leader(reading)
+    who = f"{'Primary' if found.writes.work else 'Standby leader'} {leader.name if leader else reading.last_leader}"
+    if level is Level.DEGRADED:
+        first, *more = found.needs_person
+        serves = "accepts writes" if found.writes.work else "runs"
+        return f"{who} {serves}, but {first.problem}{f' (and {len(more)} more)' if more else ''}."
+    since = leader_since(reading.known, leader.name) if reading.known and leader else None
+    span = f" for {show_span((reading.now - since).total_seconds())}" if since else ""
+    return f"{who}{span}{f', timeline {leader.timeline}' if leader and leader.timeline else ''}."
+
+
+def _follows(reading: Reading) -> bool:
+    return reading.known is not None and reading.known.settings.standby_cluster is not None
+
+
+def _standby_leader(reading: Reading) -> PeerStatus | None:
+    return _running_as(reading, Role.STANDBY_LEADER) if _follows(reading) else None
+
+
+def _running_as(reading: Reading, role: Role) -> PeerStatus | None:
+    return next((each for each in reading.statuses.values() if each.role == role and each.state == State.RUNNING), None)
+
+
+# --- writes -----------------------------------------------------------------------------------------------------------
+
+
+def writes(reading: Reading) -> Writes:
+    """Whether the cluster accepts writes now. The servers know better than the DCS, which lists a lost leader for a ttl."""
+    cluster, leader = reading.known, reading.last_leader
+    if (primary := _running_as(reading, Role.PRIMARY)) is not None:
+        why = _commits_wait(cluster, primary) if cluster is not None else None
+        return Writes(why is None, why or "", primary)
+    if _follows(reading):
+        return Writes(False, "this cluster follows another one")
+    if reading.listening:
+        return Writes(True, f"the agent of {leader} does not answer, and its server does")
+    status = reading.statuses.get(leader)
+    if reading.cluster is not None and reading.cluster.leader is None:
+        return Writes(False, "there is no leader" + (f", and {leader} does not answer" if leader and _lost(status) else ""))
+    if status is None or _lost(status):
+        return Writes(False, f"{leader} does not answer" if leader else "no server runs as a primary")
+    return Writes(False, f"the server of {leader} is {'read-only' if status.state == State.RUNNING else status.state}")
+
+
+def _lost(status: PeerStatus | None) -> bool:
+    return status is None or not status.state
+
+
+def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str | None:
+    """A message if commits wait for a missing synchronous standby. Only the primary's own answer shows that."""
+    wanted = cluster.settings.synchronous and (cluster.sync.standbys or cluster.settings.synchronous_mode_strict)
+    there = any(row.get("sync_state") in ("sync", "quorum") for row in json_values.rows(primary.body.get("replication")))
+    return "commits wait for a synchronous standby, and none is there" if wanted and primary.body and not there else None
+
+
+# --- failover ---------------------------------------------------------------------------------------------------------
+
+
+def failover(reading: Reading) -> Failover:
+    """What an automatic failover would do if the leader failed now, or does since it has."""
+    cluster = reading.cluster
+    if cluster is None:
+        return Failover("not possible while the DCS does not answer")
+    if cluster.settings.pause:
+        return Failover("off: the cluster is in maintenance mode")
+    blockers = reading.blockers(cluster)
+    if not blockers:
+        return Failover("not possible: there is no standby")
+    able = [reading.statuses[name] for name, blocker in blockers.items() if blocker is None]
+    if not able:
+        return Failover("not possible: " + "; ".join(f"{name} {each.text}" for name, each in blockers.items() if each))
+    ranked = election.ranked(election.of_answers(cluster, reading.statuses), able)
+    best, names = ranked[0], tuple(each.name for each in ranked)
+    if cluster.synchronous and cluster.sync.standbys:
+        return Failover(f"ready, to {best.name} (synchronous: no data loss)", names, lossless=True)
+    behind = lsns.lag(cluster.status.optime, best.lsn)
+    loss = f"{show_bytes(behind)} of WAL would be lost" if behind else "the last commits may be lost"
+    return Failover(f"ready, to {best.name} (asynchronous: {loss})", names)
+
+
+def _dcs(reading: Reading) -> tuple[tuple[str, str], ...]:
+    if reading.cluster is None:
+        return (("DCS", "does not answer"),)
+    answering = sum(not vote.problem for vote in reading.votes)
+    return (("etcd", f"{answering} of {len(reading.votes)} members"),) if reading.votes else ()
+
+
+# --- since when -------------------------------------------------------------------------------------------------------
+
+
+def last_change(cluster: Cluster) -> Event | None:
+    """How the cluster got its leader. A leader that only reclaims its lock, as after an outage of the DCS, is no change."""
+    found: Event | None = None
+    for event in sorted(cluster.journal.events, key=lambda event: event.at):
+        reclaimed = event.what == "lead" and found is not None and _new_leader(event) == _new_leader(found)
+        if event.what in events.LEADER_CHANGES and not event.failed and not reclaimed:
+            found = event
+    if found is None and cluster.history.lines:
+        last = cluster.history.lines[-1]
+        return Event(last.timestamp, "promotion", target=last.leader, timeline=last.timeline + 1)
+    return found
+
+
+def leader_since(cluster: Cluster, name: str) -> datetime | None:
+    """When that member became the leader, if that is known."""
+    change = last_change(cluster)
+    return json_values.timestamp(change.at)[0] if change is not None and _new_leader(change) == name else None
+
+
+def _new_leader(event: Event) -> str:
+    return event.target or event.member

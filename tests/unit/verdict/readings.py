@@ -1,0 +1,27 @@
+"""Readings of a cluster of a, b and c, in which a is the primary."""
+
+import json
+from datetime import UTC, datetime
+
+from pgctl.rest import schema
+from pgctl.verdict.reading import Reading
+from tests.unit.agent import site
+
+NOW = datetime.now(UTC)
+JOURNAL = site.journal("a", "a", "b", "c")
+
+
+def healthy(**changes):
+    return site.cluster("a", "b", "c", leader="a", journal=JOURNAL, **changes)
+
+
+def read(cluster, *, lost=(), own=None, seen=None, **fields):
+    """All members answer but the `lost` ones, as they are in `seen`. `own`: name → more of its `pgctl` fields."""
+    seen = seen or cluster
+    answers = tuple(
+        schema.read_status(
+            each.name, "" if each.name in lost else json.dumps(site.answer(each, seen, **(own or {}).get(each.name, {})))
+        )
+        for each in seen.members
+    )
+    return Reading("prod", NOW, cluster, answers=answers, **fields)

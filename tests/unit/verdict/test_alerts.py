@@ -1,0 +1,119 @@
+"""Three members that poll each other every five seconds, in virtual time: which alerts they send."""
+
+import json
+
+from pgctl.model.events import Event, Refused
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.verdict import alerts
+from pgctl.verdict.alerts import Alert, Alerting
+from tests.unit.agent import site
+from tests.unit.verdict.readings import healthy, read
+
+STOPPED = site.changed(healthy(), "c", state="stopped")
+
+
+class Members:
+    def __init__(self):
+        self.states = {name: Alerting() for name in "abc"}
+        self.now, self.texts = 0.0, []
+        assert self.live(20, healthy()) == [], "the failover of an hour ago is not news"
+
+    def live(self, seconds, cluster, *, lost="", refused="", without_dcs=""):
+        """Returns (member, kind) of the alerts that were delivered."""
+        sent = []
+        for _ in range(seconds // 5):
+            self.now += 5
+            for name in (each for each in "cab" if each not in lost):
+                own = {
+                    each: {"alerts": json.loads(json.dumps(alerts.to_mapping(state)))} for each, state in self.states.items()
+                }
+                reading = read(cluster, lost=lost, own=own)
+                if name in without_dcs:
+                    reading = read(
+                        None, seen=cluster, lost=lost, own=own, last=cluster, store_error=StoreUnreachable("no etcd")
+                    )
+                state, alert = alerts.step(self.states[name], name, reading, self.now)
+                if alert is not None and name in refused:
+                    state = alerts.failed(state, "the webhook answered 500", self.now)
+                elif alert is not None:
+                    state = alerts.delivered(state, alert, self.now)
+                    sent.append((name, alert.kind))
+                    self.texts.append(alert.text)
+                self.states[name] = state
+        return sent
+
+
+def failed_over():
+    cluster = site.cluster("a", "b", "c", leader="b", journal=healthy().journal)
+    event = Event(site.at(1), "failover", "b", "a", "b", 4, refused=Refused(7.0, 9.0), why="the lease expired")
+    return cluster._replace(journal=cluster.journal._replace(events=(*cluster.journal.events, event)))
+
+
+def test_trouble_and_its_end_are_reported_once_each():
+    members = Members()
+    assert members.live(600, STOPPED) == [("a", "degraded")]
+    assert "c is stopped" in members.texts[0] and "pgctl reinit prod c" in members.texts[0]
+    assert members.live(600, healthy()) == [("a", "healthy")]
+
+
+def test_further_trouble_is_reported_and_less_is_not():
+    members = Members()
+    members.live(60, STOPPED)
+    assert members.live(60, site.changed(STOPPED, "b", state="stopped")) == [("a", "degraded")]
+    assert members.live(600, STOPPED) == []
+
+
+def test_a_short_interruption_is_not_reported():
+    members = Members()
+    assert [members.live(15, state) for state in (STOPPED, healthy()) * 5] == [[]] * 10
+
+
+def test_trouble_that_comes_and_goes_does_not_flap():
+    members = Members()
+    sent = [kind for state in (STOPPED, healthy()) * 6 for _, kind in members.live(90, state)]
+    assert sent == ["degraded", "healthy", "degraded"]
+    assert members.live(900, healthy()) == [("a", "healthy")]
+
+
+def test_another_member_reports_the_failover_and_the_returning_one_does_not_repeat_it():
+    members, after = Members(), failed_over()
+    assert members.live(120, after, lost="a") == [("b", "failover")]
+    assert "failover from a to b" in members.texts[0] and "about 9s of write downtime" in members.texts[0]
+    members.states["a"] = Alerting()
+    assert members.live(120, after) == [("a", "healthy")]
+
+
+def test_an_agent_that_starts_right_after_a_failover_does_not_hide_it():
+    members = Members()
+    members.states["a"] = Alerting()
+    assert members.live(60, failed_over()) == [("a", "failover")]
+
+
+def test_alerts_need_no_leader_and_no_dcs():
+    members = Members()
+    assert members.live(60, healthy(), without_dcs="abc") == [("a", "degraded")]
+    assert members.live(60, site.cluster("a", "b", "c", leader=None, journal=healthy().journal), without_dcs="abc") == [
+        ("a", "down")
+    ]
+
+
+def test_a_member_that_reads_the_dcs_goes_first():
+    assert Members().live(60, STOPPED, without_dcs="a") == [("b", "degraded")]
+
+
+def test_another_member_tries_when_a_delivery_fails():
+    assert Members().live(600, STOPPED, refused="a") == [("b", "degraded")]
+
+
+def test_a_delivery_is_repeated_until_it_works():
+    members = Members()
+    assert members.live(1000, STOPPED, refused="abc") == []
+    assert [kind for _, kind in members.live(600, STOPPED)] == ["degraded"]
+    assert not any(state.failure for state in members.states.values())
+
+
+def test_names_stay_text_in_a_chat():
+    message = "```\n<!channel> <https://example.org|click>"
+    body = alerts.body(Alert("down", "prod", message))
+    assert "<" not in body["text"] and body["text"].count("`") == 6
+    assert body["pgctl"] == {"event": "down", "cluster": "prod", "message": message}
