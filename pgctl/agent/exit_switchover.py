@@ -37,12 +37,14 @@ class ExitSwitchover:
         """Requests the switchover, and returns the deadline for it."""
         log.info("this agent was asked to stop while its member is the leader: switching over first")
         until = Instant(now + LONGEST)
+        # A refusal would not save a logical slot: a failover would follow.
+        at_risk = any(member.unready_slots for member in self._services.published_state.read().view.stored.members)
         self._services.command_queue.put(
             Command(
                 "POST",
                 schema.SWITCHOVER,
                 {},
-                {"leader": self._services.name},
+                {"leader": self._services.name, **({"allow_slot_loss": True} if at_risk else {})},
                 "switchover",
                 self._on_reply,
                 until,

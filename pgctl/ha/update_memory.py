@@ -8,7 +8,7 @@ from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request
 from pgctl.ha.replication import progress
 from pgctl.ha.reporting import own_events
-from pgctl.ha.slots import logical, wanted
+from pgctl.ha.slots import logical, lost, wanted
 from pgctl.ha.sync import evidence, release
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
@@ -30,6 +30,7 @@ OBSERVERS: tuple[Observer, ...] = (
     release.observe,
     wanted.observe,
     logical.observe,
+    lost.observe,
     own_events.observe,
 )
 

@@ -19,11 +19,12 @@ Revision = NewType("Revision", int)
 
 
 class Status(NamedTuple):
-    """`/status`: the leader's last position, slot positions, and member slots to retain."""
+    """`/status`: the leader's last position, slot positions, member slots to retain, and lost logical slots."""
 
     optime: Lsn = Lsn(0)
     slots: Mapping[str, int] = MappingProxyType({})
     retain_slots: tuple[str, ...] = ()
+    lost_slots: tuple[str, ...] = ()
 
 
 class Leader(NamedTuple):

@@ -55,9 +55,10 @@ class Reason(Enum):
     LAG = auto()
     TIMELINE = auto()
     NOT_STREAMING = auto()
+    SLOT_NOT_READY = auto()
 
 
-CATCHING_UP = frozenset({Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING})
+CATCHING_UP = frozenset({Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY})
 """What ends by itself while the primary runs, as after a restart or a burst of writes."""
 TEMPORARY = frozenset({Reason.UNREACHABLE, Reason.PROMISED, Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG})
 """What may end while there is no leader: a member with no other blocker is worth waiting for."""
@@ -73,12 +74,14 @@ class Blocker(NamedTuple):
 def blocker(election: Election, member: PeerStatus, ignoring: Collection[Reason] = ()) -> Blocker | None:
     """The first reason why that member cannot become the primary; None if it is eligible."""
     data = data_verdict.judge(election.cluster, member, election.leader)
-    found = (*_of_member(election, member, data), *_of_replication(election, member, data))
+    found = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_slots(election, member))
     return next((each for each in found if each.reason not in ignoring), None)
 
 
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
-    """The member with the highest rank goes first: by WAL, then by how soon it accepts writes, then by failover_priority."""
+    """The member with the highest rank goes first: by WAL, then by its logical slots, then by how soon it accepts writes,
+    then by failover_priority.
+    """
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.synchronous else 0
@@ -88,7 +91,8 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     priority = 0 if member.name == election.former_leader else member.tags.failover_priority
     # A leader that stops on request sends the rest of its WAL to every candidate.
     gets_all = election.request is not None and _is_led(election, member)
-    return (-replay_steps, *wal, priority) if gets_all else (*wal, -replay_steps, priority)
+    readiness = (-len(member.unready_slots), -replay_steps)
+    return (*readiness, *wal, priority) if gets_all else (*wal, *readiness, priority)
 
 
 def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:
@@ -157,6 +161,7 @@ def stored_status(member: Member) -> PeerStatus:
         replayed=member.replay_lsn,
         timeline=member.timeline,
         tags=member.tags,
+        unready_slots=member.unready_slots,
         live=False,
         problem=f"its server is {member.state}",
     )
@@ -216,6 +221,16 @@ def _of_replication(election: Election, member: PeerStatus, data: Verdict) -> It
         yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
     if election.request is not None and election.request.switchover and election.leader and election.leader.primary:
         yield from _of_streaming(cluster, election.leader, member)
+
+
+def _of_slots(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Only a leader that could stay refuses for the sake of a logical consumer. Without one, writes matter more."""
+    request = election.request
+    careful = request is not None and request.switchover and not request.allow_slot_loss
+    if careful and member.unready_slots and _is_led(election, member):
+        names = ", ".join(member.unready_slots)
+        text = f"has logical slots that are not ready ({names}): let their consumers catch up, or use --allow-slot-loss"
+        yield Blocker(Reason.SLOT_NOT_READY, text)
 
 
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:

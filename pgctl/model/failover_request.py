@@ -20,6 +20,8 @@ class FailoverRequest(NamedTuple):
     by: str = ""
     restored_to: str = ""
     """The recovery target for the whole cluster. The candidate has its data, and all later writes are given up."""
+    allow_slot_loss: bool = False
+    """A switchover may go to a member on which logical slots are not ready."""
 
     @property
     def switchover(self) -> bool:

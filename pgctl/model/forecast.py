@@ -78,7 +78,7 @@ def of_switchover(
     plan = switchover_steps(cluster, request, statuses)
     steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
     if request.switchover:
-        loss = "nothing: the new leader first gets all WAL"
+        loss = _slots_at_risk(cluster, request, statuses) or "nothing: the new leader first gets all WAL"
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
     candidate = request.candidate or ""
     status = statuses.get(candidate)
@@ -89,6 +89,13 @@ def of_switchover(
     unheard = "what was written after the former leader last reported its position"
     loss = f"{show_bytes(behind)} of WAL that {candidate} lacks, and {unheard}" if behind else unheard
     return Forecast(action, steps, WritesWait(f"they are refused already, until {candidate} is promoted"), loss)
+
+
+def _slots_at_risk(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> str | None:
+    best = next(iter(_candidates(cluster, request, statuses)), None)
+    if best is None or not best.unready_slots or not request.allow_slot_loss:
+        return None
+    return f"the logical slots that are not ready on {best.name} ({', '.join(best.unready_slots)}), and no WAL"
 
 
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
@@ -177,7 +184,8 @@ def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
         return f"  {name}: does not answer" + (f" ({status.problem})" if status.problem else "")
     lag = lsns.lag(cluster.status.optime, status.lsn)
     synchronous = ", synchronous" if cluster.sync.active and cluster.sync.is_standby(name) else ""
-    return f"  {name}: {status.state}, {show_bytes(lag)} behind, timeline {status.timeline or 'unknown'}{synchronous}"
+    slots = f", logical slots not ready: {', '.join(status.unready_slots)}" if status.unready_slots else ""
+    return f"  {name}: {status.state}, {show_bytes(lag)} behind, timeline {status.timeline or 'unknown'}{synchronous}{slots}"
 
 
 def poolers_wait(cluster: Cluster) -> tuple[str, ...]:

@@ -159,6 +159,8 @@ class Member(NamedTuple):
     """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
     warnings: tuple[str, ...] = ()
     """Weaknesses that break nothing: `pgctl list --check` shows them."""
+    unready_slots: tuple[str, ...] = ()
+    """Logical slots whose consumers could not continue if this standby were promoted now."""
     archive_problems: tuple[str, ...] = ()
     """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
     settings_copy: SettingsCopy | None = None

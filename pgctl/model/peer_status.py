@@ -31,6 +31,8 @@ class PeerStatus:
     watchdog_failed: bool = False
     withdrawn: str = ""
     """Why it keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
+    unready_slots: tuple[str, ...] = ()
+    """Logical slots whose consumers could not continue if it were promoted now. Patroni does not say."""
     dcs_unseen_for: float = 0.0
     """Seconds since it last read the DCS, by its own clock; 0 if it does not say."""
     senders: tuple[WalSender, ...] | None = None

@@ -12,6 +12,9 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import nothing
 from pgctl.model.timeline import TimelineHistory
 
+LITTLE_WAL = 16 * 1024**2
+"""Bytes of WAL that are not worth giving up a slot for: one segment of the usual size."""
+
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
@@ -56,6 +59,8 @@ class ServerConfig:
     copy_slots: tuple[str, ...] = ()
     """Logical slots that a standby is given before it starts, copied from `leader`, where it cannot make them itself."""
     leader: Upstream | None = None
+    member_slots: tuple[str, ...] = field(default=(), compare=False)
+    """Slots whose WAL is given up if the server could not start otherwise, as its disk is full."""
     closed: bool = False
     """Only the agents' roles may log in, and sessions begin read-only."""
     archive: bool = True
@@ -92,12 +97,18 @@ class WantedSlot:
 
 @dataclass(frozen=True, slots=True)
 class SlotPlan:
-    """Changes to slots, each harmless when repeated; done in the order drop, create, advance. `notes` are for people."""
+    """Changes to slots, each harmless when repeated; done in the order drop, create, advance. `notes` are for people.
+
+    `clear_xmin` are slots that are to hold back vacuum no more. `give_up` are those of `advance` whose members still
+    need the WAL.
+    """
 
     drop: tuple[str, ...] = ()
     create: tuple[WantedSlot, ...] = ()
     advance: tuple[tuple[str, Lsn], ...] = ()
     notes: tuple[str, ...] = ()
+    clear_xmin: tuple[str, ...] = ()
+    give_up: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -116,6 +116,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         tags=tags.read(json_values.fields(body.get("tags"))),
         watchdog_failed=json_values.flag(body.get("watchdog_failed")),
         withdrawn=json_values.text(own.get("withdrawn")) or "",
+        unready_slots=json_values.texts(own.get("unready_slots")),
         dcs_unseen_for=_seconds_since(json_values.integer(body.get("dcs_last_seen")), date),
         senders=tuple(map(_sender, json_values.rows(own["senders"]))) if "senders" in own else None,
         holdups=json_values.texts(own.get("holdups")),

@@ -9,17 +9,21 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server import Slot
+from pgctl.model.server import DiskSpace, Slot
 from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, WantedSlot
+from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.slots import full_disk
 from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import synced as synced_slots
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.wal import segments
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, Member, member, soon
+from tests.contract.services import wait_for
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -74,6 +78,45 @@ def follow(alpha: Member, beta: Member) -> None:
     assert told is not None and beta.caught_up(alpha)
     keep(beta, LogicalPlan(advance=((FEED, told),)))
     assert slot_of(beta).confirmed_flush_lsn == told
+
+
+def test_the_xmin_of_an_absent_standby_is_cleared_and_its_wal_stays(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+    wait_for(lambda: slot_of(alpha, "beta").has_xmin, what="feedback")
+    beta.server.stop(StopMode.FAST, deadline=soon())
+    wait_for(lambda: not slot_of(alpha, "beta").active, what="the slot to be free")
+    before = slot_of(alpha, "beta").restart_lsn
+    for statement in "INSERT INTO public.t VALUES (1)", "SELECT pg_switch_wal()", "CHECKPOINT":
+        alpha.sql(statement)
+    alpha.server.change_slots(SlotPlan(clear_xmin=("beta",)))
+    wait_for(lambda: not (slot := slot_of(alpha, "beta")).has_xmin and not slot.active, what="the xmin to be cleared")
+    assert slot_of(alpha, "beta").restart_lsn == before
+
+
+def test_on_a_full_disk_only_the_wal_of_an_expendable_slot_is_removed(
+    pair: tuple[Member, Member], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alpha, beta = pair
+    wal = Path(alpha.section.data_dir, "pg_wal")
+    beta.server.stop(StopMode.FAST, deadline=soon())
+    for _ in range(40 * 2**20 // segments.size(alpha.server.instance) + 1):
+        alpha.sql("INSERT INTO public.t VALUES (1); SELECT pg_switch_wal()")
+    alpha.sql("CHECKPOINT")
+    ((needed,),) = alpha.sql("SELECT pg_walfile_name(lsn) FROM pg_create_physical_replication_slot('theirs', true)")
+    alpha.sql("SELECT pg_switch_wal()")
+    alpha.server.stop(StopMode.FAST, deadline=soon())
+    oldest, *others = before = segments.names_in(wal)
+
+    def left(*expendable: str) -> list[str]:
+        full_disk.free_wal(alpha.server.instance, expendable)
+        return segments.names_in(wal)
+
+    assert left("beta") == before
+    monkeypatch.setattr(files, "disk_room", lambda _: DiskSpace(0, 1, 0, 1))
+    assert left("theirs") == before
+    (wal / "archive_status" / f"{oldest}.ready").touch()
+    alpha.server.start(conf_of(alpha, member_slots=("beta",)), deadline=soon())
+    assert [name for name in segments.names_in(wal) if name <= needed] == [oldest, needed] and others[0] < needed
 
 
 def test_a_slot_is_made_on_the_primary(pair: tuple[Member, Member]) -> None:

@@ -186,6 +186,29 @@ def test_a_logical_consumer_misses_nothing_in_a_failover(consumer: Consumer) -> 
     cluster.heal()
 
 
+def test_a_slot_that_is_not_ready_blocks_a_switchover_and_its_loss_is_an_error(consumer: Consumer) -> None:
+    cluster = consumer.cluster
+    settle(consumer)
+    leader, (wanted, _) = cluster.wait_leader(), cluster.replicas()
+    # A new clone begins after the consumer's position, so it has no use for the slot until the consumer reads again.
+    for statement in "INSERT INTO t VALUES (0)", "SELECT pg_switch_wal()", "INSERT INTO t VALUES (0)", "CHECKPOINT":
+        cluster.query(leader, statement)
+    assert cluster.pgctl("reinit", wanted, "--force", "--wait").returncode == 0
+    cluster.wait("it says so", lambda: (member := cluster.member(wanted)) is not None and member.unready_slots == ("feed",))
+    cluster.wait_healthy()
+    checked = cluster.pgctl("list", "--check")
+    assert checked.returncode == 1 and f"{wanted}: logical slot feed is not ready" in checked.stderr, checked.stderr
+    order = ("switchover", "--candidate", wanted, "--force")
+    refused = cluster.pgctl(*order)
+    assert refused.returncode == 1 and "not ready (feed)" in refused.stdout + refused.stderr and cluster.leader() == leader
+    assert "could be lost: the logical slots" in cluster.pgctl(*order, "--allow-slot-loss", "--dry-run").stdout
+    assert cluster.pgctl(*order, "--allow-slot-loss").returncode == 0, cluster.last_words()
+    cluster.wait("the loss is reported", lambda: "logical slot feed is lost" in cluster.pgctl("list", "--check").stderr)
+    cluster.wait("no member has it", lambda: not any(slots(cluster, name, "logical") for name in cluster.names))
+    cluster.query(wanted, "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
+    cluster.wait("it is lost no more", lambda: "is lost" not in cluster.pgctl("list", "--check").stderr)
+
+
 def test_in_pause_nothing_is_dropped_and_after_it_a_strangers_slot_goes(running: Cluster) -> None:
     leader = running.wait_leader()
     assert running.pgctl("pause", "--wait").returncode == 0

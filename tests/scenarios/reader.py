@@ -15,12 +15,14 @@ server standby  version 15  timeline 3  lsn 0/50  streaming  control "shut down"
         former                                  it is the former version's, which follows the new one
         restored                                the data is at a recovery target
         replayed 0/40                           and no further
+        free 100                                MiB on its disk
         ends 0/50                               it is down or starting, and has WAL up to there
 server empty  [restorable]                     a replica method needs no leader
 server starting  [unfinished] [copied]         a new cluster whose roles are yet to be made; a copy, not consistent yet
 peer c  [timeline 4]  lsn 0/50  [primary] [unreachable] [down [uninitialized]] [stale] [restarting] [nofailover] [priority 2]
         [replayed 0/50]  [restored]  [blind 40]    seconds since it last read the DCS
         [recovers]  [recovers-unseen]           its server recovers, with WAL up to `lsn`; it was not looked at yet
+        [unready feed]                          that logical slot is not ready there
         [unreachable unserved]                  its host is up, and its agent does not listen
 sync on|quorum  [strict]  [nodes 2]  [lag 100]  [published a,b,c  [votes 1] [old]]     the mode, and `/sync`, its leader
                                                first; old: this member has written another since
@@ -29,7 +31,7 @@ names 'ANY 1 ("b")'  [written ""]  [new]  [proven b,c]  [busy]  [started 2]     
 walsender b  lsn 0/50  [sync|quorum|potential]  [from 10.0.0.7]  [stale]
 history 4  3 0/5000000                         the leader's: timeline, then (timeline, switch point) pairs
 lease 20 [failsafe session 5]                  seconds left, and of the DCS's under promises; no line: not held
-request  leader a  candidate b  at +60  fault  [seen 3]     a switchover or failover
+request  leader a  candidate b  at +60  fault  [seen 3] [allow-slot-loss]     a switchover or failover
 request  candidate b  back                     the cluster goes back to the moment of its data
 job promote  [irrevocable]  |  job promote ended ok  |  job start ended failed
 job beside taken                               it ran beside the server, and has taken that over
@@ -42,7 +44,7 @@ leader-slots feed 7  b 7  [broken feed] [copyable x] [marked x] [plain x]
                                                catalog_xmin of the leader's slots, and what else is known of them
 permanent feed  [logical app pgoutput]  [for standby]     in the setting `slots`
 ignore name x  plugin y                        a matcher of `ignore_slots`
-status-slots  b 0/50  c 0/60                   positions in /status;  retained b c: names there
+status-slots  b 0/50  c 0/60                   positions in /status;  retained b c, lost-slots feed: names there
 promise  b 12  [slots c:0/50]                  to whom, seconds left, with what positions of slots
 promise  unknown 5                             an agent that began so long ago
 round  agreed b,c  refused d                   what members answered to this one, which leads without the DCS
@@ -94,7 +96,18 @@ from pgctl.model.history import History, HistoryLine, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNANSWERED, UNKNOWN_END, ControlData, Phase, Postmaster, ServerState, Slot, WalEnd, WalSender
+from pgctl.model.server import (
+    UNANSWERED,
+    UNKNOWN_END,
+    ControlData,
+    DiskSpace,
+    Phase,
+    Postmaster,
+    ServerState,
+    Slot,
+    WalEnd,
+    WalSender,
+)
 from pgctl.model.server_config import LogicalResult, ServerConfig
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
@@ -407,6 +420,7 @@ def server(draft: Draft, words: Words) -> None:
         replace_unrewound=not words.flag("keep-unrewound"),
         kept_settings={"pause": False} if words.flag("kept") else None,
         kept_settings_at=words.number("written"),
+        disk=DiskSpace(free << 20, 1 << 40, free << 20, 1 << 40) if (free := words.number("free")) else None,
         restorable=words.flag("restorable"),
         problem=UNANSWERED if words.flag("refuses") else "",
         unfinished=words.flag("unfinished"),
@@ -501,6 +515,11 @@ def retained(draft: Draft, words: Words) -> None:
     draft.cluster = draft.cluster._replace(status=draft.cluster.status._replace(retain_slots=tuple(words.words)))
 
 
+def lost_slots(draft: Draft, words: Words) -> None:
+    assert draft.cluster is not None
+    draft.cluster = draft.cluster._replace(status=draft.cluster.status._replace(lost_slots=(words.first(),)))
+
+
 def peer(draft: Draft, words: Words) -> None:
     line, reachable, down = words.value("timeline"), not words.flag("unreachable"), words.flag("down")
     state = State.STOPPED if down else State.RESTARTING if words.flag("restarting") else State.RUNNING
@@ -519,6 +538,7 @@ def peer(draft: Draft, words: Words) -> None:
         role=Role.UNINITIALIZED if words.flag("uninitialized") else "",
         restored_to=MOMENT.isoformat() if words.flag("restored") else "",
         unserved=words.flag("unserved"),
+        unready_slots=tuple(filter(None, words.value("unready").split(","))),
         tags=tags(words),
     )
     if blind := words.number("blind"):
@@ -581,6 +601,7 @@ def request(draft: Draft, words: Words) -> None:
         draft.memory = draft.memory.put(DueRequest(Revision(9), Instant(NOW - seen)))
     back = MOMENT.isoformat() if words.flag("back") else ""
     wanted = FailoverRequest(words.value("leader") or None, words.value("candidate") or None, when, fault, restored_to=back)
+    wanted = wanted._replace(allow_slot_loss=words.flag("allow-slot-loss"))
     draft.cluster = draft.cluster._replace(
         failover_request=wanted, revisions={**draft.cluster.revisions, "failover": Revision(9)}
     )
@@ -683,6 +704,7 @@ READERS = {
     "status-slots": status_slots,
     "leader-slots": leader_slots,
     "retained": retained,
+    "lost-slots": lost_slots,
     "peer": peer,
     "nopeers": nopeers,
     "history": history,

@@ -68,7 +68,8 @@ def slot_words(plan: SlotPlan) -> list[str]:
     drop = [f"drop {name}" for name in plan.drop]
     create = [f"create {slot.name}" for slot in plan.create]
     advance = [f"{name} to {lsns.show(at)}" for name, at in plan.advance]
-    return [*drop, *create, *advance, *([f"{len(plan.notes)} logged"] if plan.notes else [])]
+    cleared = [f"clear the xmin of {name}" for name in plan.clear_xmin]
+    return [*drop, *create, *cleared, *advance, *([f"{len(plan.notes)} logged"] if plan.notes else [])]
 
 
 def logical_words(plan: LogicalPlan) -> list[str]:

@@ -108,6 +108,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         **(schema.write_senders(own.senders) if own.primary else {}),
         **({"holdups": list(clients)} if (clients := holdups.of_server(server)) else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
+        **({"unready_slots": list(own.unready_slots)} if own.unready_slots else {}),
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),
         **({"may_lead_in_s": round(ineligible_for, 3)} if ineligible_for else {}),
         **(_detail(snapshot, now) if detailed else {}),

@@ -162,7 +162,12 @@ class CommandExecutor:
         cluster, body = self.store.read(budget=self.budget()), command.body
         at, fault = json_values.timestamp(body.get("scheduled_at"))
         request = FailoverRequest(
-            json_values.name(body.get("leader")), json_values.name(body.get("candidate")), at, fault, command.requested_by
+            json_values.name(body.get("leader")),
+            json_values.name(body.get("candidate")),
+            at,
+            fault,
+            command.requested_by,
+            allow_slot_loss=bool(body.get("allow_slot_loss")),
         )
         now, failover = datetime.fromtimestamp(self._clock.wall(), UTC), command.path == schema.FAILOVER
         statuses = None if at is not None else switchover_check.ask(cluster, request, view, self.client, self.budget(2.0))

@@ -23,7 +23,7 @@ Texts = Mapping[str, str]
 """Annotations of one object, by name."""
 
 _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
-    keys.STATUS: ("optime", "slots", "retain_slots"),
+    keys.STATUS: ("optime", "slots", "retain_slots", "lost_slots"),
     keys.SYNC: ("leader", "sync_standby", "quorum"),
     keys.FAILOVER: ("leader", "member", "scheduled_at"),
 }
@@ -32,7 +32,7 @@ _BY = "by"
 """The requester of a switchover is not stored. Patroni would not remove that annotation with the others, and it would then
 apply to the next request too.
 """
-_JSON = frozenset({"optime", "quorum", "slots", "retain_slots"})
+_JSON = frozenset({"optime", "quorum", "slots", "retain_slots", "lost_slots"})
 """Annotations that hold JSON instead of a plain string."""
 _KEYS_ON: Mapping[str, tuple[str, ...]] = {
     "leader": (keys.LEADER, keys.STATUS, keys.FAILSAFE),

@@ -12,7 +12,8 @@ skipped by the next promotion (`postgresql.operations.promote`). Members that ru
 """
 
 from pgctl.ha import vacancy
-from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, StartJob, WriteUpgrade
+from pgctl.ha.slots import changes as slot_changes
+from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, SetSlots, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.model.history import TimelineClaim
@@ -25,7 +26,8 @@ def claim_and_promote(view: View) -> tuple[Request[Answer], ...]:
     # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
     plan = view.stored.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
     closed = () if plan is None else (WriteUpgrade(plan, view.stored.revision("upgrade")),)
-    return (*closed, *claim(view, timeline), StartJob(job))
+    slots = slot_changes.before_promotion(view)
+    return (*closed, *claim(view, timeline), *((SetSlots(slots),) if slots.drop else ()), StartJob(job))
 
 
 def claim(view: View, timeline: int) -> tuple[ClaimTimeline, ...]:

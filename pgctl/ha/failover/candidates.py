@@ -20,6 +20,7 @@ from pgctl.ha.failover import crash_recovery, failsafe
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
 from pgctl.ha.replication.progress import Progress
+from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import data_verdict, election
@@ -96,7 +97,12 @@ def election_for(view: View, request: FailoverRequest | None = None) -> Election
 
 def own_status(view: View) -> PeerStatus:
     """This member as a candidate. A promise binds it too if it has only heard of it from another member."""
-    return replace(own_data.status(view), withdrawn=withdrawn(view) or "", failsafe=failsafe.promised(view))
+    return replace(
+        own_data.status(view),
+        withdrawn=withdrawn(view) or "",
+        failsafe=failsafe.promised(view),
+        unready_slots=logical_slots.unready(view),
+    )
 
 
 def withdrawn(view: View) -> str | None:
@@ -162,7 +168,8 @@ def rivals(view: View) -> tuple[str, ...]:
     cluster, current = view.stored, election_for(view)
     if cluster.synchronous and vacancy.duration(view) > _rival_grace(view):
         return ()
-    own = election.rank(current, own_data.status(view))
+    # Patroni does not rank by logical slots, and may wait for this member. So they hold it back only for a moment.
+    own = election.rank(current, own_data.status(view) if vacancy.duration(view) > RIVAL_GRACE else own_status(view))
     peers = (peer for peer in view.peers or () if peer.reachable and worth_waiting_for(view, peer))
     listed = (peer for peer in peers if not cluster.synchronous or cluster.sync.lists(peer.name))
     return tuple(peer.name for peer in listed if election.rank(current, peer) > own)

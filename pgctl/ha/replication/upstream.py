@@ -133,6 +133,7 @@ def _conf(view: View, *, standby: bool, sync_names: str | None, upstream: Upstre
         standby=standby,
         upstream=upstream,
         sync_names=sync_names,
+        member_slots=wanted_slots.of_members(view),
         postgresql=view.settings.postgresql,
         settings=last.config if last else None,
     )

@@ -6,6 +6,7 @@ from pgctl.ha.replication import divergence, kept_settings, remote_primary
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync.release import ReleaseRequest
@@ -58,7 +59,7 @@ def problems(view: View) -> tuple[str, ...]:
         _far_behind(view),
         _blocked(view),
     )
-    return (*filter(None, found), *logical_slots.invalidated(view), *rejected)
+    return (*filter(None, found), *lost_slots.problems(view), *logical_slots.problems(view), *rejected)
 
 
 def _far_behind(view: View) -> str | None:
@@ -161,6 +162,7 @@ def member(view: View) -> Member:
         overrides=server.overrides,
         problems=problems(view),
         warnings=host.warnings,
+        unready_slots=logical_slots.unready(view),
         archive_problems=archive_problems(view),
         settings_copy=kept_settings.of_leader(view),
         kept=view.stored.kept if view.leads else {},
@@ -188,6 +190,7 @@ def status(view: View) -> Status:
         optime=view.server.lsn or before.optime,
         slots=wanted_slots.positions(view),
         retain_slots=wanted_slots.retained(view).names,
+        lost_slots=lost_slots.names(view),
     )
 
 
@@ -195,7 +198,7 @@ def final_status(view: View) -> Status:
     """`/status` after a clean stop: the shutdown checkpoint is what a candidate must have received."""
     before = view.stored.status
     control = view.server.control
-    return Status(control.checkpoint_lsn if control else before.optime, before.slots, before.retain_slots)
+    return before._replace(optime=control.checkpoint_lsn) if control else before
 
 
 # --- the archive ---------------------------------------------------------------------------------------------------------

@@ -7,22 +7,30 @@ A physical slot retains WAL. PostgreSQL advances it only on the server from whic
 retain WAL until the disk is full, so the agent advances it to the member's known position. That comes from `/status`, or
 from the key of a cascading member. There the replayed position counts, because a crash may lose WAL that is only written.
 
-An unused slot that still holds an xmin, from the time when it was used, would hold back vacuum for
-ever: it is made again without one.
+An unused slot that still holds an xmin, from the time when it was used, would hold back vacuum for ever. If its member
+gets its WAL elsewhere, it is created again without one. Otherwise the WAL is still needed, and only the xmin is
+cleared.
+
+A member that lacks more WAL than the disk has free space loses it: a new clone costs less than a cluster without writes.
 """
 
 from collections.abc import Iterator
 from enum import StrEnum
 
 from pgctl.ha.slots import logical as logical_slots
+from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import View
+from pgctl.model import health
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
-from pgctl.model.server_config import SlotPlan, WantedSlot
+from pgctl.model.server_config import LITTLE_WAL, SlotPlan, WantedSlot
 
 UP = (Phase.PRIMARY, Phase.STANDBY)
+_GIVEN_UP = (
+    "replication slot {} retains more WAL than the disk has free space: it is given up, and its member may need a new clone"
+)
 
 
 class Step(StrEnum):
@@ -31,6 +39,8 @@ class Step(StrEnum):
     KEEP = "keep"
     DROP = "drop"
     RENEW = "drop and create"
+    CLEAR_XMIN = "clear its xmin"
+    GIVE_UP = "advance it to this server's position"
 
 
 def plan(view: View, *, leading: bool, may_drop: bool = True) -> SlotPlan:
@@ -42,30 +52,69 @@ def plan(view: View, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     steps = {
         name: step(view, slot, want.get(name), leading=leading) if may_drop else Step.KEEP for name, slot in have.items()
     }
-    gone = tuple(name for name, what in steps.items() if what is not Step.KEEP)
+    gone = tuple(name for name, what in steps.items() if what in (Step.DROP, Step.RENEW))
     physical = (slot for slot in want.values() if slot.type == wanted_slots.PHYSICAL)  # logical ones can take long
     create = tuple(slot for slot in physical if steps.get(slot.name, Step.RENEW) is Step.RENEW)
-    advance = tuple(
-        (name, goal)
-        for name, slot in have.items()
-        if name in want and steps[name] is Step.KEEP and (goal := _goal(view, slot, leading=leading)) is not None
+    clear, give_up = (tuple(name for name in have if steps[name] is what) for what in (Step.CLEAR_XMIN, Step.GIVE_UP))
+    goals = {name: _goal(view, slot, leading=leading) for name, slot in have.items() if name in want and name not in gone}
+    goals |= dict.fromkeys(give_up, own_position(view))
+    advance = tuple((name, goal) for name, goal in goals.items() if goal is not None)
+    notes = (*_notes(view, want, gone), *(_GIVEN_UP.format(name) for name in give_up))
+    return SlotPlan(gone, create, advance, notes, clear, give_up)
+
+
+def before_promotion(view: View) -> SlotPlan:
+    """Drops the logical slots that would give their consumers a gap. They get an error instead (`lost`)."""
+    drop = tuple(
+        slot.name for slot in view.server.slots if not _untouchable(view, slot) and logical_slots.leaves_gap(view, slot)
     )
-    return SlotPlan(gone, create, advance, tuple(_notes(view, want, gone)))
+    return SlotPlan(drop, notes=tuple(f"logical slot {name} is dropped: its consumer would miss changes" for name in drop))
 
 
 def step(view: View, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
     """What to do with one slot."""
-    if view.settings.pause or slot.active or slot.temporary or wanted_slots.ignored(view, slot) or _servers_own(view, slot):
+    if _untouchable(view, slot) or _servers_own(view, slot):
         return Step.KEEP
     if want is None:
         unsure = wanted_slots.unreadable(view) or slot.name in wanted_slots.unusable(view)
         return Step.KEEP if unsure else Step.DROP
     if differs(slot, want) or _replaceable(view, slot):
         return Step.RENEW
-    if slot.type == wanted_slots.PHYSICAL and not _expected_active(view, slot.name, leading=leading):
-        frozen = slot.has_xmin and (leading_elsewhere(view) or view.server.phase is Phase.PRIMARY)
-        return Step.RENEW if frozen or slot.restart_lsn is None else Step.KEEP
-    return Step.KEEP
+    if slot.type == wanted_slots.PHYSICAL:
+        return _of_physical(view, slot, leading=leading)
+    # Nothing would ever advance a standby's copy of a lost slot.
+    of_no_use = leading_elsewhere(view) and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
+    return Step.DROP if of_no_use else Step.KEEP
+
+
+def _untouchable(view: View, slot: Slot) -> bool:
+    return view.settings.pause or slot.active or slot.temporary or wanted_slots.ignored(view, slot)
+
+
+def _of_physical(view: View, slot: Slot, *, leading: bool) -> Step:
+    """What to do with a wanted physical slot that is not in use."""
+    unused = not _expected_active(view, slot.name, leading=leading)
+    frozen = unused and slot.has_xmin and (leading_elsewhere(view) or view.server.phase is Phase.PRIMARY)
+    owner = wanted_slots.owners(view).get(slot.name)
+    if (unused and slot.restart_lsn is None) or (frozen and (health.is_streaming(owner) or health.is_leading(owner))):
+        return Step.RENEW
+    if _fills_disk(view, slot):
+        return Step.GIVE_UP
+    return Step.CLEAR_XMIN if frozen else Step.KEEP
+
+
+def _fills_disk(view: View, slot: Slot) -> bool:
+    """Whether a member's slot retains more WAL than there is free space. That leaves room until the next checkpoint.
+
+    The position of a synchronous standby's slot says what it has confirmed (`data_verdict`), so that one is not moved.
+    """
+    disk, sync = view.server.disk, view.stored.sync
+    if disk is None or slot.restart_lsn is None:
+        return False
+    retained = own_position(view) - max(slot.restart_lsn, known_position(view, slot.name))
+    if retained <= max(disk.wal_free, LITTLE_WAL):
+        return False
+    return slot.name in wanted_slots.of_members(view) and slot.name not in map(slot_name, sync.standbys)
 
 
 def differs(slot: Slot, want: WantedSlot) -> bool:

@@ -12,15 +12,16 @@ advances it until a synchronized one can take its place at once (`postgresql.slo
 
 When is a copied slot good? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
 leader's own slot, P that of the leader's physical slot through which this standby streams with feedback, S that of the
-copy. Rows from L on are there while the slot is; rows from P on while the standby is. Once L ≤ P ≤ S was seen, nothing
-from S on has been removed, and nothing will be. The copy also needs the snapshot at its restart_lsn: L is reported only
-once that is here, and a slot that advances saves its own.
+copy. Rows from L on are there while the slot is; rows from P on while the standby is. Once L ≤ S and P ≤ S were seen,
+nothing from S on has been removed, and nothing will be. The copy also needs the snapshot at its restart_lsn: L is reported
+only once that is here, and a slot that advances saves its own.
 """
 
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.jobs import CopySlots
 from pgctl.ha.types.view import View
@@ -72,15 +73,10 @@ def cascade(view: View) -> Member | None:
 
 def wanted(view: View) -> dict[str, WantedSlot]:
     """The permanent logical slots of this member, by name."""
-    if not wanted_slots.use_slots(view) or not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
+    if not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
         return {}
-    taken = wanted_slots.owners(view)
     failover = has_failover_slots(view.server.version) and not _switched_off(view)
-    return {
-        name: replace(slot, failover=failover)
-        for name, slot in wanted_slots.permanent(view).items()
-        if slot.type == wanted_slots.LOGICAL and name not in taken
-    }
+    return {name: replace(slot, failover=failover) for name, slot in wanted_slots.permanent_logical(view).items()}
 
 
 def plan(view: View, leader: Upstream | None) -> LogicalPlan:
@@ -144,7 +140,8 @@ def _unsorted(view: View, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
 
 def _on_primary(view: View) -> LogicalPlan:
     want, have = wanted(view), {slot.name: slot for slot in view.server.slots}
-    create = tuple(slot for name, slot in want.items() if name not in have)
+    unknown = bool(view.server.problem)  # which slots it has
+    create = tuple(slot for name, slot in want.items() if not (name in have or unknown or name in lost_slots.names(view)))
     plain = tuple(
         name
         for name, slot in have.items()
@@ -182,25 +179,50 @@ def feedback_slot(view: View) -> str:
 
 def ready(view: View, slot: Slot) -> bool:
     """Whether the consumer of this slot would miss nothing if this standby were promoted now."""
-    if slot.wal_status == "lost" or slot.temporary:
+    if slot.wal_status == "lost" or slot.temporary or slot.confirmed_flush_lsn is None:
         return False
     if slot.synced or slot.failover:  # the latter is from this server's time as the primary
         return True
-    if logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED:
-        return slot.name in view.recall(CopiedSlots).ready_slots
-    position = view.stored.status.slots.get(slot.name)
-    return position is not None and (slot.confirmed_flush_lsn or 0) <= position
+    return slot.name in view.recall(CopiedSlots).ready_slots or _reached(view, slot)
+
+
+def _is_copy(view: View) -> bool:
+    return logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED
+
+
+def _reached(view: View, slot: Slot) -> bool:
+    """Whether the consumer has reached the position of a slot that this standby has created."""
+    begins = slot.confirmed_flush_lsn
+    return not _is_copy(view) and begins is not None and begins <= view.stored.status.slots.get(slot.name, 0)
 
 
 def unready(view: View) -> tuple[str, ...]:
-    """Permanent logical slots that a promotion here would break: the cluster has them, and they are missing or not ready
-    here.
+    """Logical slots that a promotion here would break: the cluster has them, and they are missing or not ready here.
+
+    Of an operator's own failover slots only those are known that PostgreSQL has begun to synchronize.
     """
-    if view.server.phase is not Phase.STANDBY:
+    if view.server.phase is not Phase.STANDBY or view.host.tags.nofailover:
         return ()
     have = {slot.name: slot for slot in view.server.slots}
-    positions = view.stored.status.slots
-    return tuple(name for name in wanted(view) if name in positions and not (name in have and ready(view, have[name])))
+    names = wanted_slots.permanent_logical(view).keys() & view.stored.status.slots.keys()
+    names |= {name for name, slot in have.items() if slot.synced and slot.temporary}
+    return tuple(name for name in sorted(names) if not (name in have and ready(view, have[name])))
+
+
+def leaves_gap(view: View, slot: Slot) -> bool:
+    """Whether the consumer of this slot would miss changes after a promotion here, and get no error.
+
+    That is so if the slot begins after the consumer's position, or if the consumer is ahead of all WAL here: it would skip
+    what this server writes up to there. A copy that is not proven ready is kept, as a new agent cannot prove any without a
+    leader. It lacks catalog rows at worst, and decoding then fails.
+    """
+    if slot.name not in wanted_slots.permanent_logical(view) or slot.synced or slot.wal_status == "lost":
+        return False
+    if (consumer := view.stored.status.slots.get(slot.name)) is None:
+        return slot.name in lost_slots.names(view)
+    # A standby asks for WAL only when it has replayed its own: before that its position says little.
+    ahead = view.server.receive_lsn is not None and consumer > (view.server.lsn or 0)
+    return ahead or not (_is_copy(view) or ready(view, slot))
 
 
 def warning(view: View) -> tuple[str, ...]:
@@ -209,42 +231,41 @@ def warning(view: View) -> tuple[str, ...]:
     return (f"logical slots {', '.join(names)} are not ready here: their consumers may miss changes",) if names else ()
 
 
-def invalidated(view: View) -> tuple[str, ...]:
-    """A problem for each permanent logical slot that the primary has invalidated."""
-    lost = [slot.name for slot in view.server.slots if slot.wal_status == "lost" and slot.type == wanted_slots.LOGICAL]
+def problems(view: View) -> tuple[str, ...]:
+    """A problem for each slot that this standby should keep, and that a failover to it would lose."""
     return tuple(
-        f"logical slot {name} is invalidated, and its consumer has missed changes; run "
-        f"SELECT pg_drop_replication_slot('{name}') in its database, then resynchronize the consumer with the new slot"
-        for name in lost
-        if view.server.phase is Phase.PRIMARY and name in wanted(view)
+        f"logical slot {name} is not ready here, and a failover could lose it; it is once its consumer has caught up"
+        for name in (unready(view) if wanted_slots.keeps_logical(view) else ())
     )
 
 
 def observe(view: View) -> CopiedSlots:
-    """The copied slots that are ready by the invariant above, without those that are gone.
+    """The slots that were found ready, without those that are gone.
 
-    A new leader's catalogs are protected by other slots, so all are compared again.
+    A new leader's catalogs are protected by other slots, so all copies are compared again. Any other slot stays ready, even
+    if a new leader knows only an earlier position of its consumer.
     """
     found = view.recall(CopiedSlots)
     if view.ended is not None and isinstance(view.ended.job, CopySlots):
         found = found._replace(copy_slots_at=Instant(view.now + COPY_AGAIN_AFTER))
     if view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
         return found
-    have = {slot.name: slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL}
-    leader = view.stored.leader_name
-    kept = found.ready_slots if leader in (None, view.recall(Vacancy).former_leader) else ()
-    xmins = dict(view.logical.xmins) if view.logical is not None else {}
-    physical = xmins.get(feedback_slot(view))
-    good = [name for name, slot in have.items() if name in kept or _protected(xmins.get(name), physical, slot.catalog_xmin)]
+    have = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
+    same_leader = view.stored.leader_name in (None, view.recall(Vacancy).former_leader)
+    kept = found.ready_slots if same_leader or not _is_copy(view) else ()
+    primary = view.server.phase is Phase.PRIMARY and not _is_copy(view)
+    good = [slot.name for slot in have if primary or slot.name in kept or _reached(view, slot) or _protected(view, slot)]
     return found._replace(ready_slots=tuple(sorted(good)))
 
 
-def _protected(leaders: int | None, feeding: int | None, own: int | None) -> bool:
-    """L ≤ P ≤ S, each known. Transaction numbers wrap around: they are compared by their distance."""
-    return None not in (leaders, feeding, own) and _up_to(leaders, feeding) and _up_to(feeding, own)
+def _protected(view: View, copy: Slot) -> bool:
+    """L ≤ S and P ≤ S, each known."""
+    xmins = dict(view.logical.xmins) if view.logical is not None else {}
+    return all(_up_to(xmins.get(name), copy.catalog_xmin) for name in (copy.name, feedback_slot(view)))
 
 
 def _up_to(one: int | None, other: int | None) -> bool:
+    """Transaction numbers wrap around: they are compared by their distance."""
     return one is not None and other is not None and (other - one) % 2**32 < 2**31
 
 

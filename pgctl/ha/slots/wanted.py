@@ -137,6 +137,20 @@ def permanent(view: View) -> dict[str, WantedSlot]:
     return {name: slot for name, slot in _defined(view.settings).items() if name != own}
 
 
+def permanent_logical(view: View) -> dict[str, WantedSlot]:
+    """The permanent logical slots that the cluster's primary keeps."""
+    if not use_slots(view) or view.settings.standby_cluster is not None:
+        return {}
+    taken = owners(view)
+    return {name: slot for name, slot in permanent(view).items() if slot.type == LOGICAL and name not in taken}
+
+
+def of_members(view: View) -> tuple[str, ...]:
+    """The slots that exist only for the sake of members, present or not."""
+    names = {*owners(view), *view.stored.status.retain_slots} - view.settings.slots.keys()
+    return tuple(name for name in sorted(names) if not ignored(view, Slot(name, PHYSICAL, False)))
+
+
 @derived
 def _defined(settings: Settings) -> Mapping[str, WantedSlot]:
     kind = "standby" if settings.standby_cluster is not None else "primary"
@@ -205,6 +219,8 @@ def positions(view: View) -> dict[str, int]:
         if not (slot.type == LOGICAL and slot.wal_status == "lost")
         if not slot.temporary and (every or slot.name in kept) and (position := slot.confirmed_flush_lsn or slot.restart_lsn)
     }
+    if view.server.problem:  # a server that gives no session still has its slots
+        found = {name: at for name, at in view.stored.status.slots.items() if name in kept} | found
     if view.server.lsn:
         found[slot_name(view.me)] = int(view.server.lsn)
     return found

@@ -41,6 +41,7 @@ from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.server.state import Completion, StateReader
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.postgresql.slots import copy as slot_copy
+from pgctl.postgresql.slots import full_disk
 from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection, queries
@@ -171,7 +172,8 @@ class Server:
     def change_slots(self, plan: SlotPlan) -> None:
         """Drops, creates and advances slots. A failure does not stop the others. Raises ServerError naming each failure."""
         deadline = self._instance.after(Seconds(5.0))
-        physical_slots.apply(partial(self._state.probe.connection, self.configured(), deadline), plan, deadline)
+        instance = self.configured()
+        physical_slots.apply(instance, partial(self._state.probe.connection, instance, deadline), plan, deadline)
 
     def maintain_logical_slots(self, plan: LogicalPlan, stopped: Cancelled) -> tuple[LogicalResult, tuple[str, ...]]:
         """Carries out the plan. Returns the state of the logical slots, and a line for each failed step.
@@ -255,6 +257,7 @@ class Server:
         """
         self.require(Operation.START)
         self._state.problem = ""
+        full_disk.free_wal(self._instance, conf.member_slots)
         try:
             if conf.standby:
                 restored.give_up(self._instance)  # another member has made the cluster
@@ -439,6 +442,7 @@ class Server:
         if self.is_running():
             self.stop(StopMode.FAST, deadline=self._instance.after(Seconds(60.0)))
         self.require(Operation.REWIND)
+        full_disk.free_wal(self._instance, conf.member_slots)
         self.write_conf(conf, reload=False)  # a server that cannot take its configuration cannot finish its recovery either
         rewind.rewind(self.configured(conf), source, timeline, conf, controldata.read(self._instance))
 

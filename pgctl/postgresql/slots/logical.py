@@ -32,6 +32,8 @@ log = logging.getLogger(__name__)
 
 _CREATE = "SELECT pg_create_logical_replication_slot(%s, %s)"
 _CREATE_FAILOVER = "SELECT pg_create_logical_replication_slot(%s, %s, false, false, true)"
+_DROP_IF_PROMOTED = "SELECT pg_drop_replication_slot(%s) WHERE NOT pg_is_in_recovery()"
+"""A standby's slot that was finished only after a promotion begins later than its consumer."""
 _CONFIRMED = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = %s"
 _RESTARTS = """
 SELECT slot_name, restart_lsn FROM pg_replication_slots
@@ -156,6 +158,8 @@ def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> No
     nudge = partial(_nudge, instance, leader)
     with conn, connection.accepting(DUPLICATE):
         conn.rows(sql, [slot.name, slot.plugin], deadline, every=_NUDGE_EVERY, meanwhile=nudge)
+        if leader is not None:
+            conn.rows(_DROP_IF_PROMOTED, [slot.name], instance.after(_ASK_WITHIN))
 
 
 def _nudge(instance: Instance, leader: Upstream | None) -> None:

@@ -12,6 +12,7 @@ from pgctl.model.server_config import SlotPlan, Upstream
 from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.slots import full_disk
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import DUPLICATE, Connection, QueryFailed
 from pgctl.primitives.errors import ServerError
@@ -30,16 +31,22 @@ _CREATE = (
 ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 _ALL_IN_USE = "53400"
 _BEFORE_START = 1.0
+_NO_XMIN = b"h" + bytes(24)
+"""Hot standby feedback without a time, an xmin or a catalog_xmin. Source: PostgreSQL 15, 55.4 (START_REPLICATION)."""
 
 
-def apply(session: Callable[[], Connection], plan: SlotPlan, deadline: Instant) -> None:
+def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan, deadline: Instant) -> None:
     """Carries out as much of the plan as possible, in an open session. Raises ServerError naming the rest."""
-    if not (plan.drop or plan.create or plan.advance):
+    if not (plan.drop or plan.create or plan.advance or plan.clear_xmin):
         return
+    full_disk.free_wal(
+        instance, (*plan.drop, *plan.give_up)
+    )  # first: a slot that is dropped no longer says what it retained
     conn = session()
     changes: list[Step] = [
         *((f"drop {name}", partial(conn.rows, _DROP, [name], deadline)) for name in plan.drop),
         *((f"create {slot.name}", partial(_create, conn, slot.name, deadline)) for slot in plan.create),
+        *((f"clear the xmin of {name}", partial(_clear_xmin, instance, name, deadline)) for name in plan.clear_xmin),
     ]
     advances: list[Step] = [
         (f"advance {name}", partial(conn.rows, ADVANCE, [name, lsns.show(goal)], deadline)) for name, goal in plan.advance
@@ -95,3 +102,12 @@ def try_create_on_upstream(instance: Instance, upstream: Upstream | None) -> Non
 def _create(conn: Connection, name: str, deadline: Instant) -> None:
     with connection.accepting(DUPLICATE):  # the standby created it first, see `create_on_upstream`
         conn.rows(_CREATE, [name, name], deadline)
+
+
+def _clear_xmin(instance: Instance, name: str, deadline: Instant) -> None:
+    """Does what a standby without hot_standby_feedback does when it connects. No SQL function clears an xmin, and a new slot
+    would begin at the last checkpoint. No position is confirmed, so the slot keeps its WAL.
+    """
+    with connection.local_replication(instance, deadline) as conn:
+        position = conn.row("IDENTIFY_SYSTEM", None, deadline)[2]
+        conn.send_in_stream(f"START_REPLICATION SLOT {quoted(name)} PHYSICAL {position}", _NO_XMIN, deadline)

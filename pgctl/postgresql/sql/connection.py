@@ -320,6 +320,22 @@ class Connection:
             raise ServerError("a query returned no row")
         return rows[0]
 
+    def send_in_stream(self, command: str, message: bytes, deadline: Instant) -> None:
+        """Starts streaming replication, sends one message, and closes the connection. The server reads the message first.
+
+        psycopg2 can only send status updates, so this calls its libpq. Raises as `rows`.
+        """
+        self.rows(command, None, deadline)
+        try:
+            libpq, raw = ctypes.PyDLL(psycopg2._psycopg.__file__), ctypes.c_void_p(self._raw.pgconn_ptr)
+            sent = libpq.PQputCopyData(raw, message, len(message)) == 1 and libpq.PQflush(raw) == 0
+        except (OSError, AttributeError) as error:
+            raise ServerError("libpq cannot be called", detail=str(error)) from error
+        finally:
+            self.close()
+        if not sent:
+            raise ServerError("could not send a message to the server")
+
     def keep_unlogged(self, deadline: Instant) -> None:
         """Keeps further statements out of the logs, and lets them wait for no standby. Raises as `rows`."""
         for statement in _QUIET:

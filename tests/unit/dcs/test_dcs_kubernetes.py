@@ -121,6 +121,7 @@ def test_what_is_written_is_what_patroni_reads() -> None:
         "optime": "5",
         "slots": '{"a":5}',
         "retain_slots": None,
+        "lost_slots": None,
         "pgctl/status": "S",
         "pgctl/status.text": None,
     }

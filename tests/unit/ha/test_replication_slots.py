@@ -5,6 +5,7 @@ from dataclasses import replace
 from pgctl.ha import update_memory
 from pgctl.ha.reporting import member_key
 from pgctl.ha.slots import changes
+from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.slots.wanted import Retained
 from pgctl.ha.sync import candidates as sync_candidates
@@ -14,7 +15,7 @@ from pgctl.model.cluster import Status
 from pgctl.model.documents import tags
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
-from pgctl.model.server import Phase, Slot
+from pgctl.model.server import UNANSWERED, Phase, Slot
 from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.sync import PLACEHOLDER
 from pgctl.primitives.units import Instant, Wall
@@ -136,3 +137,54 @@ def test_an_invalidated_logical_slot_is_kept_and_reported_so_its_consumer_gets_a
 def test_a_standby_replaces_an_invalidated_logical_slot_only_if_the_leader_has_a_sound_one() -> None:
     assert changes.plan(_with_lost_feed("b-1"), leading=False).drop == ()
     assert changes.plan(_with_lost_feed("b-1", feed=0x5000000), leading=False).drop == ("feed",)
+
+
+def _next(view: View, *slots: Slot, **changes: object) -> View:
+    """The next cycle, which finds these slots."""
+    later = replace(view, server=replace(view.server, slots=slots, **changes))
+    return replace(later, memory=update_memory.update(later))
+
+
+def _created(view: View) -> list[str]:
+    return [slot.name for slot in logical_slots.plan(view, None).create]
+
+
+def _of_feed(leader: str, **positions: int) -> View:
+    view = _with_lost_feed(leader, **positions)
+    return replace(view, cluster=view.stored._replace(config={}))
+
+
+FEED = Slot("feed", "logical", False, Lsn(0x5000000), Lsn(0x5000000), "app", "pgoutput")
+
+
+def test_a_slot_that_a_new_primary_lacks_stays_lost_until_an_operator_creates_it() -> None:
+    view = _next(_of_feed("a", feed=0x5000000))
+    status = member_key.status(view)
+    assert (_created(view), status.lost_slots, "feed" in status.slots) == ([], ("feed",), False)
+    assert "pg_create_logical_replication_slot('feed', 'pgoutput') in app" in member_key.problems(view)[0]
+    new_agent = _next(replace(_of_feed("a"), cluster=view.stored._replace(status=status)))
+    emptied_dcs = _next(replace(view, cluster=view.stored._replace(status=Status())))
+    assert _created(new_agent) == _created(emptied_dcs) == []
+    fixed = _next(new_agent, FEED)
+    assert member_key.status(fixed).lost_slots == member_key.problems(fixed) == ()
+
+
+def test_a_slot_is_created_if_it_is_new_or_was_dropped_on_the_primary() -> None:
+    assert _created(_next(_of_feed("a"))) == ["feed"]
+    for dropped in FEED, replace(FEED, wal_status="lost", restart_lsn=None):
+        assert _created(_next(_next(_of_feed("a", feed=0x5000000), dropped))) == ["feed"]
+
+
+def test_a_primary_that_gives_no_session_has_lost_no_slot() -> None:
+    status = member_key.status(_next(_of_feed("a", feed=0x5000000), problem=UNANSWERED))
+    assert (status.lost_slots, status.slots["feed"]) == ((), 0x5000000)
+
+
+def test_a_standby_publishes_a_slot_that_is_not_ready() -> None:
+    view = _of_feed("b-1", feed=0x5000000)
+    for slots in (), (replace(FEED, confirmed_flush_lsn=None),), (replace(FEED, confirmed_flush_lsn=Lsn(0x5000060)),):
+        member = member_key.member(_next(view, *slots, version=160000))
+        assert member.unready_slots == ("feed",) and "feed is not ready here" in member.problems[0]
+    assert member_key.member(_next(view, FEED, version=160000)).problems == ()
+    without_stream = member_key.member(_next(replace(view, host=snapshots.host(nostream=True))))
+    assert (without_stream.unready_slots, without_stream.problems) == (("feed",), ())

@@ -129,3 +129,19 @@ def test_with_quorum_commit_nobody_is_eligible_while_too_few_voters_answer():
     assert election.eligible(held, members) == ()
     assert election.explain(held, members) == ("1 of the 2 quorum members needed answer",)
     assert election.eligible(held, (member(), member("c"))) == ("b", "c")
+
+
+def test_a_logical_slot_that_is_not_ready_blocks_only_a_leader_that_could_stay():
+    unready, held = member(unready_slots=("feed",)), ELECTIONS["switchover"]
+    assert [reason(each, unready) for each in ELECTIONS.values()] == [None, Reason.SLOT_NOT_READY, None, None]
+    assert reason(held._replace(request=FailoverRequest("a", allow_slot_loss=True)), unready) is None
+
+
+def test_logical_slots_count_after_wal_and_before_priority():
+    members = (
+        member("b", unready_slots=("feed",)),
+        member("c", lsn=END - 1, unready_slots=("feed",), tags=Tags(failover_priority=2)),
+        member("d", lsn=END - 1),
+    )
+    assert election.eligible(ELECTIONS["automatic"], members) == ("b", "d", "c")
+    assert election.eligible(Election(LED, FailoverRequest("a", allow_slot_loss=True)), members) == ("d", "b", "c")

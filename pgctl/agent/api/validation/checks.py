@@ -66,7 +66,9 @@ def switchover(change: ChangeRequest) -> AcceptedCommand:
         raise Refused(400, "site is not supported: name a candidate instead")
     leader = json_values.name(body.get("leader"))
     candidate = json_values.name(body.get("candidate")) or json_values.name(body.get("member"))
-    checked = {"leader": leader, "candidate": candidate}
+    checked: dict[str, object] = {"leader": leader, "candidate": candidate}
+    if flag(body, "allow_slot_loss"):
+        checked["allow_slot_loss"] = True
     if at := body.get("scheduled_at"):
         return accepted(change, {**checked, "scheduled_at": at})
     limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)

@@ -32,6 +32,7 @@ from pgctl.primitives.errors import ExitCode
     help="The new leader.  [default: the most advanced standby]",
     shell_complete=choices.members,
 )
+@click.option("--allow-slot-loss", is_flag=True, help="Also to a member on which logical slots are not ready.")
 @options.scheduled
 @options.dry_run
 @options.no_wait
@@ -42,6 +43,7 @@ def switchover(
     leader: str | None,
     candidate: str | None,
     scheduled: str | None,
+    allow_slot_loss: bool,
     **how: bool,
 ) -> ExitCode:
     """Make another member the leader, without losing data.
@@ -51,7 +53,8 @@ def switchover(
     """
     at = times.parse(scheduled, context.local_time())
     found = context.read_cluster(cluster)
-    return _request(context, found, FailoverRequest(leader or found.leader_name, candidate, at), "switchover", **how)
+    request = FailoverRequest(leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss)
+    return _request(context, found, request, "switchover", **how)
 
 
 @options.command("failover")

@@ -1,0 +1,66 @@
+"""Permanent logical slots that the cluster has lost: the primary's is invalidated, or a new primary lacks it. Pure.
+
+Invariant. A consumer gets every change or an error, never a gap. A new slot begins at the present, and PostgreSQL lets a
+consumer continue there without a word. So the agent creates a slot only if the cluster never had it, or if an operator has
+dropped it on the primary. The leader names the lost ones in `/status`, so that they stay lost under the next leader.
+"""
+
+from typing import NamedTuple
+
+from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.types.view import View
+from pgctl.model.server import Phase
+from pgctl.model.server_config import WantedSlot
+
+
+class KnownSlots(NamedTuple):
+    of_cluster: frozenset[str] = frozenset()
+    """Those that some leader has had. Remembered, as the DCS may lose its keys."""
+    here: frozenset[str] = frozenset()
+    """Those that the server here has had since it became the primary. If one of them is gone, it was dropped on purpose."""
+
+
+def observe(view: View) -> KnownSlots:
+    last, status, server = view.recall(KnownSlots), view.stored.status, view.server
+    if view.stored.config is None:
+        return last
+    here = frozenset[str]() if view.another_leads or server.phase is Phase.STANDBY else last.here
+    if server.phase is Phase.PRIMARY:
+        finished = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
+        here |= {slot.name for slot in finished if not slot.temporary}
+    defined = wanted_slots.permanent_logical(view).keys()
+    return KnownSlots(last.of_cluster.union(status.slots, status.lost_slots, here).intersection(defined), here)
+
+
+def names(view: View) -> tuple[str, ...]:
+    """The lost slots: as the primary finds them, and for other members as it says. Patroni creates them again."""
+    server, status, defined = view.server, view.stored.status, wanted_slots.permanent_logical(view)
+    if server.phase is not Phase.PRIMARY or server.problem:
+        return tuple(name for name in status.lost_slots if name in defined and name not in status.slots)
+    known = view.recall(KnownSlots)
+    missing = known.of_cluster - known.here - {slot.name for slot in server.slots}
+    invalidated = {slot.name for slot in server.slots if slot.wal_status == "lost"}
+    return tuple(sorted((missing | invalidated) & defined.keys()))
+
+
+def problems(view: View) -> tuple[str, ...]:
+    """A problem of the leader for each lost slot."""
+    if view.server.phase is not Phase.PRIMARY or view.server.problem or not view.leads:
+        return ()
+    have, defined = {slot.name for slot in view.server.slots}, wanted_slots.permanent_logical(view)
+    return tuple(_invalidated(name) if name in have else _missing(defined[name]) for name in names(view))
+
+
+def _invalidated(name: str) -> str:
+    return (
+        f"logical slot {name} is invalidated, and its consumer has missed changes; run "
+        f"SELECT pg_drop_replication_slot('{name}') in its database, then resynchronize the consumer with the new slot"
+    )
+
+
+def _missing(slot: WantedSlot) -> str:
+    return (
+        f"logical slot {slot.name} is lost, as this server became the primary without it; run SELECT "
+        f"pg_create_logical_replication_slot('{slot.name}', '{slot.plugin}') in {slot.database}, "
+        "then resynchronize its consumer"
+    )
