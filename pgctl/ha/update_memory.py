@@ -7,7 +7,7 @@ from pgctl.ha import retries, vacancy
 from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request
 from pgctl.ha.replication import progress
-from pgctl.ha.reporting import own_events
+from pgctl.ha.reporting import downtime, own_events
 from pgctl.ha.slots import logical, lost, wanted
 from pgctl.ha.sync import evidence, release
 from pgctl.ha.types.memory import Memory
@@ -31,6 +31,7 @@ OBSERVERS: tuple[Observer, ...] = (
     wanted.observe,
     logical.observe,
     lost.observe,
+    downtime.observe,
     own_events.observe,
 )
 

@@ -18,6 +18,8 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import show_bytes, show_seconds
 
 NO_WAIT = "not at all"
+_CLOSE = 5.0
+"""Seconds between the bounds of a downtime that still says something about the next one."""
 
 
 class WritesWait(NamedTuple):
@@ -57,6 +59,7 @@ def measured(journal: Journal, what: str) -> WritesWait:
         (event.refused.most, event.at[:10])
         for event in sorted(journal.events, key=lambda event: event.at)
         if event.what == what and not event.failed and event.refused is not None and event.refused.most is not None
+        if event.refused.most - event.refused.least <= _CLOSE
     ]
     if not found:
         return WritesWait(f"for an unknown time: the event history has no {what} of this cluster yet")

@@ -174,6 +174,8 @@ class ServerState:
     wal_end: WalEnd | None = None
     """For a server that is down or starting: the end of its WAL on disk. None if unknown, or for an incomplete base backup.
     """
+    wal_written_at: float | None = None
+    """For a primary that crashed: when it last wrote WAL, in seconds since 1970."""
     receive_lsn: Lsn | None = None
     replay_lsn: Lsn | None = None
     replay_timestamp: str | None = None

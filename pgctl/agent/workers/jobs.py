@@ -123,9 +123,10 @@ class Jobs:
         except Exception:
             log.exception("%s failed with an unexpected error", job.name)
         finally:
+            now = self._clock.now()
             self._change(
                 lambda state: replace(
-                    state, ended=True, ok=ok, message=message, not_begun=not_begun, still_starting=starting
+                    state, ended=True, ended_at=now, ok=ok, message=message, not_begun=not_begun, still_starting=starting
                 )
             )
             self._steps.wake()

@@ -15,7 +15,7 @@ class Progress(NamedTuple):
     wal_grew_at: Instant | None = None
     """The last probe that found the position further on than the one before."""
     streamed_at: Instant | None = None
-    """When this standby was last seen to stream from a leader, which therefore accepted writes."""
+    """When this standby was last seen to stream from a leader."""
     seen_primary: bool = False
     """This agent has seen its server as a primary."""
     stalled_since: Instant | None = None

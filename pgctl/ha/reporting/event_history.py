@@ -3,7 +3,7 @@
 `model.events` says what the event history guarantees. The leader writes it last, after everything that a client or member
 waits for. Members report in their own keys what the leader cannot see, such as a reinitialization (`own_events`). Only the
 member that stopped the primary knows when writes ended. Until it reports that, the event has the bounds that the next leader
-saw.
+saw (`downtime`).
 """
 
 import hashlib
@@ -187,20 +187,25 @@ def _settle(known: tuple[Event, ...]) -> tuple[Event, ...]:
     if lost is None or lost.commits is None:
         counted = (each.lost for each in known[at:] if each.member == event.source and each.lost is not None)
         lost = next((each for each in counted if each.commits is not None), lost)
-    return (*known[:at], event._replace(refused=_exact(event, known), lost=lost), *known[at + 1 :])
+    return (*known[:at], event._replace(refused=_with_stop(event, known), lost=lost), *known[at + 1 :])
 
 
-def _exact(event: Event, known: tuple[Event, ...]) -> Refused | None:
-    """The write downtime: exact, once the former leader has said when it stopped."""
+def _with_stop(event: Event, known: tuple[Event, ...]) -> Refused | None:
+    """The write downtime, once the former leader has said when it stopped.
+
+    It is exact if that one handed over. Otherwise its server may have committed nothing for long before it was stopped.
+    """
     refused = event.refused
-    if refused is None or refused.least == refused.most:
+    before = (each for each in reversed(known) if each.member == event.source and each.at <= event.at and each is not event)
+    stop = next((each for each in before if each.what in STOPS or each.refused is not None), None)
+    if refused is None or refused.least == refused.most or stop is None or stop.what not in STOPS:
         return refused
-    most = refused.most if refused.most is not None else refused.least + _UNHEARD
-    for stop in reversed(known):
-        spent = _between(stop.at, event.at) if stop.what in STOPS and stop.member == event.source else None
-        if spent is not None and refused.least - _DRIFT <= spent <= most + _DRIFT:
-            return Refused(max(0.0, spent), max(0.0, spent))
-    return refused
+    spent, most = _between(stop.at, event.at), refused.least + _UNHEARD if refused.most is None else refused.most
+    if spent is None or not refused.least - _DRIFT <= spent <= most + _DRIFT:
+        return refused
+    if event.what == "upgrade" or (stop.what == "demotion" and (event.what == "switchover" or stop.by)):
+        return Refused(spent, spent)
+    return refused._replace(least=max(refused.least, min(spent, most)))
 
 
 def _between(first: str, second: str) -> float | None:

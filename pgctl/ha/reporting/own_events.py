@@ -9,9 +9,9 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication.progress import Progress
+from pgctl.ha.reporting import downtime
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Request, StartJob
-from pgctl.ha.types.jobs import Clone, Job, Promote, Restart, Rewind, StartPrimary, Stop
+from pgctl.ha.types.jobs import Clone, Job, Promote, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import holdups
@@ -25,12 +25,10 @@ LONGEST = 300
 
 
 class OpenEvent(NamedTuple):
-    """The event of the running job, its start, and the latest and earliest time at which writes can have ended."""
+    """The event of the running job, and its start."""
 
     event: Event
     begun_at: Instant
-    leaderless_since: Instant | None = None
-    streamed_at: Instant | None = None
 
 
 class OwnEvents(NamedTuple):
@@ -66,7 +64,7 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         return events  # which is over when the new version serves
     if job is not None:
         event = _event(view, job)._replace(rule=rule, why=why)
-        return events._replace(open_event=OpenEvent(event, view.now, vacancy.since, view.recall(Progress).streamed_at))
+        return events._replace(open_event=OpenEvent(event, view.now))
     if any(isinstance(effect, HoldLease) for effect in effects):
         former = vacancy.former_leader or ""
         taken = Event(stamp(view), "lead", view.me, former, view.me, view.server.timeline, rule, why=why)
@@ -116,29 +114,16 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     if open_event is None:
         return events
     if ended.job.event == "upgrade" and ended.ok:
-        return events._replace(open_event=open_event._replace(begun_at=ended.cut_off or open_event.begun_at))
+        return events
     if ended.job.event == "demotion" and ended.cut_off is None:
         return events._replace(open_event=None)  # clients noticed nothing
     event = open_event.event._replace(failed="" if ended.ok else ended.message[:LONGEST], timeline=view.server.timeline)
     stopped = ended.job.event in ("stop", "demotion")
-    at = ended.cut_off or open_event.begun_at if stopped else view.now
-    event = event._replace(at=stamp(view, at), refused=_refused(view, ended, open_event), lost=ended.lost)
+    at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now
+    refused = downtime.until(view, at) if ended.ok and ended.job.makes_writable else None
+    event = event._replace(at=stamp(view, at), refused=refused, lost=ended.lost)
     event = event._replace(poolers=ended.poolers[:LONGEST], disconnected=holdups.show(ended.disconnected)[:LONGEST])
     return _add(events._replace(open_event=None), event)
-
-
-def _refused(view: View, ended: JobState, open_event: OpenEvent) -> Refused | None:
-    """The time for which this job, or the failure that it ended, kept the cluster from accepting writes."""
-    job = ended.job
-    if not ended.ok:
-        return None
-    if isinstance(job, StartPrimary) or (isinstance(job, Restart) and job.primary):
-        spent = round(view.now - (ended.cut_off or open_event.begun_at), 3)
-        return Refused(spent, spent)
-    if isinstance(job, Promote) and open_event.leaderless_since is not None:
-        most = None if open_event.streamed_at is None else round(view.now - open_event.streamed_at, 3)
-        return Refused(round(view.now - open_event.leaderless_since, 3), most)
-    return None
 
 
 def _add(events: OwnEvents, event: Event) -> OwnEvents:

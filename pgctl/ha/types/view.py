@@ -55,6 +55,7 @@ class JobState:
     """A promotion past its point of no return."""
     cut_off: Instant | None = None
     """When a stop or restart made the server refuse writes."""
+    ended_at: Instant | None = None
     lost: LostWal | None = None
     """What a promotion, a rewind or a reinitialization gave up."""
     state: State | None = None

@@ -122,6 +122,7 @@ class Probe:
         if down and control is None:
             return ServerState(Phase.UNREADABLE, problem=self._unreadable())
         timeline = control.checkpoint_timeline if down and control else None
+        crashed = down and control is not None and control.state in ("in production", "in crash recovery")
         hints = control is not None and (control.checksums or control.wal_log_hints)
         return ServerState(
             phase,
@@ -131,6 +132,7 @@ class Probe:
             system_identifier=control.system_identifier if control else None,
             timeline=timeline,
             wal_end=self._find_wal_end(control) if phase in (Phase.DOWN, Phase.STARTING) else None,
+            wal_written_at=segments.last_write(self._instance) if crashed else None,
             checkpoint_timeline=timeline,
             can_rewind=down and self._can_rewind(hints),
             problem=problem or (self._missing_wal() if phase is Phase.STARTING else ""),

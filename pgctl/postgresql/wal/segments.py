@@ -42,6 +42,13 @@ def size(instance: Instance) -> int:
     return 0
 
 
+def last_write(instance: Instance) -> float | None:
+    """When a stopped server last wrote to a segment, in seconds since 1970; None if unknown."""
+    with suppress(OSError):
+        return max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=None)
+    return None
+
+
 def name_of(timeline: int, lsn: Lsn, size: int) -> str:
     """The name of the segment with this position."""
     return f"{timeline:08X}{suffix(lsn, size)}"

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha import decide, update_memory, vacancy
-from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import event_history, own_events
+from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.event_history import RecordedConfig
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
@@ -99,7 +99,9 @@ def did(
 
 
 def test_a_failover_says_from_whom_by_which_rule_and_how_long_writes_were_refused_at_least_and_at_most() -> None:
-    waiting = view(memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0)), Progress(streamed_at=Instant(88.0))))
+    waiting = view(
+        memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0)), Outage(Instant(88.0), Instant(95.0)))
+    )
     leading = view(memory=did(waiting, Promote(), 1.5))
     assert news(leading) == [
         Event(
@@ -143,7 +145,7 @@ def test_nobody_knows_how_it_came_so_no_more_is_said() -> None:
 def test_a_switchover_carries_who_ordered_it_and_becomes_exact_when_the_former_leader_has_spoken() -> None:
     wanted = FailoverRequest("a", "b", by="alice")
     waiting = view(
-        memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0)), Progress(streamed_at=Instant(90.0))),
+        memory=Memory().put(Vacancy(former_leader="a", since=Instant(95.0)), Outage(Instant(90.0), Instant(95.0))),
         request=wanted,
     )
     leading = view(memory=did(waiting, Promote(), 1.0, rule="race.40"))
@@ -278,7 +280,7 @@ def test_members_come_and_go() -> None:
 
 def test_a_restart_of_the_primary_says_how_long_it_took_and_who_asked() -> None:
     known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2))
-    asked = replace(view(known=known), member_request=RestartRequest(1, by="alice"))
+    asked = replace(view(known=known, memory=update_memory.update(view())), member_request=RestartRequest(1, by="alice"))
     memory = did(asked, Restart(conf=StartPrimary().conf), 2.0, rule="lead.80", cut_off=100.5)
     found = news(view(known=known, memory=memory))
     assert [(event.what, event.by, event.refused, event.rule) for event in found] == [

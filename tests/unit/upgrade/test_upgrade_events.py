@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from pgctl.ha import update_memory
 from pgctl.ha.reporting import event_history
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import HoldLease
@@ -10,6 +11,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.events import Refused
 from pgctl.model.member import Member, MemberName
+from pgctl.model.server import Phase
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
@@ -39,8 +41,12 @@ def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:
 
 
 def test_an_upgrade_in_place_lasts_until_the_new_version_serves() -> None:
-    ordered = view(me="a")
-    ordered = replace(ordered, cluster=ordered.cluster._replace(upgrade=UpgradePlan(17, by="alice")))
+    ordered = view(me="a", memory=update_memory.update(view(me="a")))
+    ordered = replace(
+        ordered,
+        server=replace(ordered.server, phase=Phase.DOWN),
+        cluster=ordered.cluster._replace(upgrade=UpgradePlan(17, by="alice")),
+    )
     memory = did(ordered, UpgradeData(by="alice"), 8.0, rule="lead.55", cut_off=101.0)
     assert memory.of(OwnEvents).recent_events == ()
     serving = did(view(me="a", now=109.0, memory=memory), StartPrimary(), 1.0, rule="lead.20")

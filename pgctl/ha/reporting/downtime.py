@@ -1,0 +1,90 @@
+"""Since when the cluster has accepted no writes, as far as this member can prove it. Pure.
+
+Invariant. The downtime in an event is exact, or a range that contains it. It is exact only if the agent itself stopped a
+primary that was serving. Otherwise it began between the last sign of a commit and the first sign of the failure. A
+connection that still streams is no sign of a commit, as it outlives a lost host by many seconds.
+"""
+
+from typing import NamedTuple
+
+from pgctl.ha.failover import failsafe
+from pgctl.ha.types.view import View
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model.events import Refused
+from pgctl.model.server import Phase
+from pgctl.model.values import json_values
+from pgctl.primitives.units import Instant
+
+UNNOTICED = 15.0
+"""Seconds for which a primary may seem well and commit nothing. One that is quiet for longer counts as idle."""
+WIDEST = 600.0
+"""Seconds between the bounds, beyond which the upper one says nothing: the cluster was idle."""
+
+
+class Outage(NamedTuple):
+    accepted_at: Instant | None = None
+    """The last time at which writes are known to have been accepted."""
+    refused_since: Instant | None = None
+    """The first time from which they are known to have been refused; None while they may be accepted."""
+    served: bool = False
+    """The server here was a healthy primary when it last ran."""
+
+
+def observe(view: View) -> Outage:
+    """An outage ends only after the job that ends it, as that one's event needs it."""
+    found, server = _so_far(view), view.server
+    if view.busy and found.refused_since is not None:
+        return found
+    if server.phase is Phase.PRIMARY and not server.problem:
+        return Outage(view.now, served=True)
+    if server.phase in (Phase.PRIMARY, Phase.HUNG):
+        return Outage(found.accepted_at)
+    return Outage() if _others_may_accept_writes(view) else found
+
+
+def until(view: View, end: Instant) -> Refused | None:
+    """The downtime that a job has ended at `end`; None if there was none."""
+    accepted_at, refused_since, _ = _so_far(view)
+    if refused_since is None:
+        return None
+    least = round(max(0.0, end - refused_since), 3)
+    if accepted_at is None or refused_since - accepted_at > WIDEST:
+        return Refused(least, None)
+    return Refused(least, max(least, round(end - accepted_at, 3)))
+
+
+def _so_far(view: View) -> Outage:
+    """What is remembered, with this view's signs of when the outage began."""
+    last, job, server = view.recall(Outage), view.job, view.server
+    cut_off = job.cut_off if job is not None else None
+    if job is not None and cut_off is not None and last.served and view.began(last.refused_since) >= job.started:
+        return Outage(cut_off, cut_off)
+    known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or last.served)
+    since = last.refused_since or cut_off or (view.now if known_down else None)
+    if since is None or view.another_leads:
+        return last
+    accepted_at = _last_accepted(view, last.accepted_at, since)
+    return Outage(accepted_at, max(since, accepted_at or since), last.served)
+
+
+def _last_accepted(view: View, known: Instant | None, refused_since: Instant) -> Instant | None:
+    """By the last WAL that a crashed primary wrote, or by the last commit that a standby has replayed."""
+    server = view.server
+    if server.wal_written_at is not None and known != refused_since:
+        written = _instant(view, server.wal_written_at)
+        idle = known is not None and written < known - UNNOTICED
+        return known if idle or written > refused_since else written
+    if (commit := json_values.timestamp(server.replay_timestamp)[0]) is not None:
+        committed = _instant(view, commit.timestamp())
+        return committed if known is None else max(known, committed)
+    return known
+
+
+def _instant(view: View, wall: float) -> Instant:
+    return Instant(view.now - max(0.0, view.wall - wall))
+
+
+def _others_may_accept_writes(view: View) -> bool:
+    """Also without the leader lock: in a pause, in failsafe mode, after the DCS has lost its keys, or in another cluster."""
+    unlocked = view.settings.pause or failsafe.promised(view) or view.now < (view.recall(Vacancy).former_lease_until or 0)
+    return view.another_leads or view.settings.standby_cluster is not None or (unlocked and not view.leads)

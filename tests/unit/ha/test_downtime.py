@@ -1,0 +1,97 @@
+"""The write downtime in an event is exact, or a range that contains the truth."""
+
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from pgctl.ha import update_memory
+from pgctl.ha.reporting import own_events
+from pgctl.ha.reporting.own_events import OwnEvents
+from pgctl.ha.types.effects import StartJob
+from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
+from pgctl.ha.types.memory import Memory
+from pgctl.ha.types.view import JobState
+from pgctl.model.cluster import Leader, Revision
+from pgctl.model.events import Event, Journal, Refused, Reported
+from pgctl.model.member import Member
+from pgctl.model.server import Phase, ServerState
+from tests.unit.ha.test_event_history import AT, view, written
+
+
+class Agent:
+    """The cycles of member b."""
+
+    def __init__(self, *, pause=False):
+        self.memory, self.pause = Memory(), pause
+
+    def sees(self, now, phase, leader="b", job=None, **server):
+        seen = view(now=now, memory=self.memory, pause=self.pause)
+        cluster = seen.cluster._replace(leader=leader and Leader(leader, Revision(1)))
+        seen = replace(seen, cluster=cluster, server=ServerState(phase, timeline=2, **server), job=job)
+        self.memory = update_memory.update(seen)
+        self.last = replace(seen, memory=self.memory)
+        return self
+
+    def does(self, job, end, phase=Phase.PRIMARY, *, cut_off=None, noticed=0):
+        """From the last cycle on. Returns the downtime of its event."""
+        self.memory = self.memory.put(own_events.begin(self.last, "", (StartJob(job),), ""))
+        running = JobState(job, self.last.now, cut_off=cut_off)
+        self.sees(end, phase, job=running)
+        self.sees(end + noticed, phase, job=replace(running, ended=True, ok=True, ended_at=end))
+        return self.memory.of(OwnEvents).recent_events[-1].refused
+
+
+def commit(at):
+    return datetime.fromtimestamp(AT + at, UTC).isoformat(" ")
+
+
+def test_a_stream_from_a_lost_host_is_no_sign_of_a_commit():
+    streaming = {"replication_state": "streaming", "replay_timestamp": commit(100)}
+    agent = Agent().sees(106, Phase.STANDBY, "a", **streaming).sees(108, Phase.STANDBY, None, **streaming)
+    assert agent.does(Promote(), 109, noticed=3) == Refused(1, 9)
+
+
+def test_the_failover_of_an_idle_cluster_has_no_upper_bound():
+    for last in None, commit(-1000):
+        assert Agent().sees(108, Phase.STANDBY, None, replay_timestamp=last).does(Promote(), 109) == Refused(1, None)
+
+
+def test_a_primary_without_the_leader_lock_may_accept_writes_in_a_pause():
+    agent = Agent(pause=True).sees(10, Phase.STANDBY, None).sees(108, Phase.STANDBY)
+    assert agent.does(Promote(), 109) == Refused(1, None)
+
+
+def test_a_power_cut_counts_from_the_last_wal():
+    assert Agent().sees(117, Phase.DOWN, wal_written_at=AT + 100).does(StartPrimary(), 118) == Refused(1, 18)
+    assert Agent().sees(117, Phase.DOWN).does(StartPrimary(), 118) == Refused(1, None)
+
+
+def test_a_crash_counts_from_the_last_wal_or_if_idle_from_the_last_probe():
+    for last_wal, most in (101, 2), (95, 8), (10, 3):
+        agent = Agent().sees(100, Phase.PRIMARY).sees(102, Phase.DOWN, wal_written_at=AT + last_wal)
+        assert agent.does(StartPrimary(), 103) == Refused(1, most)
+
+
+def test_a_failed_switchover_counts_from_the_stop():
+    agent = Agent().sees(99, Phase.PRIMARY)
+    agent.does(Stop(handover=True), 130, Phase.DOWN, cut_off=100)
+    assert agent.sees(131, Phase.DOWN, wal_written_at=AT + 99).does(StartPrimary(), 133) == Refused(33, 33)
+
+
+def test_the_stop_of_a_primary_that_hangs_is_not_where_the_downtime_began():
+    agent = Agent().sees(70, Phase.PRIMARY).sees(99, Phase.HUNG)
+    agent.does(Stop(), 101, Phase.DOWN, cut_off=100)
+    assert agent.does(StartPrimary(), 103) == Refused(3, 33)
+
+
+def test_only_a_handover_makes_the_next_leaders_range_exact():
+    def settled(what, *of_former):
+        moved = Event("2030-01-01T00:00:40.000+00:00", what, "b", "a", "b", 2, refused=Refused(1, 35))
+        former = Member("a", recent_events=of_former)
+        found = written(view(known=Journal((moved,), Reported("b", 2), True), members=(former,)))
+        return next(event.refused for event in found.events if event.what == what)
+
+    stop = Event("2030-01-01T00:00:30.000+00:00", "demotion", "a")
+    start = Event("2030-01-01T00:00:32.000+00:00", "start", "a", refused=Refused(2, 2))
+    assert settled("switchover", stop) == settled("failover", stop._replace(by="alice")) == Refused(10, 10)
+    assert settled("failover", stop) == settled("switchover", stop._replace(what="stop")) == Refused(10, 35)
+    assert settled("switchover", stop, start) == Refused(1, 35)
