@@ -16,6 +16,7 @@ from psycopg2.extensions import POLL_OK, POLL_READ, set_wait_callback
 from psycopg2.extensions import connection as Connection
 
 from pgctl.cli.demo import plan as plans
+from tests.chaos.clients import Consumer
 from tests.chaos.hosts import Host, mount, unmount
 from tests.contract.proxy import Proxy
 from tests.e2e.cluster import START
@@ -56,6 +57,7 @@ def archiving(archive: Path) -> dict[str, object]:
             "archive_mode": "on",
             "archive_command": f"{waits}; cp %p {archive}/%f.$$ && mv {archive}/%f.$$ {archive}/%f",
             "max_connections": 50,
+            "wal_level": "logical",
             "shared_buffers": "16MB",
             "wal_keep_size": "32MB",
             "min_wal_size": "32MB",
@@ -72,6 +74,7 @@ class HostsCluster(ServedCluster):
         mount(self.archive, ARCHIVE)
         super().__init__(str(directory / "cluster"), store, settings={**settings, "postgresql": archiving(self.archive)})
         self.proxy = proxy
+        self.consumer = Consumer()
         self._led = time.monotonic()
         """When somebody was last seen to lead."""
         self.data_lost: list[tuple[str, float]] = []

@@ -1,10 +1,12 @@
 """The laws that a cluster has to keep, whatever happens: each says in sentences who broke it."""
 
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence, Set
 from dataclasses import dataclass
 from math import inf
 
+from pgctl.model.events import Event
+from tests.chaos.clients import Outage
 from tests.chaos.timing import Timer
 from tests.e2e.witness import Span, Witness, overlaps
 from tests.e2e.writer import Acknowledged
@@ -13,6 +15,8 @@ REACHED = 10.0
 """Seconds that a host must have been there before its rows count: it starts its agent, and is asked."""
 HEALED = 120.0
 """Seconds after the last fault, without those that others cost; half as many again in all."""
+CLOSE = 1.0
+"""Seconds by which a reported downtime may differ from the measured one."""
 
 
 class Watch(Witness):
@@ -103,3 +107,40 @@ def no_row_lost(
                     found.setdefault((name, f"{name} had them when {promoted.member} was promoted"), []).append(row.id)
     for (name, why), rows in found.items():
         yield Verdict(f"{len(rows)} acknowledged rows are lost, {rows[0]} to {rows[-1]}: {why}", (name,))
+
+
+def no_gap(owed: Set[int], received: Set[int], leader: str) -> Iterable[Verdict]:
+    """A logical consumer gets every change or an error. This one has caught up, so no error stands in its way."""
+    if missed := sorted(owed - received):
+        yield Verdict(
+            f"the logical consumer got no error, and missed {len(missed)} rows, {missed[0]} to {missed[-1]}", (leader,)
+        )
+
+
+def true_downtime(
+    events: Sequence[tuple[float, Event]],
+    outages: Sequence[Outage],
+    taken: Sequence[Taken],
+    stalls: Sequence[tuple[float, float]],
+) -> Iterable[Verdict]:
+    """A reported downtime is within a second of what a client measured, or is a range that contains that.
+
+    Each event comes with its time by the client's clock. It answers for its own part only: not for an outage that another
+    event shares, or that ended at another time because of a fault on its member, such as a frozen agent or a hanging disk.
+    """
+    reports = [(at, event, event.refused) for at, event in events if event.refused is not None]
+    for at, event, (least, most) in reports:
+        near = (each for each in outages if each.begin < at and at - CLOSE < each.end)
+        if (outage := max(near, key=lambda each: each.end - each.begin, default=None)) is None:
+            continue
+        shortest, longest = outage.earliest_end - outage.begin, outage.end - outage.begin
+        if least <= longest + CLOSE and (most is None or shortest - CLOSE <= most):
+            continue
+        shared = any(outage.begin < other < at for other, _, _ in reports)
+        elsewhen = outage.earliest_end > at + CLOSE or longest < CLOSE
+        hindered = any(one.member == event.member and one.begin < outage.end and at - CLOSE < one.end for one in taken)
+        if not (shared or (elsewhen and hindered)):
+            void = any(since < outage.end and until > at - max(least, longest) for since, until in stalls)
+            said = f"{least} s" if least == most else f"{least} to {most} s"
+            what = f"the {event.what} at {event.at} reports {said} of write downtime, and a client measured {longest:.1f} s"
+            yield Verdict(what, (event.member,), void)

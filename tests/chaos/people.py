@@ -32,6 +32,13 @@ def _pause(cluster: HostsCluster, _: str) -> Iterator[Taken]:
 
 
 @contextmanager
+def _consumer_stopped(cluster: HostsCluster, _: str) -> Iterator[Taken]:
+    cluster.consumer.stopped = True
+    yield ()
+    cluster.consumer.stopped = False
+
+
+@contextmanager
 def _new_host(cluster: HostsCluster, name: str) -> Iterator[Taken]:
     """The host is lost for good; another of its name takes its place, with empty disks."""
     host = cluster.hosts[name]
@@ -123,6 +130,8 @@ def _edit(setting: str) -> Callable[[HostsCluster, str], AbstractContextManager[
 DEEDS: Sequence[Fault] = (
     Fault("pause, and resume", 2, _pause),
     Fault("switchover", 4, _command("switchover", "--force")),
+    Fault("switchover that may lose a slot", 1, _command("switchover", "--force", "--allow-slot-loss")),
+    Fault("logical consumer stopped", 3, _consumer_stopped),
     Fault("restart of a server", 2, _command("restart", "NAME", "--force")),
     Fault("reinit of a member", 2, _command("reinit", "NAME", "--force")),
     Fault("host replaced", 2, _new_host),

@@ -5,6 +5,7 @@ import sys
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from contextlib import ExitStack, closing, contextmanager, suppress
+from datetime import datetime
 from itertools import chain, takewhile
 from operator import itemgetter
 from pathlib import Path
@@ -12,7 +13,9 @@ from typing import Self
 
 import psycopg2
 
-from tests.chaos import laws
+from pgctl.model import events as event_history
+from tests.chaos import clients, laws
+from tests.chaos.clients import Consumer, Pulse
 from tests.chaos.cluster import HostsCluster
 from tests.chaos.faults import Fault
 from tests.chaos.hosts import STORE, lay_cables
@@ -25,7 +28,7 @@ from tests.contract.proxy import Proxy
 from tests.e2e.served import Outside
 from tests.e2e.writer import Writer
 
-SETTINGS = {"ttl": 8, "loop_wait": 2, "retry_timeout": 2, "failsafe_mode": True}
+SETTINGS = {"ttl": 8, "loop_wait": 2, "retry_timeout": 2, "failsafe_mode": True, "slots": clients.FEED}
 BEGUN = time.monotonic()
 
 
@@ -42,6 +45,7 @@ class Judge:
         self._stack = ExitStack()
         self._taken: list[Taken] = []
         self._told: set[Verdict] = set()
+        self._pulse = Pulse()
         self._given_up = 0.0
         """What was acknowledged before may be lost: a person has said so."""
 
@@ -49,6 +53,9 @@ class Judge:
         self._writer = self._stack.enter_context(Writer(self._cluster))
         self._watch = self._stack.enter_context(Watch(self._cluster))
         self._stalls = self._stack.enter_context(Stalls())
+        self._stack.enter_context(clients.in_sessions(self._cluster, self._pulse.beat, Pulse.PAUSE))
+        self._stack.enter_context(clients.in_sessions(self._cluster, self._cluster.consumer.read, Consumer.PAUSE))
+        self._gaps()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -75,6 +82,8 @@ class Judge:
             rows = tuple(row for row in rows if row.id in lost and row.at > self._given_up)
             gone = self._cluster.data_lost
             found += laws.no_row_lost(rows, self._watch, self._taken, gone, synchronous=self._synchronous)
+            found += self._gaps()
+            found += self._untrue_downtimes()
         found += laws.one_writer(self._watch.spans, self._stalls.seen, SETTINGS["ttl"])
         new = [verdict for verdict in found if verdict not in self._told]
         self._told.update(new)
@@ -91,6 +100,42 @@ class Judge:
             self._given_up = time.monotonic()
             self._cluster.pgctl("failover", "--candidate", candidate, "--force")
         return astray
+
+    def _gaps(self) -> Sequence[Verdict]:
+        """Waits until the consumer has caught up. If its slot is lost, it begins again first, as the documentation asks."""
+        cluster, consumer, known = self._cluster, self._cluster.consumer, len(self._writer.acknowledged)
+
+        def caught_up() -> bool:
+            with suppress(psycopg2.Error):
+                self._resynchronize()
+            return consumer.since is not None and any(
+                row.id in consumer.received for row in self._writer.acknowledged[known:]
+            )
+
+        cluster.wait("the logical consumer has caught up", caught_up, laws.HEALED)
+        owed = {row.id for row in self._writer.acknowledged[:known] if row.id > consumer.since} - self._lost()
+        return list(laws.no_gap(owed, consumer.received, cluster.wait_leader()))
+
+    def _resynchronize(self) -> None:
+        cluster, state = self._cluster, self._cluster.read()
+        if state is None or (leader := state.leader_name) is None:
+            return
+        if "feed" in state.status.lost_slots and (found := cluster.query(leader, clients.SOUND)) != [(True,)]:
+            say("  the logical slot is lost: its consumer begins again")
+            cluster.consumer.since = None
+            cluster.query(leader, clients.DROP if found else clients.CREATE)
+        if cluster.consumer.since is None and cluster.query(leader, clients.SOUND) == [(True,)]:
+            cluster.consumer.since = self._writer.acknowledged[-1].id + 1  # that one may be under way
+
+    def _untrue_downtimes(self) -> Sequence[Verdict]:
+        shown = self._cluster.pgctl("history", "--events", "-f", "json").stdout
+        offset = time.time() - time.monotonic()
+        events = [
+            (datetime.fromisoformat(each.at).timestamp() - offset, each)
+            for each in event_history.read_list(json.loads(shown or "[]"))
+        ]
+        say(f"  {sum(event.refused is not None for _, event in events)} reports of downtime so far")
+        return list(laws.true_downtime(events, self._pulse.outages(), self._taken, self._stalls.seen))
 
     def _lost(self) -> Set[int]:
         """Asked again when the leader is about to change after all."""

@@ -7,7 +7,9 @@ from types import SimpleNamespace
 import psycopg2
 import pytest
 
+from pgctl.model.events import Event, Refused
 from tests.chaos import laws
+from tests.chaos.clients import Outage
 from tests.chaos.laws import Taken, Watch
 from tests.contract.pg_fixtures import PASSWORDS, member
 from tests.e2e.witness import Span
@@ -104,3 +106,36 @@ def test_a_cluster_that_does_not_heal_is_told(real, own, broken):
     looks = iter([["b"], []])
     found = list(laws.everybody_streams(lambda: next(looks), SimpleNamespace(real=real, own=own)))
     assert [verdict.members for verdict in found] == [("b",)] * broken
+
+
+def test_a_consumer_that_has_caught_up_may_lack_no_row():
+    assert list(laws.no_gap({1, 2, 3}, {1, 2, 3, 4}, "a")) == []
+    assert [verdict.what[-14:] for verdict in laws.no_gap({1, 2, 3, 4}, {1, 4}, "a")] == ["2 rows, 2 to 3"]
+
+
+def untrue(reported, measured, *, at=100.0, taken=(), stalls=()):
+    """Whether each verdict is void, on an event at `at` about an outage that ended at 100."""
+    outages = [
+        Outage(100.0 - measured, 99.9, 100.0),
+        *(Outage(100 + n / 10, 100 + n / 10, 100.1 + n / 10) for n in range(99)),
+    ]
+    events = [(at, Event("", "failover", "b", refused=Refused(*reported)))]
+    return [verdict.void for verdict in laws.true_downtime(events, outages, taken, stalls)]
+
+
+@pytest.mark.parametrize(("reported", "measured"), [((1.2, 4.7), 9.3), ((1.0, 1.0), 17.7), ((2.5, 2.5), 33), ((9, None), 2)])
+def test_a_downtime_that_a_client_did_not_measure_is_told(reported, measured):
+    assert untrue(reported, measured) == [False]
+    assert untrue(reported, measured, taken=[Taken("b", 90.0, 110.0)]) == [False]
+    assert untrue(reported, measured, stalls=[(98.0, 99.0)]) == [True]
+
+
+@pytest.mark.parametrize("reported", [(1.2, 9.4), (8.5, 8.5), (10.0, 10.0), (1.0, None)])
+def test_a_downtime_may_be_close_or_a_range_around_the_truth(reported):
+    assert untrue(reported, 9.3) == []
+
+
+def test_only_a_fault_on_its_member_excuses_an_event_at_another_time():
+    for at, reported in (95.0, (4, 4)), (105.0, (14, 14)):
+        assert untrue(reported, 9, at=at) == [False]
+        assert untrue(reported, 9, at=at, taken=[Taken("b", 94.0, 105.0)]) == []
