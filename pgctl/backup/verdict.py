@@ -1,5 +1,43 @@
 """What this feature adds to the verdict on a cluster. Pure."""
 
-from pgctl.verdict.checks import Extension
+from collections.abc import Iterator
+from datetime import UTC, datetime
 
-EXTENSION = Extension()
+from pgctl.model.backup import BackupState
+from pgctl.model.values import json_values
+from pgctl.primitives.units import show_span
+from pgctl.verdict.checks import Extension
+from pgctl.verdict.reading import Reading, own_fields
+
+
+def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    if reading.cluster is not None:
+        state, now = reading.cluster.backup, reading.now.timestamp()
+        yield "Backups", f"{_restorable(state, now)}; {_tested(state, now)}" if state.repository else _own(reading)
+
+
+def _restorable(state: BackupState, now: float) -> str:
+    if not state.restorable_from:
+        return "nothing is restorable yet"
+    first = datetime.fromtimestamp(state.restorable_from, UTC)
+    return f"restorable from {first:%b} {first.day} {first:%H:%M} UTC to {show_span(now - state.restorable_to)} ago"
+
+
+def _tested(state: BackupState, now: float) -> str:
+    test = state.last_test
+    if test is None:
+        return "no restore test yet"
+    ago = f"{show_span(now - test.ended)} ago"
+    return f"the restore test failed {ago}" if test.error else f"restore tested {ago}, in {show_span(test.duration)}"
+
+
+def _own(reading: Reading) -> str:
+    """What is known of backups that pgctl does not take."""
+    leader = reading.by_name.get(reading.last_leader)
+    ended = json_values.seconds(own_fields(leader).get("last_backup")) if leader else None
+    if ended is None:
+        return "none known; `pgctl backup enable` sets them up"
+    return f"taken by another program; the last ended {show_span(reading.now.timestamp() - ended)} ago"
+
+
+EXTENSION = Extension(lines=_lines)
