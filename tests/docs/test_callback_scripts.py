@@ -35,7 +35,7 @@ def command(path: Path, text: str) -> Path:
     reason="needs a user who may make a network of his own, and ip",
 )
 def test_the_virtual_address_is_where_the_primary_is(tmp_path: Path) -> None:
-    script = write("virtual-address.sh", tmp_path)
+    script = write("virtual-address.sh", tmp_path, **{"/usr/bin/arping": "arping"})
     command(tmp_path / "sudo", '#!/bin/sh\nexec "$@"\n')
     command(tmp_path / "arping", '#!/bin/sh\necho "$*"\n')
     calls = ("on_start replica", "on_role_change primary", "on_start primary", "on_stop primary", "on_stop demoted",
@@ -50,6 +50,11 @@ def test_the_virtual_address_is_where_the_primary_is(tmp_path: Path) -> None:
     holds = [call for call, _, rest in steps if "192.0.2.10/24" in rest]
     assert [call for call, _, _ in steps] == list(calls)
     assert holds == ["on_role_change primary", "on_start primary", "on_start primary", "on_role_change primary"]
+
+
+def test_sudo_allows_the_arping_that_the_script_calls() -> None:
+    """Debian has two: /usr/bin/arping of iputils-arping, and /usr/sbin/arping, whose options differ."""
+    assert re.findall(r"\S*/arping\b", PAGE.read_text()) == ["/usr/bin/arping"] * 2
 
 
 def test_a_notification_tells_who_leads(tmp_path: Path) -> None:
