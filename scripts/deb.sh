@@ -60,7 +60,8 @@ cat >"$root/DEBIAN/postinst" <<'END'
 END
 cat >"$root/DEBIAN/prerm" <<'END'
 #!/bin/sh
-[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-agent pgctl-etcd
+[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd
+[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl stop pgctl-keepalived pgctl-pgbouncer pgctl-haproxy
 END
 chmod 755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"
 

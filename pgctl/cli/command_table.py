@@ -50,6 +50,7 @@ SET_UP = {
     "reset-votes": ("set_up.reset_votes:reset_votes", "Rebuild etcd from this host after a permanent loss of quorum."),
     "edit-config": ("set_up.edit_config:edit_config", "Change the cluster-wide settings."),
     "haproxy": ("set_up.haproxy:haproxy", "Print a configuration for HAProxy, by which clients follow the primary."),
+    "proxy": ("set_up.proxy:proxy", "Remove this host's proxies, or keep them configured."),
     "completion": ("set_up.completion:completion", "Print the completion script of a shell."),
     "demo": ("set_up.demo:demo", "Start a cluster of three on this host, to try pgctl."),
     "remove": ("set_up.remove:remove", "Delete a cluster's keys from the DCS."),

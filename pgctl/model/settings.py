@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from pgctl.model.member import nothing
 from pgctl.model.values import plain_values, postgresql_section
 from pgctl.model.values.merge import merge_patch as merge_patch
+from pgctl.model.values.proxy import Proxy
 from pgctl.model.values.setting_types import MOST, READERS, Kind, Notify, plain_number, shown, slot_errors
 from pgctl.model.values.setting_types import StandbyCluster as StandbyCluster
 from pgctl.model.values.setting_types import SyncMode as SyncMode
@@ -39,6 +40,7 @@ class Settings(NamedTuple):
     slots: Mapping[str, object] = nothing()
     ignore_slots: tuple[Mapping[str, object], ...] = ()
     postgresql: Mapping[str, object] = nothing()
+    proxy: Proxy | None = None
 
     @property
     def stop_timeout(self) -> float:
@@ -124,6 +126,7 @@ TABLE: tuple[Setting, ...] = (
         "slots", Kind.SLOTS, "permanent replication slots", None, ("permanent_replication_slots", "permanent_slots"), True
     ),
     Setting("ignore_slots", Kind.MATCHERS, "slots to leave alone"),
+    Setting("proxy", Kind.PROXY, "the hosts and the address of `pgctl setup --proxy`"),
     Setting("postgresql", Kind.MAPPING, "the server's configuration"),
 )
 BY_NAME: Mapping[str, Setting] = {row.name: row for row in TABLE}

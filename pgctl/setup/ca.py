@@ -66,7 +66,7 @@ def sign(
 ) -> str:
     """The certificate for `request`, followed by the CA's. Raises PgctlError.
 
-    `also` are more addresses of the host. etcd refuses a peer that connects from one that its certificate lacks.
+    `also` are more addresses or names of the host. etcd refuses a peer that connects from one that its certificate lacks.
     A witness has no agent to renew its certificate, so that lasts as long as the CA's.
     """
     from pgctl.setup import x509
@@ -87,6 +87,13 @@ def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -
     what = f"a certificate for {name}, {address} and localhost, signed by the CA"
     reads = (layout.request, layout.ca_certificate, layout.ca_key)
     return request_certificate(layout, name), Generate((layout.certificate,), what, make, reads)
+
+
+def names_in(certificate: str) -> tuple[str, ...]:
+    """The names and addresses for which a certificate is valid."""
+    from pgctl.setup import x509
+
+    return x509.names_in(certificate)
 
 
 def fingerprint(certificate: str) -> str:

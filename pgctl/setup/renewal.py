@@ -39,6 +39,7 @@ def renew(own: Configuration, now: Wall) -> bool:
     name, worker = own.agent.name, host.Worker(layout)
     worker.run([ca.request_certificate(layout, name)])
     texts = map(host.required_text, (layout.request, layout.ca_certificate, layout.ca_key))
-    fresh = ca.sign(*texts, name=name, address=place[0], now=now, also=host.own_addresses())
+    also = (*host.own_addresses(), *ca.names_in(host.text_of(layout.certificate) or ""))  # such as a virtual address
+    fresh = ca.sign(*texts, name=name, address=place[0], now=now, also=also)
     worker.run([File(layout.certificate, fresh, 0o644)])
     return True

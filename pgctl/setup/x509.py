@@ -92,8 +92,25 @@ def sign(
 
 def _alternative_names(name: str, addresses: Sequence[str]) -> x509.SubjectAlternativeName:
     """The host's name and addresses, and those by which local programs connect."""
-    own, loopback = ([x509.IPAddress(ip_address(each)) for each in part] for part in (addresses, ("127.0.0.1", "::1")))
-    return x509.SubjectAlternativeName(dict.fromkeys([x509.DNSName(name), *own, x509.DNSName("localhost"), *loopback]))
+    others = map(_general_name, (*addresses, "localhost", "127.0.0.1", "::1"))
+    return x509.SubjectAlternativeName(dict.fromkeys([x509.DNSName(name), *others]))
+
+
+def _general_name(text: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(text))
+    except ValueError:
+        return x509.DNSName(text)
+
+
+def names_in(certificate: str) -> tuple[str, ...]:
+    """The names and addresses for which a certificate is valid; none if it cannot be read."""
+    try:
+        extensions = x509.load_pem_x509_certificate(certificate.encode()).extensions
+        names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (ValueError, x509.ExtensionNotFound):
+        return ()
+    return tuple(str(each.value) for each in names if isinstance(each, x509.DNSName | x509.IPAddress))
 
 
 def _builder(

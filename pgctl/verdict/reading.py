@@ -73,6 +73,8 @@ class Host:
     """When the certificate that the server presents expires."""
     logins: tuple[Login, ...] = ()
     pooler_logins: tuple[Login, ...] = ()
+    proxy_faults: tuple[Fact, ...] = ()
+    """Where a client on this host does not get through the proxies."""
 
 
 @dataclass(frozen=True, slots=True)

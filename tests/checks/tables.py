@@ -169,6 +169,7 @@ _VALUES = (
     "functools",
     "hashlib",
     "heapq",
+    "ipaddress",
     "itertools",
     "json",
     "math",

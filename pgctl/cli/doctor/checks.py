@@ -23,6 +23,8 @@ CHECKS = (
           _local(host.errors), after="archive"),
     Check("certificate", _WARNING, "Once it expires, connections that use it are refused.",
           _local(host.certificates), after="archive"),
+    Check("proxy", _ERROR, "Applications that connect this way get no server, now or after a failover.",
+          _local(lambda host, _: host.proxy_faults), after="archive"),
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.",
           _local(host.pooler_logins), after="open-api"),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",

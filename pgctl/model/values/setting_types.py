@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from pgctl.model.values import json_values, postgresql_section
+from pgctl.model.values import json_values, postgresql_section, proxy
 from pgctl.primitives import spelling
 from pgctl.primitives.units import parse_bool, parse_bytes, parse_int, parse_seconds
 
@@ -57,6 +57,7 @@ class Kind(StrEnum):
     SLOTS = "slots"
     MATCHERS = "list of mappings"
     MAPPING = "mapping"
+    PROXY = "proxy"
 
 
 _PARSERS: Mapping[Kind, Callable[[str], float]] = {
@@ -222,6 +223,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.SLOTS: _slots,
     Kind.MATCHERS: _matchers,
     Kind.MAPPING: _postgresql,
+    Kind.PROXY: lambda value: (proxy.read(value), ""),
 }
 
 

@@ -5,8 +5,6 @@ import re
 import pytest
 import yaml
 
-from pgctl.cli.commands.inspect import dsn
-from pgctl.cli.commands.set_up import setup
 from pgctl.config import check, dcs_url
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, plan, steps
@@ -39,14 +37,6 @@ def test_names_and_paths_stay_the_texts_that_were_given(name):
         assert [yaml.safe_load(written)[key] for key in ("scope", "name")] == [name, name]
     assert (configuration.section(second, "postgresql")["data_dir"], yaml.safe_load(etcd)["name"]) == ("/srv/a #1: b", name)
     assert configuration.store_hosts(second) == ("[2001:db8::1]:2379", "[2001:db8::2]:2379")
-
-
-def test_an_application_finds_the_primary_by_any_host():
-    servers = dsn.render([("192.0.2.1", 5432), ("2001:db8::2", 5433)], "uri", "read-write").strip()
-    assert setup.url("shop", "secret", servers) == (
-        "postgresql://shop:secret@192.0.2.1:5432,[2001:db8::2]:5433/shop?target_session_attrs=read-write"
-        "&sslmode=require&connect_timeout=3"
-    )
 
 
 def test_the_next_host_has_the_same_file_but_for_its_name_and_addresses_and_creates_no_cluster():

@@ -8,7 +8,7 @@ from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import votes
+from pgctl.cli.setup import proxies, votes
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
@@ -58,6 +58,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
         answer = member_operations.call(context, leader, "POST", schema.FORGET, {"member": name}, within)
         results.append(explain_result(name, answer))
     code = context.print_output(member_operations.render(results))
+    proxies.forget(context, cluster, [result.member for result in results if result.outcome is RequestOutcome.DONE])
     for result in results:
         if etcd and result.outcome is RequestOutcome.DONE and (line := votes.remove(context, etcd, result.member)):
             context.print_message(line)
@@ -76,8 +77,10 @@ def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name:
 
 def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
     """Returns the names of current and former members, and the `words` whose slot is retained. A slot's name may differ."""
-    slots = cluster.status.retain_slots
-    return target.registered(cluster) | {word for word in words if slot_name(word) in slots}
+    slots, proxy = cluster.status.retain_slots, cluster.settings.proxy
+    return (
+        target.registered(cluster) | set(proxy.hosts if proxy else ()) | {word for word in words if slot_name(word) in slots}
+    )
 
 
 def check_names(cluster: Cluster, names: Sequence[str]) -> None:

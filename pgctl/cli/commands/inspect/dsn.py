@@ -1,15 +1,21 @@
-"""`pgctl dsn`: print a connection string for libpq."""
+"""`pgctl dsn`: print a connection string for libpq, or for an application's driver."""
 
+import sys
 from collections.abc import Sequence
+from typing import Any
 from urllib.parse import quote
 
 import click
 
-from pgctl.cli import options, target
+from pgctl.cli import connection_strings, options, target
+from pgctl.cli.connection_strings import Destination
 from pgctl.cli.context import CommandContext
-from pgctl.cli.output import formats
+from pgctl.cli.output import formats, messages
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
+from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT
+from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}
 
@@ -25,15 +31,71 @@ _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "s
     show_default=True,
     help="libpq: host=... port=...; uri: postgresql://...",
 )
-def dsn(context: CommandContext, cluster: str | None, role: str | None, member: str | None, dsn_format: str) -> None:
+@click.option(
+    "--for",
+    "driver",
+    type=click.Choice(list(connection_strings.DRIVERS)),
+    help="Print a string with which this driver follows the primary.",
+)
+@click.option("--database", metavar="NAME", help="With --for: the database.")
+@click.option("--username", metavar="NAME", help="With --for: the role.")
+@click.option("--host", metavar="NAME", help="With --for: a name or a load balancer that leads to the proxies.")
+@click.option("--sslrootcert", metavar="PATH", help="With --for: where the client has ca.crt, to verify the server.")
+@click.option("--no-pooler", is_flag=True, help="With --for: bypass the pooler, as migrations and LISTEN need.")
+def dsn(
+    context: CommandContext,
+    cluster: str | None,
+    role: str | None,
+    member: str | None,
+    dsn_format: str,
+    driver: str | None,
+    **more: Any,
+) -> None:
     """Print how to connect to a server.
 
     The server is the leader's, unless --role or --member is given. `-r any` names all servers, the leader's first, and libpq
     tries them in this order. The command does not check whether a server accepts connections.
+
+    With --for the string is one for applications: it names the virtual address, else all proxies, else all servers, and has
+    the timeouts that notice a lost host.
     """
+    if driver:
+        if member or role == "any" or dsn_format != "libpq":
+            raise UsageError("--for follows a role, in the driver's format", hint="Leave out --member, -r any and --format.")
+        found = context.read_cluster(cluster)
+        to = destination(found, role in ("replica", "standby"), more["host"], pooler=not more["no_pooler"])
+        to = to._replace(database=more["database"] or "", username=more["username"] or "", ca_file=more["sslrootcert"] or "")
+        context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
+        for remark in filter(None, (connection_strings.REMARKS.get(driver), lasts(found, to) if not more["host"] else None)):
+            messages.write_lines(sys.stderr, remark)
+        return
+    if given := [name for name, value in more.items() if value]:
+        raise UsageError(f"--{given[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
     hosts = select_hosts(context.read_cluster(cluster), role, member)
     hosts = hosts if context.dsn_names_all else hosts[:1]
     context.print_text(render(hosts, dsn_format, "any" if member else _SESSION_ATTRS.get(role or "leader", "any")))
+
+
+def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = True) -> Destination:
+    """Returns the way to the primary, or to a standby if the client only `reads`. Raises PgctlError if there is none."""
+    proxy, tls = cluster.settings.proxy, json_values.fields(cluster.settings.postgresql.get("parameters")).get("ssl")
+    if proxy is None or not proxy.hosts:
+        if host:
+            raise UsageError(f"{cluster.scope} has no proxies for --host", hint="`pgctl setup --proxy` installs them.")
+        places = tuple(select_hosts(cluster, "any", None))
+        return Destination(places, "standby" if reads else "primary", tls=json_values.flag(tls))
+    pooled = proxy.pooler and pooler and not reads
+    port = POOLER_PORT if pooled else READ_PORT if reads else WRITE_PORT
+    places = tuple((entry.strip("[]"), port) for entry in ((host,) if host else proxy.entries))
+    return Destination(places, proxied=True, pooled=pooled, tls=json_values.flag(tls))
+
+
+def lasts(cluster: Cluster, to: Destination) -> str | None:
+    """Says that a string which lists hosts goes out of date; None for one that names the virtual address."""
+    if cluster.settings.proxy and cluster.settings.proxy.virtual_address:
+        return None
+    named = "only this one host, and fails when that is lost" if len(to.places) == 1 else "the hosts that are there now"
+    return f"This string names {named}. Print it again whenever a host has joined."
 
 
 def select_hosts(cluster: Cluster, role: str | None, member: str | None) -> list[tuple[str, int]]:

@@ -5,7 +5,7 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import hosts
+from pgctl.cli.setup import hosts, proxies
 from pgctl.primitives.errors import UsageError
 from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, plan
 from pgctl.setup.next_host import Newcomer
@@ -70,6 +70,7 @@ def join(
         return
     hosts.use_file_of_agent(context)
     context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the DCS
+    proxies.install(context, proxies.Wanted())  # before this server can become the primary
     host.Worker(layout).run([plan.START_AGENT])
     hosts.wait_until_up(context, chosen)
     context.print_message(f"{chosen} streams from the leader. `pgctl list` shows the cluster.")

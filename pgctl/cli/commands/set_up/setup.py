@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from pgctl.cli import options
+from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
-from pgctl.cli.setup import applications, first_host, hosts
+from pgctl.cli.setup import applications, first_host, hosts, proxies
 from pgctl.setup import configuration, defaults, host, plan
 
 _MORE_HOSTS = 2
@@ -39,6 +39,9 @@ _DATA = "/var/lib/postgresql/data"
     metavar="ADDRESS/BITS",
     help="Admit the role of --database, else every application, from this network too, besides those of the hosts.",
 )
+@proxies.proxy_option
+@proxies.address_option
+@proxies.pooler_option
 @hosts.etcd
 @hosts.yes
 @hosts.dry_run
@@ -46,6 +49,9 @@ def setup(
     context: CommandContext,
     database: str | None,
     networks: tuple[str, ...],
+    proxy: bool,
+    virtual_address: str | None,
+    pooler: bool | None,
     etcd: str | None,
     yes: bool,
     dry_run: bool,
@@ -62,7 +68,9 @@ def setup(
     if not dry_run:
         plan.check(here, etcd=False)
     networks = applications.check(database, networks)
-    text = hosts.own_file("make a new one")
+    text, front = hosts.own_file("make a new one"), proxies.Wanted(proxy, virtual_address, pooler)
+    if not dry_run:
+        proxies.check(front, new_cluster=text is None)
     if text and (wanted["version"] or wanted["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
     if text:
@@ -75,14 +83,15 @@ def setup(
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
     steps = plan.first_host(member, here, hosts.LAYOUT, text)
     if dry_run:
-        hosts.print_steps(context, steps)
+        hosts.print_steps(context, (*steps, *proxies.planned(front, text)))
         return
     plan.check(here, etcd=member.store is None)
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
     host.Worker(hosts.LAYOUT).run(steps)
-    hosts.act_as_owner(keep_root=False)
     hosts.use_file_of_agent(context)
     hosts.wait_until_up(context, member.name)
+    proxies.install(context, front)
+    hosts.act_as_owner(keep_root=False)
     cluster = context.read_cluster(journal=False)
     own = cluster.member(member.name)
     if own is not None and own.pending_restart:
@@ -92,11 +101,14 @@ def setup(
         )
     applications.admit(context, cluster, database, networks)
     if database:
-        servers = dsn.select_hosts(cluster, "any", None)
-        password = applications.make_database(context, database, servers[0])
+        password = applications.make_database(context, database, dsn.select_hosts(cluster, "any", None)[0])
+        to = dsn.destination(cluster)._replace(database=database, username=database, password=password or "")
         known = "" if password else ", with the password that it has already"
         context.print_message(f"\nThe application {database} connects by this{known}:\n")
-        context.print_text(f"    {url(database, password, dsn.render(servers, 'uri', 'read-write').strip())}\n")
+        context.print_text(f"    {connection_strings.DRIVERS['libpq'](to)}\n")
+        lasts = dsn.lasts(cluster, to) or "It stays right when hosts come and go."
+        context.print_message(f"\n{lasts} This prints it without the password, also for jdbc, npgsql, pgx or node:\n")
+        context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
     if len(cluster.members) > _MORE_HOSTS:
         return
     if cluster.settings.synchronous:
@@ -106,13 +118,3 @@ def setup(
     context.print_message("\nThe cluster accepts writes. On the next two hosts, a line on each, within an hour:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")
-
-
-def url(name: str, password: str | None, servers: str) -> str:
-    """Returns the URI by which an application reaches the primary. `servers` is the URI that `dsn` prints.
-
-    `password` is None if the role existed before. The URI has a timeout because a host without power does not refuse a
-    connection: libpq would wait for minutes before it tries the next one.
-    """
-    who = f"{name}:{password}" if password else name
-    return servers.replace("//", f"//{who}@").replace("/?", f"/{name}?") + "&sslmode=require&connect_timeout=3"

@@ -1,0 +1,40 @@
+"""`pgctl proxy`: keep this host's proxies configured, or remove them."""
+
+import click
+
+from pgctl.cli import options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output import prompt
+from pgctl.cli.setup import hosts, proxies
+from pgctl.config import privileges
+from pgctl.primitives.errors import ConfigError
+from pgctl.setup import configuration
+from pgctl.setup.proxy import services
+
+
+@options.command("proxy", formatted=False)
+@click.argument("what", type=click.Choice(["follow", "remove"]))
+@hosts.yes
+def proxy(context: CommandContext, what: str, yes: bool) -> None:
+    """Remove this host's proxies, or keep them configured.
+
+    `pgctl setup --proxy` installs them, and `remove` undoes that. `follow` is what pgctl-proxy.service runs: it writes
+    their files again whenever hosts, pg_hba or the certificate change.
+    """
+    if privileges.invoker() != 0:
+        raise ConfigError("only root can change the proxies", hint="Run it by sudo.")
+    hosts.act_as_owner()
+    text = hosts.own_file("run proxies")
+    if text is None:
+        raise ConfigError("this host belongs to no cluster", hint="`pgctl setup --proxy` makes one with proxies.")
+    hosts.use_file_of_agent(context)
+    if what == "follow":
+        proxies.follow(context)
+        return
+    name, cluster = configuration.names(text)[1], context.read_cluster(journal=False)
+    if not yes:
+        question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
+        prompt.confirm(question, hint="Use --yes to skip the question.")
+    proxies.forget(context, cluster, [name])
+    services.remove(hosts.LAYOUT)
+    context.print_message(f"{name} runs no proxies")

@@ -1,0 +1,313 @@
+"""The configuration of HAProxy, PgBouncer and keepalived on one host. Pure.
+
+    client ──► HAProxy :5000 ──► HAProxy :5002 of the primary's host ──► PostgreSQL
+    client ──► PgBouncer :6432 ──► the same, by a socket of HAProxy
+
+Behind a plain proxy every client would have the address of a member, and with it the members' rights in pg_hba. So the first
+HAProxy passes the client's address on, and the second connects to its server from that address. Both prove by their
+certificates that they belong to the cluster. pgctl-haproxy.service has the route by which the server's answers return.
+"""
+
+import ipaddress
+from typing import NamedTuple
+
+from pgctl.model import addresses
+from pgctl.model.values.proxy import HEALTH_PORT, MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
+from pgctl.setup.configuration import REST_PORT
+from pgctl.setup.layout import Layout
+from pgctl.setup.proxy import access
+from pgctl.setup.steps import File
+
+DIRECTORY = "/etc/pgctl-proxy"
+"""It belongs to root: HAProxy and keepalived have rights that the cluster's owner must not get by changing their files."""
+_SOCKETS = "/run/pgctl-haproxy"
+_HEAD = "# Written by pgctl-proxy.service from the cluster's setting `proxy`. Changes here are lost.\n"
+
+
+class Program(NamedTuple):
+    """`name` is also that of Debian's package."""
+
+    name: str
+    file: str
+    ports: tuple[int, ...]
+
+    @property
+    def unit(self) -> str:
+        return f"pgctl-{self.name}"
+
+    @property
+    def path(self) -> str:
+        return f"{DIRECTORY}/{self.file}"
+
+
+HAPROXY = Program("haproxy", "haproxy.cfg", (WRITE_PORT, READ_PORT, MEMBER_PORT, HEALTH_PORT))
+PGBOUNCER = Program("pgbouncer", "pgbouncer.ini", (POOLER_PORT,))
+KEEPALIVED = Program("keepalived", "keepalived.conf", ())
+ALL = (HAPROXY, PGBOUNCER, KEEPALIVED)
+"""In the order in which they start."""
+
+
+class Site(NamedTuple):
+    """What the files need to know of this host, besides the setting."""
+
+    name: str
+    interface: str
+    """The member's address with the length of its network's prefix."""
+    device: str
+    """The network device on which the virtual address belongs; empty if there is none."""
+    has_ipv6: bool
+    port: int
+    superuser: tuple[str, str]
+    pg_hba: tuple[str, ...]
+    rest_port: int = REST_PORT
+
+
+def wanted(proxy: Proxy) -> tuple[Program, ...]:
+    return tuple(program for program, runs in zip(ALL, (True, proxy.pooler, proxy.virtual_address), strict=True) if runs)
+
+
+def files(program: Program, proxy: Proxy, site: Site, layout: Layout) -> tuple[File, ...]:
+    """The program's files. Its main one comes last, as its unit starts only if that exists."""
+    if program is HAPROXY:
+        return (File(program.path, _haproxy(proxy, site, layout), 0o644),)
+    if program is KEEPALIVED:
+        return File(f"{DIRECTORY}/healthy.sh", _HEALTHY, 0o755), File(program.path, _keepalived(proxy, site), 0o644)
+    console = (
+        f'hostssl pgbouncer "{site.superuser[0]}" {address} scram-sha-256'
+        for address in map(ipaddress.ip_network, proxy.hosts.values())
+    )
+    rules = access.pooler_rules((*console, *site.pg_hba), site.interface, proxy.virtual_address)
+    return (
+        File(users_file(layout), " ".join('"' + each.replace('"', '""') + '"' for each in site.superuser) + "\n"),
+        File(f"{DIRECTORY}/pgbouncer.hba", _HEAD + "".join(f"{rule}\n" for rule in rules), 0o644),
+        File(f"{DIRECTORY}/pgbouncer.local.ini", _LOCAL, 0o644, keep=True),
+        File(program.path, _pgbouncer(site, layout), 0o644),
+    )
+
+
+def users_file(layout: Layout) -> str:
+    """It has the superuser's password, so it is kept with the cluster's other secrets."""
+    return f"{layout.directory}/pgbouncer.users"
+
+
+def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
+    own, ca = proxy.hosts[site.name], f"verify required ca-file {layout.ca_certificate}"
+
+    def bind(port: int) -> str:
+        return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if site.has_ipv6 else "")
+
+    def servers(options: str) -> str:
+        places = {name: addresses.join(host, MEMBER_PORT) for name, host in proxy.hosts.items()}
+        return "\n    ".join(f"server {name} {place} {options.format(name)}" for name, place in places.items())
+
+    hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
+    checked = servers(f"check port {site.rest_port} check-ssl rise 1 on-marked-down shutdown-sessions")
+    clients = f"""\
+acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
+    tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
+    tcp-request connection set-dst str({own}) if here
+    tcp-request connection set-src str({own}) if here"""
+    settled = """\
+tcp-request inspect-delay 1s
+    tcp-request content accept if { nbsrv(primary) eq 1 } || WAIT_END"""
+    waiting = f"server _waiting {_SOCKETS}/none backup"  # no member has such a name
+    return f"""\
+{_HEAD}global
+    max-spread-checks 1ms
+    ssl-load-extra-del-ext
+
+defaults
+    mode tcp
+    option redispatch 1
+    timeout connect 1s
+    timeout check 1s
+    # Sessions may be idle for as long as HAProxy can count. Keepalives find those whose other end is gone.
+    timeout client 24d
+    timeout server 24d
+    option clitcpka
+    clitcpka-idle 10s
+    clitcpka-intvl 5s
+    clitcpka-cnt 3
+    option srvtcpka
+    srvtcpka-idle 2s
+    srvtcpka-intvl 1s
+
+frontend write
+    {bind(WRITE_PORT)}
+    # A client on this host counts as coming from this host's address, as it would without the proxy.
+    {clients}
+    # After a start or a reload all servers count as up until they are checked.
+    {settled}
+    default_backend primary
+
+frontend read
+    {bind(READ_PORT)}
+    {clients}
+    use_backend primary if {{ nbsrv(standbys) eq 0 }}
+    default_backend standbys
+
+frontend pooler
+    bind {_SOCKETS}/.s.PGSQL.{WRITE_PORT} mode 600
+    tcp-request connection set-dst str({access.POOLER_SOURCE})
+    tcp-request connection set-src str({access.POOLER_SOURCE})
+    {settled}
+    default_backend pooled
+
+backend primary
+    option httpchk OPTIONS /primary
+    # One "no" keeps new clients away (L7OKC). Sessions end only after five seconds without any answer (fall), not when
+    # an agent is slow. Agents wait for checks that are this frequent. No check watches sessions from before a reload:
+    # tcp-ut ends them.
+    http-check expect error-status L7OKC status 200
+    {hop} inter 250ms fall 10 tcp-ut 30s
+    {checked}
+    # Without a primary a new client waits: this server does not exist, and is tried again each second.
+    retries 30
+    {waiting}
+
+backend pooled
+    # PgBouncer does not see the network, so a silent primary is noticed here.
+    {hop} tcp-ut 5s
+    {servers("track primary/{}")}
+    retries 30
+    {waiting}
+
+backend standbys
+    balance leastconn
+    option httpchk OPTIONS /replica
+    http-check expect error-status L7OKC status 200
+    {hop} inter 1s fall 3 tcp-ut 30s
+    {checked}
+
+# From the HAProxy of any host to this host's server, which sees the client's own address.
+frontend member
+    bind {addresses.join(own, MEMBER_PORT)} accept-proxy ssl crt {layout.certificate} {ca}
+    use_backend server6 if {{ src -m sub : }}
+    default_backend server4
+
+backend server4
+    retries 0
+    server postgres 127.0.0.50:{site.port} source 0.0.0.0 usesrc clientip
+
+backend server6
+    retries 0
+    server postgres [::1]:{site.port} source [::]:0 usesrc clientip
+
+# 200 while this host's proxies work, wherever the primary is.
+frontend health
+    mode http
+    {bind(HEALTH_PORT)}
+    timeout client 5s
+    monitor-uri /health
+{_POOLER_CHECK if proxy.pooler else ""}"""
+
+
+_POOLER_CHECK = f"""\
+    monitor fail if {{ nbsrv(pgbouncer) eq 0 }}
+
+backend pgbouncer
+    # It declines a GSSENCRequest, without a login.
+    option tcp-check
+    tcp-check send-binary 0000000804d21630
+    tcp-check expect string N
+    server pgbouncer 127.0.0.1:{POOLER_PORT} check inter 500ms fastinter 200ms rise 1 fall 2
+"""
+
+_AUTH_QUERY = (
+    "SELECT rolname, rolpassword FROM pg_catalog.pg_authid WHERE rolname OPERATOR(pg_catalog.=) $1 AND rolcanlogin "
+    "AND (rolvaliduntil IS NULL OR rolvaliduntil OPERATOR(pg_catalog.>) pg_catalog.now())"
+)
+"""A superuser runs it in the client's database, whose owner chooses the search path: so every name is qualified."""
+
+_LOCAL = """\
+# Your own settings for this host's PgBouncer. After a change: systemctl reload pgctl-pgbouncer
+# They continue the section [pgbouncer]. Do not name it again: that would reset all its settings.
+default_pool_size = 20
+max_client_conn = 2000
+"""
+
+
+def _pgbouncer(site: Site, layout: Layout) -> str:
+    return f"""\
+{_HEAD}[databases]
+* = host={_SOCKETS} port={WRITE_PORT}
+
+[pgbouncer]
+listen_addr = *
+listen_port = {POOLER_PORT}
+unix_socket_dir =
+pool_mode = transaction
+ignore_startup_parameters = extra_float_digits
+log_connections = 0
+log_disconnections = 0
+log_stats = 0
+
+auth_type = hba
+auth_hba_file = {DIRECTORY}/pgbouncer.hba
+auth_file = {users_file(layout)}
+auth_user = {site.superuser[0]}
+auth_query = {_AUTH_QUERY}
+admin_users = {site.superuser[0]}
+
+client_tls_sslmode = allow
+client_tls_cert_file = {layout.certificate}
+client_tls_key_file = {layout.key}
+client_tls_ca_file = {layout.ca_certificate}
+
+# HAProxy holds a new connection until there is a primary. After a failed one PgBouncer would turn its clients away.
+server_connect_timeout = 35
+server_login_retry = 0.2
+tcp_keepidle = 10
+tcp_keepintvl = 5
+tcp_keepcnt = 3
+
+%include {DIRECTORY}/pgbouncer.local.ini
+"""
+
+
+_HEALTHY = f"""\
+#!/bin/bash
+{_HEAD}exec 3<>/dev/tcp/127.0.0.1/{HEALTH_PORT} || exit
+printf 'GET /health HTTP/1.0\\r\\n\\r\\n' >&3
+read -r _ status _ <&3
+[ "$status" = 200 ]
+"""
+
+
+def _keepalived(proxy: Proxy, site: Site) -> str:
+    """Priorities differ, so that hosts do not take the address at the same moment."""
+    address = ipaddress.ip_address(proxy.virtual_address)
+    not_as_source = " preferred_lft 0" if address.version == 6 else ""
+    return f"""\
+{_HEAD}global_defs {{
+    vrrp_version 3
+    enable_script_security
+    script_user nobody nogroup
+    max_auto_priority -1
+    vrrp_garp_master_refresh 10
+}}
+
+vrrp_script proxies {{
+    script {DIRECTORY}/healthy.sh
+    interval 1
+    timeout 3
+    fall 2
+    init_fail
+}}
+
+vrrp_instance pgctl {{
+    interface {site.device}
+    virtual_router_id {proxy.router_id or address.packed[-1] or 255}
+    priority {max(1, 250 - 25 * list(proxy.hosts).index(site.name))}
+    advert_int 0.5
+    # A host that comes back leaves the address, and its sessions, where they are.
+    state BACKUP
+    nopreempt
+    virtual_ipaddress {{
+        {address}/{address.max_prefixlen}{not_as_source}
+    }}
+    track_script {{
+        proxies
+    }}
+}}
+"""

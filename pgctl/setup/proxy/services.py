@@ -1,0 +1,189 @@
+"""Brings this host's proxies in line with the setting `proxy`: their files, their units, and the host's certificate.
+
+Each step can be repeated. A program is reloaded only if what it reads has changed since its last reload.
+"""
+
+import ipaddress
+import json
+import os
+import re
+import shutil
+import socket
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from pgctl.config import machine, privileges
+from pgctl.model.values.proxy import WRITE_PORT, Proxy
+from pgctl.primitives.errors import ConfigError, PgctlError
+from pgctl.primitives.units import Wall
+from pgctl.setup import ca, host
+from pgctl.setup.layout import Layout
+from pgctl.setup.proxy import programs
+from pgctl.setup.proxy.programs import DIRECTORY, KEEPALIVED, PGBOUNCER, Program, Site
+from pgctl.setup.steps import Command, File, Step, systemctl
+
+FOLLOWER = "pgctl-proxy"
+"""The unit that calls `apply` whenever the settings change."""
+_ROOT = Layout(DIRECTORY, owner="root")
+_SBIN = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_DEBIAN_POOLER = "/etc/pgbouncer/pgbouncer.ini"
+_ANSWER_WITHIN = 1.5
+
+Interfaces = Mapping[str, str]
+"""An address of this host with its prefix length → its device."""
+
+
+def read_interfaces() -> Interfaces:
+    """Raises PgctlError."""
+    devices = json.loads(host.run(("ip", "-json", "address"), timeout=10))
+    return {
+        f"{each['local']}/{each['prefixlen']}": device["ifname"]
+        for device in devices
+        for each in device.get("addr_info", ())
+    }
+
+
+def interface_of(address: str, interfaces: Interfaces) -> str:
+    """The address with its prefix length."""
+    return next((each for each in interfaces if each.startswith(f"{address}/")), address)
+
+
+def device_for(address: str, interfaces: Interfaces) -> str:
+    """The device whose network has the address; empty if there is none, or the address is not one for a host."""
+    wanted = ipaddress.ip_address(address)
+    for each, device in interfaces.items() if not (wanted.is_loopback or wanted.is_link_local) else ():
+        network = ipaddress.ip_interface(each).network
+        if wanted in network and wanted not in (network.network_address, network.broadcast_address):
+            return device
+    return ""
+
+
+def check(proxy: Proxy) -> None:
+    """Raises ConfigError if this host lacks a package, a port or the network for these proxies."""
+    _check_installed(programs.wanted(proxy))
+    if proxy.virtual_address:
+        _check_device(proxy, device_for(proxy.virtual_address, read_interfaces()))
+    for program in programs.wanted(proxy):
+        if not os.path.exists(program.path) and not _replaces_debians(program):
+            _check_ports(program)
+
+
+def _check_installed(wanted: Sequence[Program]) -> None:
+    packages = {program.name: program.name for program in wanted} | {"ip": "iproute2"}
+    if missing := [package for name, package in packages.items() if shutil.which(name, path=_SBIN) is None]:
+        raise ConfigError(f"this host lacks {', '.join(missing)}", hint=f"apt install {' '.join(missing)}")
+
+
+def _check_device(proxy: Proxy, device: str) -> None:
+    if not device:
+        raise ConfigError(
+            f"{proxy.virtual_address} is not a host's address in a network of this host",
+            hint="A virtual address is a free one in a layer-2 network that all hosts share. Without such a network use "
+            "--proxy alone, behind a load balancer.",
+        )
+
+
+def _check_ports(program: Program) -> None:
+    for port in program.ports:
+        if not machine.ThisMachine().port_free("0.0.0.0", port):
+            raise ConfigError(
+                f"another program has port {port}", hint=f"`ss -ltnp 'sport = :{port}'` shows which: stop it, or move it."
+            )
+
+
+def is_held(address: str) -> bool:
+    """Whether a host answers at the address, be it by a refusal. One behind a firewall is not noticed."""
+    try:
+        socket.create_connection((address, WRITE_PORT), _ANSWER_WITHIN).close()
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return True
+
+
+def check_unused(address: str) -> None:
+    """Raises ConfigError if a host has the address."""
+    if is_held(address):
+        raise ConfigError(f"a host has the address {address} already", hint="Name a free one, which no DHCP hands out.")
+
+
+def _replaces_debians(program: Program) -> bool:
+    """Whether this is PgBouncer, and the one that Debian's package starts on the same port serves no database."""
+    text = None
+    with suppress(PgctlError):
+        text = host.text_of(_DEBIAN_POOLER) if program is PGBOUNCER else None
+    return text is not None and not re.search(r"(?m)^\s*%include|^\[databases\]\s*(?:^[;#].*\s*)*^[^;#\[\s]", text)
+
+
+def apply(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> tuple[str, ...]:
+    """Returns the units that were started or reloaded. Raises PgctlError; the programs before the failed one run."""
+    wanted = programs.wanted(proxy)
+    stop([program for program in programs.ALL if program not in wanted], layout)
+    certificate = certify(proxy, site.name, layout, now)
+    changed = _load("pgctl-agent", (), certificate, [systemctl("try-reload-or-restart", "pgctl-agent")], layout)
+    for program in wanted:
+        _check_installed([program])
+        if program is KEEPALIVED:
+            _check_device(proxy, site.device)
+        steps: list[Step] = [systemctl("reload-or-restart", program.unit)]
+        if not os.path.exists(_stamp(program.unit)) and _replaces_debians(program):
+            steps.insert(0, systemctl("disable", "--now", program.name))
+        read = "" if program is KEEPALIVED else certificate + host.required_text(layout.ca_certificate)
+        changed += _load(program.unit, programs.files(program, proxy, site, layout), read, steps, layout)
+    return changed
+
+
+def certify(proxy: Proxy, name: str, layout: Layout, now: Wall) -> str:
+    """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster."""
+    certificate = host.required_text(layout.certificate)
+    wanted, present = (*proxy.entries, *proxy.names), ca.names_in(certificate)
+    if set(wanted) <= set(present):
+        return certificate
+    texts = map(host.required_text, (layout.request, layout.ca_certificate, layout.ca_key))
+    certificate = ca.sign(*texts, name=name, address=proxy.hosts[name], now=now, also=(*present, *wanted))
+    host.Worker(layout).run([File(layout.certificate, certificate, 0o644)])
+    return certificate
+
+
+def _load(unit: str, files: Sequence[File], also_read: str, steps: Sequence[Step], layout: Layout) -> tuple[str, ...]:
+    """Writes the files and runs the steps, unless that was done for the same texts. Returns the unit if it did."""
+    digest = ca.digest(repr((files, also_read)))
+    with privileges.as_root():
+        if host.text_of(_stamp(unit)) == digest and all(os.path.exists(file.path) for file in files):
+            return ()
+    host.Worker(layout).run([file for file in files if not file.path.startswith(f"{DIRECTORY}/")])
+    try:
+        _as_root([*(file for file in files if file.path.startswith(f"{DIRECTORY}/")), *steps, File(_stamp(unit), digest)])
+    except PgctlError as error:
+        raise PgctlError(error.message, detail=error.detail, hint=f"`journalctl -u {unit}` may say why.") from error
+    return (unit,)
+
+
+def _stamp(unit: str) -> str:
+    return f"{DIRECTORY}/.{unit}.loaded"
+
+
+def _as_root(steps: Sequence[Step]) -> None:
+    with privileges.as_root():
+        host.Worker(_ROOT).run(steps)
+
+
+def stop(unwanted: Sequence[Program], layout: Layout) -> None:
+    """Stops these programs, the holder of the address first. Without their files they do not start at boot."""
+    for program in reversed(unwanted):
+        if os.path.exists(program.path):
+            _as_root([systemctl("stop", program.unit), Command(("rm", "-f", _stamp(program.unit), program.path))])
+    if PGBOUNCER in unwanted:
+        with suppress(FileNotFoundError):
+            os.unlink(programs.users_file(layout))
+
+
+def is_installed() -> bool:
+    return os.path.isdir(DIRECTORY)
+
+
+def remove(layout: Layout) -> None:
+    """Removes all that `apply` has made, except the names in the certificate. Raises PgctlError."""
+    if is_installed():
+        _as_root([systemctl("disable", "--now", FOLLOWER)])
+        stop(programs.ALL, layout)
+        _as_root([Command(("rm", "-r", DIRECTORY))])

@@ -1,0 +1,112 @@
+"""dsn --for, and what doctor says of the proxies' settings."""
+
+import pytest
+from psycopg2.extensions import parse_dsn
+
+from pgctl.cli import connection_strings
+from pgctl.cli.connection_strings import Destination
+from pgctl.cli.doctor import proxy as doctor
+from pgctl.model import settings
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import Member
+from pgctl.model.values.proxy import Proxy
+from pgctl.setup.proxy import access
+
+HOSTS = {"a": "192.0.2.1", "b": "192.0.2.2"}
+SHOP = ("--database", "shop", "--username", "shop")
+KEEPALIVES = "tcp_user_timeout=5000&keepalives_idle=2&keepalives_interval=1&keepalives_count=3"
+
+
+def configure(cluster, **proxy):
+    for name, address in {**HOSTS, "c": "2001:db8::3"}.items():
+        cluster.member(name, conn_url=f"postgres://{f'[{address}]' if ':' in address else address}:5432/postgres")
+    cluster.put(
+        "config", {"postgresql": {"parameters": {"ssl": "on"}}} | ({"proxy": {"hosts": HOSTS, **proxy}} if proxy else {})
+    )
+
+
+def printed(cluster, *words):
+    result = cluster.run("dsn", "--for", *words)
+    assert result.exit_code == 0, result.stderr
+    return result.stdout.strip(), result.stderr
+
+
+ALL = "192.0.2.1:5432,192.0.2.2:5432,[2001:db8::3]:5432"
+
+
+@pytest.mark.parametrize(
+    ("driver", "string"),
+    [
+        ("libpq", f"postgresql://shop@{ALL}/shop?target_session_attrs=read-write&sslmode=require&connect_timeout=3&{KEEPALIVES}"),
+        ("pgx", f"postgresql://shop@{ALL}/shop?target_session_attrs=read-write&sslmode=require&connect_timeout=3"),
+        ("jdbc", f"jdbc:postgresql://{ALL}/shop?user=shop&targetServerType=primary&hostRecheckSeconds=1&sslmode=require"
+                 "&connectTimeout=3&socketTimeout=30&tcpKeepAlive=true"),
+        ("npgsql", f"Host={ALL};Database=shop;Username=shop;Target Session Attributes=primary;Host Recheck Seconds=1;"
+                   "SSL Mode=Require;Timeout=3;Tcp Keepalive=true;Tcp Keepalive Time=2;Tcp Keepalive Interval=1"),
+    ],
+)  # fmt: skip
+def test_without_proxies_the_driver_chooses_among_all_servers(prod, driver, string):
+    configure(prod)
+    found, remarks = printed(prod, driver, *SHOP)
+    assert found == string and "Print it again" in remarks
+
+
+@pytest.mark.parametrize(
+    ("words", "has", "lacks"),
+    [
+        (("libpq",), "@192.0.2.50:6432/shop?sslmode=require&connect_timeout=10&", "target_session_attrs"),
+        (("libpq", "-r", "replica"), "@192.0.2.50:5001/", "target_session_attrs"),
+        (("libpq", "--sslrootcert", "/my ca.crt"), "sslmode=verify-full&sslrootcert=/my%20ca.crt&", "require"),
+        (("jdbc",), "prepareThreshold=0", "targetServerType"),
+        (("jdbc", "--no-pooler"), "//192.0.2.50:5000/", "prepareThreshold"),
+        (("pgx",), "default_query_exec_mode=exec", "keepalives"),
+        (("npgsql",), "No Reset On Close=true", "Target Session"),
+        (("node",), "@192.0.2.50:6432/shop?sslmode=no-verify&query_timeout=30000", "connect_timeout"),
+        (("node", "--host", "db.example.org"), "@db.example.org:6432/", "192.0.2"),
+    ],
+)
+def test_with_an_address_the_string_names_it_alone(prod, words, has, lacks):
+    configure(prod, virtual_address="192.0.2.50", pooler=True)
+    found, remarks = printed(prod, *words, *SHOP)
+    assert has in found and lacks not in found and "again" not in remarks
+
+
+def test_without_an_address_any_proxy_will_do(prod):
+    configure(prod, pooler=False)
+    assert printed(prod, "pgx")[0] == "postgresql://192.0.2.1:5000,192.0.2.2:5000/?sslmode=require&connect_timeout=3"
+
+
+@pytest.mark.parametrize(
+    ("words", "why"),
+    [
+        (("--for", "node"), "--virtual-address"),
+        (("--for", "jdbc", "--host", "lb"), "has no proxies"),
+        (("--for", "jdbc", "-r", "any"), "follows a role"),
+        (("--database", "shop"), "--database needs --for"),
+    ],
+)
+def test_a_string_that_would_not_follow_the_primary_is_refused(prod, words, why):
+    configure(prod)
+    result = prod.run("dsn", *words)
+    assert (result.exit_code, result.stdout) == (2, "") and why in result.stderr
+
+
+def test_names_stay_names():
+    odd = Destination((("2001:db8::1", 5000),), database="a/b?c", username="d@e;f", password='g:h&"i')
+    read = parse_dsn(connection_strings.DRIVERS["libpq"](odd))
+    assert [read[key] for key in ("host", "dbname", "user", "password")] == ["2001:db8::1", "a/b?c", "d@e;f", 'g:h&"i']
+    assert ';Username="d@e;f";Password="g:h&""i";' in connection_strings.DRIVERS["npgsql"](odd)
+
+
+def test_doctor_names_a_member_without_proxies_and_a_pooler_that_pg_hba_has_lost():
+    proxy = Proxy(HOSTS, pooler=True)
+    config = access.with_proxy({"postgresql": {"pg_hba": ["host all all samenet md5"]}}, Proxy(), proxy)
+
+    def problems(names, config):
+        cluster = Cluster("prod", members=tuple(map(Member, names)), settings=settings.read(config)[0], config=config)
+        return [fact.problem for fact in doctor.of_settings(proxy, cluster)]
+
+    assert problems("ab", config) == []
+    assert problems("abc", config) == ["no proxy reaches the server of c"]
+    config["postgresql"]["pg_hba"].pop(0)
+    assert problems("ab", config) == ["the cluster's settings do not match its poolers"]
