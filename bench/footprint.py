@@ -1,6 +1,5 @@
 """What pgctl costs: memory and processor time of idle agents and fences, and the time of `list` against Python's own."""
 
-import glob
 import subprocess
 import sys
 import time
@@ -22,12 +21,8 @@ def pss(pid: int) -> float:
 
 
 def processor_time(pid: int) -> float:
-    """Milliseconds that a process's threads have run. Source: the kernel's sched-stats.rst."""
-    ran = 0
-    for path in glob.glob(f"/proc/{pid}/task/*/schedstat"):
-        with open(path, encoding="ascii") as file:
-            ran += int(file.read().split()[0])
-    return ran / 1e6
+    """Milliseconds that a process has run, also in threads that have ended. Source: clock_getcpuclockid(3)."""
+    return time.clock_gettime_ns(~pid << 3 | 2) / 1e6
 
 
 def idle(pids: list[int]) -> list[float]:
