@@ -6,7 +6,8 @@ from pgctl.model import election, forecast, health, settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import slot_name
+from pgctl.model.member import Role, State, slot_name
+from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import show_bytes, show_seconds
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
@@ -44,11 +45,17 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         return f"on its host: systemctl restart pgctl-agent{'' if name == cluster.leader_name else lost}"
     if name == cluster.leader_name or (member.problems and health.is_streaming(member)):
         return f"on its host, `{logs}` and the server's log have the details"
+    if member.state == State.RUNNING and not any(map(_serves, reading.statuses.values())):
+        return "nothing here: it follows the next leader by itself"
     if not health.is_streaming(member):
         again = reading.command("reinit", name)
         return f"on its host, `{logs}` and the server's log say why. If it cannot catch up: `{again}`"
     sending = reading.command("query", "-r", "leader", "-c", _SENDING)
     return f"check its network (write_lag) and its disk (flush_lag): `{sending}`"
+
+
+def _serves(status: PeerStatus) -> bool:
+    return status.primary or status.role == Role.STANDBY_LEADER
 
 
 _SENDING = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replication"

@@ -7,11 +7,12 @@ import pytest
 
 from pgctl.agent.rulebook import RULES
 from pgctl.ha.rules.tables import RETIRED
-from tests.docs import man_page, rule_pages, settings_page
+from tests.docs import configuration_page, man_page, rule_pages, settings_page
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
     "settings.md": settings_page.page(),
+    "configuration.md": configuration_page.page(),
     "pgctl.1": man_page.page(),
     "rules.md": rule_pages.page(),
 }

@@ -104,6 +104,11 @@ def test_without_an_eligible_standby_the_best_manual_failover_is_named():
     assert "`pgctl failover prod --candidate c`, which loses 20 MB" in judge.judge(read(cluster)).problems[0].remedy
 
 
+def test_no_standby_is_to_be_reinitialized_for_want_of_a_primary():
+    cluster = site.changed(site.cluster("b", "c", leader=None), "b", replication_state=None)
+    assert not any("reinit" in each.remedy for each in judge.judge(read(cluster)).problems)
+
+
 def test_a_reclaimed_lock_is_no_change_of_leader():
     cluster = healthy()
     reclaimed = Event(site.at(5), "lead", "a", "", "a", 3)

@@ -62,7 +62,7 @@ function findings() {
   const found = verdict.findings.map(({impact, severity, problem, evidence, remedy}) => ({
     level: impact === "advice" ? "note" : severity === "error" ? "bad" : "warn",
     text: problem.replace(/^(the|no|changed|there) /, word => word[0].toUpperCase() + word.slice(1)),
-    facts: [evidence], remedy,
+    facts: [evidence && `Seen: ${evidence}`], remedy,
   }))
   if (own.cycle_age_s > 20 && !own.cut) {
     const facts = [`Its last cycle ended ${span(own.cycle_age_s)} ago.`]

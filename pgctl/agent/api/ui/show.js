@@ -48,21 +48,28 @@ function show() {
   const headline = make("div", {role: "status"}, make("h1", {}, icon(found.level), make("span", {}, found.text)))
   const place = make("p", {class: "place quiet"}, make("span", {}, make("b", {}, scope ?? "")), make("span", {}, seen ?? ""))
   renew(document.querySelector("header"), make("header", {class: found.level}, place, headline, details(found), lastChange()))
-  const rest = findings().map(each => make("li", {}, icon(each.level), make("p", {}, each.text), details(each)))
-  const also = rest.length > 0 && make("ul", {class: "findings"}, rest)
-  renew(document.querySelector("main"), make("main", {}, also, memberTable(), store(), eventTable()))
+  const [urgent, notes] = [false, true].map(wanted => findings().filter(each => (each.level === "note") === wanted))
+  renew(document.querySelector("main"), make("main", {}, findingList(urgent), memberTable(), store(), findingList(notes), eventTable()))
   renew(document.querySelector("footer"), make("footer", {}, doing()))
   document.title = visible(`${SIGNS[found.level]} ${scope ? `${scope}: ` : ""}${found.text}`)
   const drawn = new XMLSerializer().serializeToString(icon(found.level, COLOURS[found.level]))
   renew(document.querySelector("link"), make("link", {rel: "icon", href: `data:image/svg+xml,${encodeURIComponent(drawn)}`}))
 }
 
+function findingList(found) {
+  const items = found.map(each => make("li", {}, icon(each.level), make("p", {}, make("strong", {}, each.text)), details(each)))
+  return items.length > 0 && make("ul", {class: "findings"}, items)
+}
+
+/** A paragraph in which what stands in backquotes is a command. */
+const prose = text => make("p", {}, text.split("`").map((part, place) => place % 2 ? make("code", {}, part) : part))
+
 function details({facts = [], command, on, remedy = ""}) {
   if (remedy.startsWith("pgctl ")) [command, remedy] = [remedy, ""]
-  const fix = remedy && make("p", {}, "To do: ", remedy.split("`").map((part, place) => place % 2 ? make("code", {}, part) : part))
+  const fix = remedy && prose(`To do: ${remedy}`)
   const place = on && make("span", {}, `on ${on}:`)
   const typed = command && make("div", {class: "command"}, place, make("code", {tabindex: "0"}, command))
-  return [...facts.filter(Boolean).map(each => make("p", {}, each)), fix, typed]
+  return [...facts.filter(Boolean).map(prose), fix, typed]
 }
 
 /** However long it is ago. */
