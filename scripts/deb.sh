@@ -57,7 +57,15 @@ END
 cat >"$root/DEBIAN/postinst" <<'END'
 #!/bin/sh
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
+# A host that `pgctl setup` or `pgctl join` made gets this release's repairs at once.
+[ "$1" != configure ] || [ ! -e /etc/pgctl/host.csr ] || (cd / && runuser -u postgres -- /opt/pgctl/bin/python -m pgctl.setup.repair)
 END
+mkdir -p "$root/etc/needrestart/conf.d"
+cat >"$root/etc/needrestart/conf.d/pgctl.conf" <<'END'
+# A restart of the agent moves the primary, and etcd must restart on one host at a time. `pgctl upgrade` restarts what is due.
+$nrconf{override_rc}{qr(^pgctl-)} = 0;
+END
+echo /etc/needrestart/conf.d/pgctl.conf >"$root/DEBIAN/conffiles"
 cat >"$root/DEBIAN/prerm" <<'END'
 #!/bin/sh
 [ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd

@@ -9,7 +9,7 @@ import logging
 import os
 import stat
 from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -31,6 +31,8 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
+from pgctl.agent.workers import stop_server
+from pgctl.agent.workers.host_care import HostCare
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
@@ -39,7 +41,7 @@ from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.agent.workers.poolers import BALANCERS_WITHIN, PoolerWorker
 from pgctl.agent.workers.store_watcher import StoreWatcher
-from pgctl.config import local
+from pgctl.config import local, machine
 from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
@@ -56,7 +58,6 @@ from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,
     PeerError,
-    PgctlError,
     ServerError,
     StoreUnreachable,
     explained,
@@ -64,7 +65,7 @@ from pgctl.primitives.errors import (
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
-from pgctl.setup import etcd_members, etcd_program, renewal
+from pgctl.setup import etcd_program, renewal
 from pgctl.setup.admission import Admission
 
 log = logging.getLogger(__name__)
@@ -72,9 +73,6 @@ log = logging.getLogger(__name__)
 FEATURES = extension.combined(features.load("agent.extension", "EXTENSION"))
 
 _NAME_CHECK = Seconds(3.0)
-_HOST_EVERY = 30.0
-"""Seconds between two checks of this host's certificate and etcd."""
-_VOTES_WITHIN = Seconds(2.0)
 _STORE_TRIAL = 2.0
 """Seconds that the DCS has to accept new credentials."""
 
@@ -102,9 +100,10 @@ class Agent:
         self._notifier = Notifier(services)
         set_up = dict.fromkeys((schema.JOIN, schema.RESTART_ETCD), self._set_up)
         self._long_commands = LongCommands(
-            server, {**set_up, schema.NOTIFY: self._notifier.test, **FEATURES.long_commands}, clock
+            server,
+            {**set_up, schema.NOTIFY: self._notifier.test, schema.STOP: stop_server.stop, **FEATURES.long_commands},
+            clock,
         )
-        self._host_fault = ""
         self._executor = CommandExecutor(
             services,
             self.reload,
@@ -183,7 +182,10 @@ class Agent:
             start(self._long_commands, lambda: self.services.lease.read().held)
         self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
         if renewal.has_ca(self._configuration):
-            self._long_commands.repeat(_HOST_EVERY, self._look_after_host)
+            care = HostCare(
+                lambda: self._configuration, self.services.published_state, self.services.clock, self.loop.ask_reload
+            )
+            care.start(self._long_commands)
         systemd.notify(self._environment, systemd.READY)
         reason = self.loop.run()
         systemd.notify(self._environment, systemd.STOPPING)
@@ -251,23 +253,6 @@ class Agent:
         if command.path == schema.JOIN:
             return self._admission.admit(body, own)._asdict()
         return etcd_program.restart(own, self.services.clock, dry_run=bool(body["dry_run"]))._asdict()
-
-    def _look_after_host(self) -> None:
-        """Reads etcd's members and renews the certificate, on a host that `pgctl setup` made. Runs in its own thread."""
-        own, clock = self._configuration, self.services.clock
-        if own.store.options.get("cacert") == own.rest.cafile:
-            with suppress(StoreUnreachable, OutcomeUnknown):  # the last list stays published
-                self.services.published_state.votes = etcd_members.read_voting_members(
-                    own.store.options, clock, _VOTES_WITHIN
-                )
-        try:
-            if renewal.renew(own, clock.wall()):  # the server reads its files with a reload
-                log.info("renewed the certificate of this host  file=%s", own.rest.certfile)
-                self.loop.ask_reload()
-        except PgctlError as error:
-            if str(error) != self._host_fault:
-                log.error("the certificate of this host expires soon and cannot be renewed  why=%s", error)
-            self._host_fault = str(error)
 
     def _log_in_again(self, fresh: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
         """Tries the new credentials, then switches to them. Returns the DCS section in use, and why it is the old one."""
@@ -346,6 +331,7 @@ def host_of(configuration: Configuration) -> Host:
         bootstrap=bootstrap.dcs if bootstrap else None,
         database=postgres.database,
         port=postgres.port,
+        memory=machine.memory(),
         two_passwords=bool(postgres.replication.previous_password),
         warnings=tuple(filter(None, (configuration.rest.warning,))),
     )

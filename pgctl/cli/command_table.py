@@ -39,6 +39,8 @@ CONTROL = {
 
 RARE_CONTROL = {
     "notify": ("control.notify:notify", "Send a test alert to the webhook or command of the setting `notify`."),
+    "stop": ("control.stop:stop", "Stop all servers, without a failover."),
+    "start": ("control.stop:start", "Start all servers after `stop`, with the same primary."),
     "forget": ("control.forget:forget", "Forget a permanently lost member, and drop its replication slot."),
     "demote-cluster": ("control.standby_cluster:demote_cluster", "Make a whole cluster follow a primary elsewhere."),
     "promote-cluster": ("control.standby_cluster:promote_cluster", "Make a standby cluster accept writes."),
@@ -46,6 +48,7 @@ RARE_CONTROL = {
 SET_UP = {
     "setup": ("set_up.setup:setup", "Make this host the first one of a cluster."),
     "join": ("set_up.join:join", "Make this host a member of a cluster that `setup` has made."),
+    "leave": ("set_up.leave:leave", "Take this host out of its cluster."),
     "token": ("set_up.token:token", "Create, list and revoke the tokens by which hosts join."),
     "reset-votes": ("set_up.reset_votes:reset_votes", "Rebuild etcd from this host after a permanent loss of quorum."),
     "edit-config": ("set_up.edit_config:edit_config", "Change the cluster-wide settings."),

@@ -72,6 +72,8 @@ class CommandContext:
         """Descriptions of the requests that Ctrl-C can no longer cancel."""
         self.not_begun = ""
         """The part of a request for several members that Ctrl-C would leave undone."""
+        self.if_interrupted = ""
+        """What to do after Ctrl-C, once a command has begun changes that it does not undo."""
         self._progress: dict[str, str] = {}
         self._started = self.clock.now()
         self._configuration: CtlConfiguration | None = None

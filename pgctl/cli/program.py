@@ -94,6 +94,9 @@ def _usage(error: click.ClickException) -> ExitCode:
 def _interrupted(context: CommandContext) -> ExitCode:
     """Reports after Ctrl-C which requests are still carried out, and which were not begun."""
     messages.end_line()
+    if context.if_interrupted:
+        messages.print_error("interrupted halfway", hint=context.if_interrupted)
+        return ExitCode.FAILED
     if not context.sent_requests:
         messages.print_error("interrupted, and nothing was changed")
         return ExitCode.FAILED

@@ -6,7 +6,7 @@ is refused.
 """
 
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -17,6 +17,7 @@ from pgctl.dcs.store import Applied
 from pgctl.model import join_tokens
 from pgctl.model.join_tokens import JoinToken
 from pgctl.model.values import json_values
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall, show_seconds
@@ -140,6 +141,17 @@ class Admission:
         if changed != text and path == layout.configuration:
             with suppress(PgctlError):
                 host.Worker(layout).run([File(path, changed)])
+
+
+def name_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
+    """Makes `etcd3.hosts` in this member's file follow the hosts that join and leave, once all of them answer."""
+    layout, hosts = layout_of(own), tuple(voter.url.partition("://")[2] for voter in voters)
+    if own.source != layout.configuration or not voters or any(voter.problem for voter in voters):
+        return
+    with suppress(PgctlError):
+        text = host.required_text(own.source)
+        if set(configuration.store_hosts(text)) != set(hosts):
+            host.Worker(layout).run([File(own.source, configuration.with_store_hosts(text, hosts))])
 
 
 def layout_of(own: Configuration) -> Layout:

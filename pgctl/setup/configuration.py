@@ -13,6 +13,10 @@ from pgctl.setup.yaml_edit import inline
 Section = Mapping[str, Any]
 
 REST_PORT, CLIENT_PORT, PEER_PORT = 8008, 2379, 2380
+ETCD_SETTINGS = {"pre-vote": True, "snapshot-count": 100}
+"""What the etcd of an earlier release's host gets too. Without pre-vote a returning member unseats the leader of etcd 3.4.
+etcd 3.6 needs a snapshot, and by default a cluster that writes this little has none for weeks.
+"""
 _OF_WITNESS = ("protocol", "cacert", "cert", "key")
 
 
@@ -126,6 +130,7 @@ def etcd_file(name: str, address: str, members: Mapping[str, str], layout: Layou
     """etcd's configuration. `members` maps names to peer URLs, this host included. One member starts a new cluster."""
     peers = ",".join(f"{each}={url}" for each, url in members.items())
     client, peer = (f"https://{addresses.join(address, port)}" for port in (CLIENT_PORT, PEER_PORT))
+    more = "".join(f"{key}: {inline(value)}\n" for key, value in ETCD_SETTINGS.items())
     tls = f"""
   cert-file: {layout.certificate}
   key-file: {layout.key}
@@ -147,7 +152,7 @@ enable-grpc-gateway: true  # by which pgctl asks it
 # It shares a disk with PostgreSQL, so a late answer is no dead member. The same on all hosts.
 heartbeat-interval: 250
 election-timeout: 2500
-
+{more}
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h
 
@@ -158,6 +163,11 @@ peer-transport-security:{tls}"""
 def own_store_host(etcd: str) -> str:
     """The client address in an etcd configuration, in the form of `etcd3.hosts`."""
     return str(yaml_edit.read(etcd).get("advertise-client-urls")).partition("://")[2]
+
+
+def own_peer_url(etcd: str) -> str:
+    """The peer URL in an etcd configuration."""
+    return str(yaml_edit.read(etcd).get("initial-advertise-peer-urls"))
 
 
 def peer_url(address: str) -> str:

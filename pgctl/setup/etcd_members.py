@@ -24,6 +24,7 @@ from pgctl.rest.client import ApiCall, CallResult, MemberClient
 from pgctl.setup import configuration
 
 _ONE_REQUEST = Seconds(10.0)
+_UP_WITHIN = 60.0
 _PAUSE = Seconds(0.2)
 _STATUS = "/v3/maintenance/status"
 _REFUSED = "etcd refused the request"
@@ -39,6 +40,15 @@ class EtcdMember(NamedTuple):
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
     learner: bool
+
+    @property
+    def address(self) -> str:
+        return (addresses.host_port(self.peer_urls[0]) or ("", 0))[0]
+
+    @property
+    def host(self) -> str:
+        """Where clients reach it, in the form of `etcd3.hosts`."""
+        return addresses.join(self.address, configuration.CLIENT_PORT)
 
 
 class EtcdMembers:
@@ -89,6 +99,14 @@ class EtcdMembers:
             lambda: member.id not in {each.id for each in self.list()},
         )
 
+    def leader_id(self) -> str:
+        """The id of etcd's leader; empty if there is none."""
+        return str(self._call("/maintenance/status", {}, repeatable=True).get("leader", ""))
+
+    def hand_over(self, member: EtcdMember) -> None:
+        """Makes that member etcd's leader. Only the present leader takes this request."""
+        self._call("/maintenance/transfer-leadership", {"targetID": member.id}, repeatable=False)
+
     def keys(self) -> int:
         """How many keys there are."""
         everything = {"key": "AA==", "range_end": "AA==", "count_only": True}
@@ -131,6 +149,21 @@ def is_spare(clock: Clock) -> bool:
             return members.keys() == 0
     except StoreUnreachable:
         return False
+
+
+def await_quorum(options: Mapping[str, object], clock: Clock) -> None:
+    """Waits until an etcd that was just started answers. Raises StoreUnreachable."""
+    deadline = clock.now() + _UP_WITHIN
+    with closing(EtcdMembers(options, clock)) as members:
+        while True:
+            try:
+                members.keys()
+                return
+            except StoreUnreachable as error:
+                if clock.now() >= deadline:
+                    error.hint = "`journalctl -u pgctl-etcd` shows its log. Then run the same command again."
+                    raise
+            clock.sleep(_PAUSE)
 
 
 def of_host(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None:

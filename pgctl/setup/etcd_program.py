@@ -7,6 +7,7 @@ import os
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from pgctl.config.sections import Configuration
 from pgctl.model.values import etcd_status
@@ -14,7 +15,7 @@ from pgctl.model.values.etcd_status import EtcdHost, EtcdStatus
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import etcd_members, host
+from pgctl.setup import admission, etcd_members, host
 
 _ANSWER_WITHIN = Seconds(3.0)
 _UP_WITHIN = 60.0
@@ -24,9 +25,15 @@ _PAUSE = Seconds(0.3)
 def _probe(own: Configuration, clock: Clock) -> EtcdHost:
     if own.store.options.get("cacert") != own.rest.cafile:
         return EtcdHost()  # the DCS is elsewhere
-    return etcd_status.host_report(
-        etcd_members.read_voting_members(own.store.options, clock, _ANSWER_WITHIN), own.agent.name, _installed()
-    )
+    layout, voters = admission.layout_of(own), etcd_members.read_voting_members(own.store.options, clock, _ANSWER_WITHIN)
+    snapshot = any(Path(layout.etcd_data).glob("member/snap/*.snap"))
+    found = etcd_status.host_report(voters, own.agent.name, _installed(), snapshot=snapshot)
+    return found._replace(reconfigured=os.path.exists(layout.etcd_changed))
+
+
+def _main_process() -> int:
+    """The pid of etcd; 0 if it does not run."""
+    return int(host.run(("systemctl", "show", "--property", "MainPID", "--value", "pgctl-etcd")).strip() or 0)
 
 
 def _installed() -> str:
@@ -55,23 +62,24 @@ def version_conflict(name: str, installed: str, found: Sequence[EtcdStatus]) -> 
 
 
 def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
-    """Restarts etcd on the installed version if all its members are healthy, and waits until they are again.
+    """Restarts etcd if it is outdated and all its members are healthy, and waits until they are again.
 
     `dry_run` only reports. etcd hands over its leadership as it stops. Raises PgctlError.
     """
     found = _probe(own, clock)
-    if dry_run or found.problem or found.running == found.installed:
+    if dry_run or found.problem or not found.outdated:
         return found
-    number = host.run(("systemctl", "show", "--property", "MainPID", "--value", "pgctl-etcd")).strip()
-    if number in ("", "0"):
+    number = _main_process()
+    if not number:
         raise PgctlError("the unit pgctl-etcd does not run", hint="On that host: systemctl status pgctl-etcd.")
-    os.kill(int(number), signal.SIGTERM)
+    os.kill(number, signal.SIGTERM)
+    Path(admission.layout_of(own).etcd_changed).unlink(missing_ok=True)
     deadline = clock.now() + _UP_WITHIN
     while clock.now() < deadline:
         clock.sleep(_PAUSE)
         with suppress(StoreUnreachable, OutcomeUnknown):
-            after = _probe(own, clock)
-            if after.running == found.installed and not after.problem:
+            restarted, after = _main_process() not in (0, number), _probe(own, clock)
+            if restarted and after.running == found.installed and not after.problem:
                 return after
     raise PgctlError(
         f"etcd {found.installed} is not up after {_UP_WITHIN:.0f} s", hint="On that host: journalctl -u pgctl-etcd."

@@ -4,6 +4,8 @@ from typing import NamedTuple
 
 DEBIAN = "/etc/postgresql"
 """The directory in which Debian keeps the configuration of its servers."""
+ENTRY_FILES, RETIRED = ("pg_hba.conf", "pg_ident.conf", "postgresql.conf"), ".before-pgctl"
+"""The files by which Debian's tools find a server there, and the suffix that hides them."""
 LOGS = "/var/log/postgresql"
 
 
@@ -21,12 +23,16 @@ class DebianServer(NamedTuple):
         return f"/usr/lib/postgresql/{self.name.partition('/')[0]}/bin"
 
     @property
+    def directory(self) -> str:
+        return f"{DEBIAN}/{self.name}"
+
+    @property
     def hba_file(self) -> str:
-        return f"{DEBIAN}/{self.name}/pg_hba.conf"
+        return f"{self.directory}/pg_hba.conf"
 
     @property
     def start_file(self) -> str:
-        return f"{DEBIAN}/{self.name}/start.conf"
+        return f"{self.directory}/start.conf"
 
     @property
     def unit(self) -> str:

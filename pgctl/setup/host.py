@@ -16,7 +16,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
 from pgctl.setup.facts import DEBIAN, LOGS, DebianServer, Host
 from pgctl.setup.layout import Layout
-from pgctl.setup.steps import File, Generate, Step, psql
+from pgctl.setup.steps import Call, File, Generate, Step, psql
 
 _UNITS = ("/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
 _FIRST_OF_USERS = 16384
@@ -70,8 +70,8 @@ def _debian_server(path: Path) -> DebianServer:
         text = path.read_text(encoding="utf-8", errors="replace")
 
     def setting(name: str) -> str:
-        found = re.findall(rf"(?m)^\s*{name}\s*=?\s*'?([^'#\s]+)", text)
-        return str(found[-1]) if found else ""
+        found = re.findall(rf"(?m)^\s*{name}\s*=?\s*(?:'((?:[^'\n]|'')*)'|([^'#\s]+))", text)
+        return "".join(found[-1]).replace("''", "'") if found else ""
 
     name = "/".join(path.parts[-3:-1])
     port = setting("port")
@@ -142,6 +142,8 @@ class Worker:
                     self._write(step)
                 elif isinstance(step, Generate):
                     self._generate(step)
+                elif isinstance(step, Call):
+                    step.run()
                 else:
                     with privileges.as_root() if step.root else nullcontext():
                         run(step.words)

@@ -21,6 +21,11 @@ class Layout(NamedTuple):
         return f"{self.directory}/etcd.conf"
 
     @property
+    def etcd_changed(self) -> str:
+        """An empty file that exists from a change of etcd's configuration by pgctl until etcd's next start."""
+        return f"{self.directory}/etcd.changed"
+
+    @property
     def ca_certificate(self) -> str:
         return f"{self.directory}/ca.crt"
 

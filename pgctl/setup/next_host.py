@@ -1,12 +1,12 @@
 """The steps of `pgctl join`. Each continues from what an interrupted run has left."""
 
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import Any, NamedTuple
 
 from pgctl.model import addresses, join_tokens
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, configuration, contact, etcd_members, host, plan
 from pgctl.setup.admission import Request
@@ -17,6 +17,7 @@ from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step
 
 _OTHERS_JOIN = Seconds(60.0)
+_ANSWER_WITHIN = Seconds(5.0)
 _CATCHES_UP = Seconds(60.0)
 _FIREWALL = f"Through a firewall open the ports {contact.PORTS} and that of PostgreSQL among the hosts, both ways."
 
@@ -79,17 +80,50 @@ def join_etcd(
         if mine is None:
             if not host.empty(data):
                 Worker(layout).run([stop, Command(("rm", "-r", data))])  # etcd refuses the data of a removed member
-            others.add_learner(url, _OTHERS_JOIN)
-        members = others.list()
-        peers = {each.name or name: each.peer_urls[0] for each in members}
-        Worker(layout).run([File(layout.etcd, configuration.etcd_file(name, address, peers, layout)), start])
-        mine = etcd_members.of_host(members, url)
-        if mine is not None and mine.learner:
-            with _answering(
-                "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` shows its log."
-            ):
-                others.promote(mine, _CATCHES_UP)
+            _check_voters(options, clock)
+            _remove_stale_learner(others, clock)
+        try:
+            if mine is None:
+                others.add_learner(url, _OTHERS_JOIN)
+            members = others.list()
+            peers = {name if url in each.peer_urls else each.name or each.id: each.peer_urls[0] for each in members}
+            Worker(layout).run([File(layout.etcd, configuration.etcd_file(name, address, peers, layout)), start])
+            mine = etcd_members.of_host(members, url)
+            if mine is not None and mine.learner:
+                with _answering(
+                    "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` shows its log."
+                ):
+                    others.promote(mine, _CATCHES_UP)
+        except (PgctlError, KeyboardInterrupt):
+            with suppress(PgctlError):  # etcd has room for one learner: this one would keep every other host out
+                if (mine := etcd_members.of_host(others.list(), url)) is not None and mine.learner:
+                    others.remove(mine, _ANSWER_WITHIN)
+                    Worker(layout).run([stop])
+            raise
         return others.list()
+
+
+def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
+    """Raises PgctlError if a member does not answer, for etcd takes no new one then."""
+    with suppress(StoreUnreachable, OutcomeUnknown):
+        for voter in etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN):
+            if not voter.version:
+                raise PgctlError(
+                    f"etcd takes no new member while that of {voter.name} does not answer",
+                    detail=f"{voter.url}: {voter.problem}",
+                    hint=f"If that host is permanently lost, run this on a member: pgctl forget {voter.name}. Otherwise "
+                    f"bring it back. {_FIREWALL} Then run the same command again.",
+                )
+
+
+def _remove_stale_learner(others: EtcdMembers, clock: Clock) -> None:
+    """Waits for another host that is joining, and removes its learner if that join has died. A learner has no vote."""
+    deadline = clock.now() + _CATCHES_UP
+    waiting = {each.id for each in others.list() if each.learner}
+    while learner := next((each for each in others.list() if each.learner and each.id in waiting), None):
+        if clock.now() >= deadline:
+            others.remove(learner, _OTHERS_JOIN)
+        clock.sleep(Seconds(1.0))
 
 
 @contextmanager

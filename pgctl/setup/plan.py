@@ -123,16 +123,17 @@ def use_watchdog(host: Host) -> tuple[Step, ...]:
     return (systemctl("enable", "--now", "pgctl-watchdog"),) if host.has_watchdog else ()
 
 
-def reset_votes(text: str, etcd: str, own: str, layout: Layout) -> tuple[Step, ...]:
+def reset_votes(text: str, etcd: str, own: str, layout: Layout, answers: Step) -> tuple[Step, ...]:
     """The steps that make this host's etcd the only member.
 
     `text` and `etcd` are the present files of agent and etcd, and `own` is this etcd's address. force-new-cluster is set for
-    one start only; if it stayed in the file, etcd would drop the other members at every start.
+    one start only; if it stayed in the file, etcd would drop the other members at every start. `answers` waits for etcd.
     """
     etcd = etcd.replace(_ONCE, "")  # an earlier run was interrupted
     return (
         File(layout.etcd, f"{etcd}{_ONCE}"),
         systemctl("restart", "pgctl-etcd"),
+        answers,
         File(layout.etcd, etcd),
         File(layout.configuration, configuration.with_store_hosts(text, (own,))),
         systemctl("try-reload-or-restart", "pgctl-agent"),

@@ -41,7 +41,14 @@ class Command(NamedTuple):
     root: bool = False
 
 
-Step = File | Generate | Command
+class Call(NamedTuple):
+    """Work that pgctl does itself, such as a wait. `what` describes it."""
+
+    what: str
+    run: Callable[[], object]
+
+
+Step = File | Generate | Command | Call
 
 
 def systemctl(*words: str) -> Command:
@@ -57,6 +64,8 @@ def show(step: Step) -> str:
     """As `--dry-run` prints it."""
     if isinstance(step, Command):
         return shlex.join(step.words) + "\n"
+    if isinstance(step, Call):
+        return f"({step.what})\n"
     if isinstance(step, Generate):
         return f"{', '.join(step.paths)}:\n    ({step.what})\n"
     return f"{step.path}:\n" + "".join(f"    {line}\n" if line else "\n" for line in step.text.splitlines())

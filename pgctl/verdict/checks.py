@@ -13,7 +13,7 @@ from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
 from pgctl.setup import ca
 from pgctl.setup.layout import Layout
-from pgctl.verdict import cluster, members
+from pgctl.verdict import cluster, members, parameters
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 
@@ -132,6 +132,8 @@ CHECKS = (
     Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),
     Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.", members.clocks),
     Check("restart", _WARNING, "The next restart changes how the server behaves.", stored(cluster.pending_restarts)),
+    Check("memory", _ERROR, "Its server does not start again, or is killed for lack of memory.", parameters.beyond_memory),
+    Check("parameters", _WARNING, "After a failover the server behaves differently.", parameters.differing),
     Check("server-version", _WARNING, "After a failover the server has different bugs and fixes.", members.server_versions),
     Check("agent-version", _WARNING, "Members may decide by different rules.", members.agent_versions),
     Check("settings", _WARNING, "It has no effect, or not the one that was meant.", stored(cluster.stored_settings)),

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from enum import StrEnum
 from typing import NamedTuple
@@ -75,6 +75,8 @@ class Host:
     pooler_logins: tuple[Login, ...] = ()
     proxy_faults: tuple[Fact, ...] = ()
     """Where a client on this host does not get through the proxies."""
+    server_parameters: Mapping[str, Mapping[str, tuple[str, bool]]] = field(default_factory=dict)
+    """Member → parameter → its value, and whether another file than the agent's sets it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ import pytest
 
 from pgctl.config.machine import ThisMachine
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.errors import PgctlError, StoreUnreachable
 from pgctl.setup import ca, configuration, etcd_members, host, next_host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.layout import Layout
@@ -90,13 +90,37 @@ def join_both(first, second):
     return second.join()
 
 
+def hand_over(one, member):
+    """etcd's leader moves to that member. A busy host may have elected another one at any time."""
+    options = configuration.section(host.text_of(one.layout.configuration), "etcd3")
+    with closing(EtcdMembers(options, SystemClock())) as members:
+
+        def moved():
+            with suppress(PgctlError):
+                members.hand_over(member)
+            with suppress(StoreUnreachable):
+                return members.leader_id() == member.id
+
+        services.wait_for(moved, what=f"{member.name} to be etcd's leader")
+
+
+def test_a_join_that_fails_leaves_no_learner(two):
+    first, second = two
+    second.start, second.end = Command(("false",)), Command(("true",))
+    with pytest.raises(PgctlError, match="false failed"):
+        join_both(first, second)
+    options = configuration.section(host.text_of(first.layout.configuration), "etcd3")
+    with closing(EtcdMembers(options, SystemClock())) as members:
+        assert [member.name for member in members.list()] == ["db1"]
+
+
 def test_the_host_that_is_left_continues_alone(two):
     """One of two members is lost permanently: etcd answers again, also after the next start, and has one member."""
     first, second = two
     join_both(first, second)
     text, etcd = (host.text_of(path) for path in (second.layout.configuration, second.layout.etcd))
     own = configuration.own_store_host(etcd)
-    once, _, after, agent, _ = plan.reset_votes(text, etcd, own, second.layout)
+    once, _, _, after, agent, _ = plan.reset_votes(text, etcd, own, second.layout, second.start)
     left = EtcdMembers(configuration.section(agent.text, "etcd3"), SystemClock())
 
     def votes():
@@ -119,6 +143,7 @@ def test_a_host_that_joins_becomes_an_etcd_member_and_a_later_run_finds_it(two):
     assert {(member.name, member.learner) for member in joined} == {("db1", False), ("db2", False)}
     assert etcd_members.fault_tolerance(joined) == "2 members, none may fail"
     second.start = Command(("true",))
+    hand_over(first, next(member for member in joined if member.name == "db2"))
     assert {member.id for member in second.join()} == {member.id for member in joined}
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
     members.remove(next(member for member in joined if member.name == "db2"), within=services.PATIENCE)

@@ -126,6 +126,8 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
     }
     if snapshot.alerts is not None:
         found["alerts"] = snapshot.alerts
+    if snapshot.view.host.memory:
+        found |= {"memory": snapshot.view.host.memory, "overrides": list(server.overrides)}
     held = [(slot.restart_lsn, slot.name) for slot in server.slots if slot.restart_lsn and not slot.temporary]
     if held and server.lsn:
         oldest, name = min(held)

@@ -5,6 +5,7 @@ import socket
 import ssl
 import struct
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -27,6 +28,7 @@ from pgctl.rest import certificates
 from pgctl.verdict.reading import Certificate, Host, Login, Reading
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
+_PARAMETERS = "SELECT lower(name), current_setting(name), sourcefile <> current_setting('config_file') FROM pg_settings"
 _SHOWN_WITHIN = 3.0
 _BY_SERVER = "FATAL"
 """Marks a refusal by the server itself. Other failures come from the network, and other checks report them."""
@@ -47,7 +49,21 @@ def tried(host: Host, cluster: Cluster) -> Host:
         logins=tuple(_to_servers(host.postgres, cluster, here, other)),
         pooler_logins=tuple(_to_poolers(host.postgres, cluster)),
         proxy_faults=tuple(proxy.faults(host.postgres, cluster, host.name)),
+        server_parameters=dict(_server_parameters(host.postgres, cluster, running)),
     )
+
+
+def _server_parameters(
+    postgres: PostgresSection, cluster: Cluster, running: Mapping[str, Member]
+) -> Iterator[tuple[str, Mapping[str, tuple[str, bool]]]]:
+    """Reads the parameters of each server that admits this host's agent. Other checks report those that do not."""
+    role = postgres.superuser
+    login = session.Login(role.username or None, role.password or None, postgres.database, role.options)
+    for name, member in running.items():
+        if len(running) > 1 and not cluster.upgrade.apart(name) and (place := addresses.host_port(member.conn_url or "")):
+            with suppress(SqlError), Session(*place, login) as opened:
+                rows = opened.run(_PARAMETERS, _SHOWN_WITHIN).rows
+                yield name, {str(parameter): (str(value), own is True) for parameter, value, own in rows}
 
 
 def _to_servers(postgres: PostgresSection, cluster: Cluster, here: tuple[str, int], other: Member | None) -> Iterator[Login]:

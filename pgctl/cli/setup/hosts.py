@@ -8,6 +8,7 @@ from contextlib import suppress
 import click
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
+from pgctl.cli.operations import members as member_operations
 from pgctl.config import privileges
 from pgctl.model import addresses
 from pgctl.model.member import State
@@ -16,10 +17,12 @@ from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, ca, configuration, etcd_members, host
 from pgctl.setup.facts import Host
 from pgctl.setup.layout import Layout
-from pgctl.setup.steps import Step, show
+from pgctl.setup.steps import Call, Step, show
 
 LAYOUT = Layout()
+CONTINUE = "Run the same command again: it continues where this one stopped."
 _UP_WITHIN = 120.0
+"""Seconds without progress."""
 _POLL_INTERVAL = Seconds(1.0)
 
 name = click.option("--name", metavar="NAME", help="Name of this member.  [default: the host's]")
@@ -86,9 +89,17 @@ def use_file_of_agent(context: CommandContext) -> None:
     context.options = context.options._replace(config_file=LAYOUT.configuration, dcs_url=None)
 
 
+def etcd_answers(context: CommandContext, options: configuration.Section) -> Call:
+    """Returns the step that waits for an etcd that was just started, which systemd does not."""
+    return Call("wait until etcd answers", lambda: etcd_members.await_quorum(options, context.clock))
+
+
 def wait_until_up(context: CommandContext, name: str) -> None:
-    """Waits until the member's server is the primary, or streams from it. Raises PgctlError."""
-    deadline, seen = context.clock.now() + _UP_WITHIN, ""
+    """Waits until the member's server is the primary, or streams from it. Raises PgctlError.
+
+    A clone or a replay may take any time while it advances. A clone that fails and begins again shows nothing new.
+    """
+    deadline, seen, reached = context.clock.now() + _UP_WITHIN, "", set[object]()
     while context.clock.now() < deadline:
         cluster = None
         with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
@@ -101,9 +112,14 @@ def wait_until_up(context: CommandContext, name: str) -> None:
         context.print_progress("PostgreSQL", seen)
         if seen == State.RUNNING and (cluster.leader_name == name or member.replication_state == "streaming"):
             return
+        job = member_operations.job(member_operations.explain(context, member)[0])
+        context.print_status(job or "")
+        if (progress := (job, member.replay_lsn or member.xlog_location)) not in reached:
+            reached.add(progress)
+            deadline = context.clock.now() + _UP_WITHIN
         context.wait_for_change(cluster, _POLL_INTERVAL)
     raise PgctlError(
-        f"PostgreSQL is not up after {_UP_WITHIN:.0f} s",
+        f"PostgreSQL is not up after {_UP_WITHIN:.0f} s without progress",
         detail=seen or "its agent has not reported to the DCS",
         hint="`journalctl -u pgctl-agent` and `pgctl explain` say why. If there is a firewall, open the server's port "
         "between the hosts. The agent keeps trying.",

@@ -1,14 +1,14 @@
 """The members of etcd on the cluster's own hosts, for `list`, `doctor` and `forget`."""
 
 from collections.abc import Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 
 from pgctl.cli.context import CommandContext
 from pgctl.model.values.etcd_status import EtcdStatus, describe
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import etcd_members
-from pgctl.setup.etcd_members import EtcdMembers
+from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
 
 _ANSWER_WITHIN = 2.0
 _LEAVE_WITHIN = Seconds(20.0)
@@ -25,7 +25,23 @@ def read(context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdSt
 def line(context: CommandContext, options: Mapping[str, object]) -> str:
     """Returns the line below the members that says how many etcd members may fail."""
     votes = read(context, options)
-    return f"{describe(votes)}\n" if votes else ""
+    joining = "".join(
+        f"etcd: {name} has not finished its join; if it was given up: pgctl forget {name}\n"
+        for name in (learners(context, options) if votes else ())
+    )
+    return f"{describe(votes)}\n{joining}" if votes else ""
+
+
+def learners(context: CommandContext, options: Mapping[str, object]) -> dict[str, EtcdMember]:
+    """Returns the members of etcd that have no vote yet, by name. One that has never started is named by its address."""
+    with suppress(StoreUnreachable, OutcomeUnknown), closing(EtcdMembers(options, context.clock)) as members:
+        return {each.name or each.address: each for each in members.list() if each.learner}
+    return {}
+
+
+def names(context: CommandContext, options: Mapping[str, object]) -> set[str]:
+    """Returns the names that `remove` takes."""
+    return {vote.name for vote in read(context, options)} | learners(context, options).keys()
 
 
 def remove(context: CommandContext, options: Mapping[str, object], name: str) -> str | None:
@@ -34,15 +50,16 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
     Raises StoreUnreachable, OutcomeUnknown.
     """
     vote = next((vote for vote in read(context, options) if vote.name == name), None)
-    if vote is None:
+    learner = learners(context, options).get(name)
+    if vote is None and learner is None:
         return None
-    if not vote.problem:
+    if learner is None and vote is not None and not vote.problem:
         return (
             f"{name} stays an etcd member, for etcd runs there. To remove it, stop that (systemctl disable --now "
             f"pgctl-etcd), and repeat: pgctl forget {name}"
         )
     with closing(EtcdMembers(options, context.clock)) as members:
         for member in members.list():
-            if member.name == name:
+            if member == learner or (learner is None and member.name == name):
                 members.remove(member, _LEAVE_WITHIN)
         return f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(members.list())}"

@@ -131,6 +131,8 @@ class Host:
     """Whether its upstream may want another password for replication than the last time."""
     warnings: tuple[str, ...] = ()
     """What this host's configuration lacks, though it works."""
+    memory: int = 0
+    """Bytes; 0 if unknown."""
 
     def reached_at(self, port: int | None) -> "Host":
         """The host with the port on which its running server still listens."""

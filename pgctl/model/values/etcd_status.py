@@ -5,6 +5,12 @@ from typing import NamedTuple
 
 from pgctl.primitives.units import show_bytes
 
+_CANNOT_FOLLOW = "{} runs on {}, and etcd {} cannot follow it: install {} first"
+_LAST_BEFORE = {(3, 6): (3, 5, 26)}
+"""The earliest release that may be upgraded to a minor version. Source: etcd, "Upgrade etcd from v3.5 to v3.6"."""
+_NEEDS_SNAPSHOT = (3, 6)
+"""From this version on etcd does not start on older data that have no snapshot."""
+
 
 class EtcdStatus(NamedTuple):
     """One etcd member. `problem` says why it does not answer. `size` is its database in bytes."""
@@ -29,6 +35,13 @@ class EtcdHost(NamedTuple):
     problem: str = ""
     older: tuple[str, ...] = ()
     """The etcd members that run an older version than the one installed here."""
+    reconfigured: bool = False
+    """Its configuration has changed since it started."""
+
+    @property
+    def outdated(self) -> bool:
+        """Whether a restart would change it."""
+        return self.running != self.installed or self.reconfigured
 
 
 def verdict(members: Sequence[EtcdStatus]) -> str:
@@ -53,8 +66,8 @@ def largest(members: Sequence[EtcdStatus]) -> int:
     return max((member.size for member in members), default=0)
 
 
-def host_report(members: Sequence[EtcdStatus], name: str, installed: str) -> EtcdHost:
-    """The report of host `name`, which has version `installed`.
+def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, snapshot: bool = True) -> EtcdHost:
+    """The report of host `name`, which has version `installed`. `snapshot` says whether its etcd has written one.
 
     Members of etcd may differ by one minor version, and etcd cannot be downgraded.
     """
@@ -69,11 +82,22 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str) -> Etc
     elif apart := [member for member in older if _minor(member.version) < (to[0], to[1] - 1)]:
         one, version = apart[0].name, apart[0].version
         major, minor = _minor(version)
-        problem = f"{version} runs on {one}, and etcd {installed} cannot follow it: install {major}.{minor + 1} first"
+        problem = _CANNOT_FOLLOW.format(version, one, installed, f"{major}.{minor + 1}")
+    elif early := [member for member in older if _numbers(member.version) < _LAST_BEFORE.get(to, ())]:
+        first = ".".join(map(str, _LAST_BEFORE[to]))
+        problem = _CANNOT_FOLLOW.format(early[0].version, early[0].name, installed, f"{first} or a later patch release")
+    elif own in older and to >= _NEEDS_SNAPSHOT and not snapshot:
+        problem = (
+            f"etcd on {name} has no snapshot yet, which {installed} needs: it writes one after `snapshot-count` changes"
+        )
     return EtcdHost(installed, own.version, own.leads, problem, tuple(member.name for member in older))
 
 
 def _minor(version: str) -> tuple[int, int]:
     """(3, 4) for 3.4.23; (0, 0) for a text that is not a version."""
-    numbers = [int(part) if part.isdigit() else 0 for part in version.split(".")]
-    return (*numbers, 0, 0)[0], (*numbers, 0, 0)[1]
+    return _numbers(version)[:2]
+
+
+def _numbers(version: str) -> tuple[int, int, int]:
+    major, minor, patch, *_ = (*(int(part) if part.isdigit() else 0 for part in version.split(".")), 0, 0)
+    return major, minor, patch

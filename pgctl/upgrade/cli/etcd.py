@@ -31,7 +31,7 @@ def read(context: CommandContext, cluster: Cluster) -> Hosts:
 
 def waiting(hosts: Hosts) -> tuple[str, ...]:
     """Returns the hosts whose etcd needs a restart, in the order of the restarts."""
-    changes = [name for name, host in hosts.items() if host.running != host.installed or not host.installed]
+    changes = [name for name, host in hosts.items() if host.outdated or not host.installed]
     return tuple(sorted(changes, key=lambda name: (hosts[name].leads, name)))
 
 
@@ -43,8 +43,9 @@ def describe(hosts: Hosts) -> tuple[str, ...]:
     """Returns a line for each host that does not run the installed version, or has no agent that could restart etcd."""
     lines = [
         f"  {name}: etcd {host.installed} installed, {host.running} running"
+        + (", with former settings" if host.reconfigured else "")
         for name, host in hosts.items()
-        if host.running and host.running != host.installed
+        if host.running and host.outdated
     ]
     without = sorted({name for host in hosts.values() for name in host.older} - hosts.keys())
     todo = "install the new one there, and run `systemctl restart pgctl-etcd`"
@@ -82,6 +83,6 @@ def _result(result: MemberResult) -> MemberResult:
     host = _read_host(result)
     if result.outcome is not RequestOutcome.DONE:
         return result
-    if host.problem or host.running != host.installed:
+    if host.problem or host.outdated:
         return MemberResult(result.member, RequestOutcome.FAILED, host.problem or "its etcd runs the former version still")
     return MemberResult(result.member, RequestOutcome.DONE, f"etcd {host.running} runs")

@@ -41,8 +41,10 @@ class Etcd:
         self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server.server_address[1]}"
         threading.Thread(target=self.server.serve_forever, args=(0.02,), daemon=True).start()
-        for name, says in {"etcd": "etcd Version: 3.5.16\nGit SHA: x", "systemctl": self.process.pid}.items():
-            (directory / name).write_text(f"#!/bin/sh\necho '{says}'\n")
+        pid = self.process.pid
+        main_pid = f"grep -qs '^State:.[^Z]' /proc/{pid}/status && echo {pid} || echo $$"
+        for name, script in {"etcd": "echo 'etcd Version: 3.5.16\nGit SHA: x'", "systemctl": main_pid}.items():
+            (directory / name).write_text(f"#!/bin/sh\n{script}\n")
             (directory / name).chmod(0o755)
 
     def close(self):

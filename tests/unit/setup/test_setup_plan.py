@@ -16,6 +16,7 @@ from pgctl.setup.steps import Command, File
 LAYOUT = Layout()
 DATA = "/var/lib/postgresql/data"
 MEMBER = Member("prod", "db1", "192.0.2.1", 5432, "/var/lib/postgresql/data", "/usr/lib/postgresql/15/bin")
+WAIT = steps.Call("wait", lambda: None)
 HOST = Host("db1", ("192.0.2.1",), (MEMBER.bin_dir,), (), (), True)
 
 
@@ -131,11 +132,11 @@ def test_etcd_forgets_the_lost_members_in_one_start_also_after_an_interrupted_ru
     etcd = configuration.etcd_file("db2", "192.0.2.2", {"db2": configuration.peer_url("192.0.2.2")}, LAYOUT)
     three = configuration.with_store_hosts(text(), ("192.0.2.1:2379", "192.0.2.2:2379", "192.0.2.3:2379"))
     own = configuration.own_store_host(etcd)
-    once, restart, after, agent, _ = plan.reset_votes(three, etcd, own, LAYOUT)
+    once, restart, wait, after, agent, _ = plan.reset_votes(three, etcd, own, LAYOUT, WAIT)
     assert yaml.safe_load(once.text) == {**yaml.safe_load(etcd), "force-new-cluster": True}
     assert restart.words[:2] == ("systemctl", "restart") and after.text == etcd
     assert configuration.store_hosts(agent.text) == ("192.0.2.2:2379",)
-    assert plan.reset_votes(three, once.text, own, LAYOUT)[:3] == (once, restart, after)
+    assert plan.reset_votes(three, once.text, own, LAYOUT, WAIT)[:4] == (once, restart, WAIT, after) and wait is WAIT
 
 
 def test_a_server_with_data_is_adopted_with_those_who_got_in():
@@ -175,7 +176,7 @@ def test_root_runs_only_what_needs_it():
     found = (
         *plan.first_host(MEMBER, here, LAYOUT, text()),
         *plan.first_host(adopted, here, LAYOUT, text(adopted)),
-        *plan.reset_votes(text(), "", "192.0.2.1:2379", LAYOUT),
+        *plan.reset_votes(text(), "", "192.0.2.1:2379", LAYOUT, WAIT),
         plan.STOP_ETCD,
     )
     commands = [step for step in found if isinstance(step, Command)]

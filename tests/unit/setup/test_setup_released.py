@@ -30,5 +30,5 @@ def test_a_witnesss_files_serve_the_command_line_and_reset_votes(files):
     text, etcd = (files / "witness.yaml").read_text(), (files / "etcd.conf").read_text()
     assert load.load_ctl(str(files / "witness.yaml"), environment={}).store.kind == "etcd3"
     assert configuration.has_own_etcd(text, Layout()) and configuration.own_store_host(etcd) == "192.0.2.1:2379"
-    once, *_ = plan.reset_votes(text, etcd, "192.0.2.1:2379", Layout())
+    once, *_ = plan.reset_votes(text, etcd, "192.0.2.1:2379", Layout(), plan.START_ETCD)
     assert yaml.safe_load(once.text) == {**yaml.safe_load(etcd), "force-new-cluster": True}

@@ -99,6 +99,8 @@ def running(*versions):
         (("3.5.16", "3.5.16", "3.4.23"), "3.6.1", "3.4.23 runs on db3, and etcd 3.6.1 cannot follow it: install 3.5 first"),
         (("3.5.16", "3.4.23", "3.4.23"), "3.4.23", "cannot replace the newer 3.5.16"),
         (("3.5.16", "3.5.16", "3.5.16"), "3.5.9", ""),
+        (("3.5.26", "3.5.16", "3.5.30"), "3.6.1", "3.5.16 runs on db2, and etcd 3.6.1 cannot follow it: install 3.5.26 or"),
+        (("3.5.26", "3.6.1", "3.5.30"), "3.6.1", ""),
     ],
 )
 def test_etcd_takes_one_minor_version_at_a_time_and_none_back(versions, installed, problem):
@@ -109,3 +111,10 @@ def test_etcd_takes_one_minor_version_at_a_time_and_none_back(versions, installe
 
 def test_who_has_a_vote_and_an_older_etcd_is_named():
     assert host_report(running("3.5.16", "3.5.9", "3.4.23"), "db1", "3.5.16").older == ("db3",)
+
+
+def test_etcd_3_6_waits_for_a_snapshot():
+    voters = running("3.5.26", "3.5.26", "3.6.1")
+    assert "no snapshot yet" in host_report(voters, "db1", "3.6.1", snapshot=False).problem
+    assert not host_report(voters, "db3", "3.6.1", snapshot=False).problem
+    assert not host_report(voters, "db1", "3.5.30", snapshot=False).problem

@@ -20,6 +20,8 @@ from pgctl.model.failsafe import Ping
 from pgctl.model.member import Role
 from pgctl.model.values import json_values
 
+STOP_WITHIN = 300.0
+"""Seconds, after which a server that is still shutting down is stopped at once."""
 JOIN_WITHIN = 30.0
 """Seconds: the DCS is asked, and a certificate is signed."""
 ETCD_WITHIN = 90.0
@@ -93,6 +95,18 @@ def notify(change: ChangeRequest) -> AcceptedCommand:
 def join(change: ChangeRequest) -> AcceptedCommand:
     """A host wants to become a member. Its token is checked later, against the DCS."""
     return accepted(change, body_of(change, required=True), JOIN_WITHIN)
+
+
+def stop(change: ChangeRequest) -> Reply | AcceptedCommand:
+    """Outside maintenance mode the agent would start the server again, or another member would take over."""
+    view = change.snapshot.view
+    if flag(body_of(change, required=False), "dry_run"):
+        return Reply(200, "it can be stopped in maintenance mode")
+    if not view.settings.pause:
+        raise Refused(409, "a server is stopped only in maintenance mode")
+    if view.running is not None:
+        raise Refused(503, f"{view.running.job.name} already in progress")
+    return accepted(change, None, STOP_WITHIN)
 
 
 def restart_etcd(change: ChangeRequest) -> AcceptedCommand:

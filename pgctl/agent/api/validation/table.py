@@ -17,6 +17,7 @@ ROUTES: Routes = {
     ("POST", schema.RELOAD): Route(_OPERATE, checks.plain, "reload"),
     ("POST", schema.RESTART): Route(_OPERATE, restart.check, "restart"),
     ("DELETE", schema.RESTART): Route(_OPERATE, checks.plain, "unschedule_restart"),
+    ("POST", schema.STOP): Route(_OPERATE, checks.stop, "begin_long"),
     ("POST", schema.REINITIALIZE): Route(_OPERATE, checks.reinitialize, "reinitialize"),
     ("POST", schema.SWITCHOVER): Route(_OPERATE, checks.switchover, "switchover"),
     ("POST", schema.FAILOVER): Route(_OPERATE, checks.switchover, "switchover"),

@@ -33,7 +33,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     server first: the command refuses a member that still runs.
     """
     etcd = context.own_etcd
-    witnesses = {vote.name for vote in votes.read(context, etcd)} & set(words[-1:]) if etcd else set()
+    witnesses = votes.names(context, etcd) & set(words[-1:]) if etcd else set()
     cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | witnesses)
     if etcd and names and witnesses.issuperset(names) and witnesses.isdisjoint(known_names(cluster, words)):
         return _remove_from_etcd(context, etcd, names[0], force)
@@ -48,15 +48,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     listed = ", ".join(names)
     if not force:
         forecast.confirm(context, cluster, f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?")
-    _await_keys(context, cluster, names)
-    context.sent_requests.append(f"forgetting of {listed}")
-    leader = cluster.leader_member
-    assert leader is not None
-    results = []
-    for name in names:
-        within = cluster.settings.ttl + _ASK_WITHIN
-        answer = member_operations.call(context, leader, "POST", schema.FORGET, {"member": name}, within)
-        results.append(explain_result(name, answer))
+    results = run(context, cluster, names)
     code = context.print_output(member_operations.render(results))
     proxies.forget(context, cluster, [result.member for result in results if result.outcome is RequestOutcome.DONE])
     for result in results:
@@ -65,6 +57,20 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is gone: correct its tag replicatefrom")
     return code
+
+
+def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list[MemberResult]:
+    """Has the leader forget these members, once their keys are gone. Raises RequestRefused."""
+    _await_keys(context, cluster, names)
+    context.sent_requests.append(f"forgetting of {', '.join(names)}")
+    leader = cluster.leader_member
+    assert leader is not None
+    results = []
+    for name in names:
+        within = cluster.settings.ttl + _ASK_WITHIN
+        answer = member_operations.call(context, leader, "POST", schema.FORGET, {"member": name}, within)
+        results.append(explain_result(name, answer))
+    return results
 
 
 def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name: str, force: bool) -> ExitCode:

@@ -5,11 +5,15 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import hosts, proxies
-from pgctl.primitives.errors import UsageError
+from pgctl.cli.setup import first_host, hosts, proxies
+from pgctl.model import memory_limits
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, plan
 from pgctl.setup.next_host import Newcomer
 from pgctl.setup.steps import File
+
+_CONTINUE = f"{hosts.CONTINUE} `pgctl leave` undoes it."
 
 
 @options.command("join", formatted=False)
@@ -46,7 +50,7 @@ def join(
         raise UsageError(
             f"{member} is this host itself", hint="Name another host. Use its address if its name resolves to this one."
         )
-    own = address or contact.own_address(member)
+    own = hosts.own_address(address, here) if address else contact.own_address(member)
     if dry_run:
         _print_plan(context, Newcomer(chosen, own, witness), member)
         return
@@ -55,9 +59,15 @@ def join(
         if not yes:
             what = "the witness " if witness else ""
             prompt.confirm(f"This host becomes {what}{chosen}, at {own}. Continue?", hint="Use --yes to skip the question.")
+        context.if_interrupted = _CONTINUE
         next_host.take_files(member, shown, Newcomer(chosen, own, witness), here, layout, context.clock)
         text = host.text_of(layout.configuration) or ""
+    context.if_interrupted = _CONTINUE
     scope, chosen = configuration.names(text)
+    if configuration.section(text, "postgresql"):
+        asked, own = own if address else None, first_host.read_member(text).address
+        if asked not in (None, own) or name not in (None, chosen):
+            raise UsageError(f"this host is {chosen} at {own} already", hint="To change that, run `pgctl leave` first.")
     context.print_message(f"{chosen} ({own}) joins {scope}")
     host.Worker(layout).run([plan.READ_UNITS, *plan.use_watchdog(here)])
     if configuration.has_own_etcd(text, layout):
@@ -69,7 +79,12 @@ def join(
     if not configuration.section(text, "postgresql"):
         return
     hosts.use_file_of_agent(context)
-    context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the DCS
+    cluster = context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the DCS
+    sizes = {**json_values.fields(cluster.settings.postgresql.get("parameters"))}
+    sizes |= json_values.fields(configuration.section(text, "postgresql").get("parameters"))
+    if too_large := list(memory_limits.too_large(sizes, here.memory)):
+        hint = f"Lower it by `pgctl edit-config`, or for this host in postgresql.parameters of {layout.configuration}."
+        raise ConfigError(f"the cluster has {too_large[0]}", hint=f"{hint} {hosts.CONTINUE}")
     proxies.install(context, proxies.Wanted())  # before this server can become the primary
     host.Worker(layout).run([plan.START_AGENT])
     hosts.wait_until_up(context, chosen)

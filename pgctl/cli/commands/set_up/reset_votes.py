@@ -4,18 +4,26 @@ from contextlib import closing, suppress
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts
+from pgctl.model import election, health
+from pgctl.model.election import Reason
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.values.etcd_status import EtcdStatus, verdict
-from pgctl.primitives.errors import ConfigError, OutcomeUnknown, RequestRefused, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 
+_PRIMARY_WITHIN = 180.0
+_MAY_LACK_COMMITS = (Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG, Reason.TIMELINE)
 _GIVES_UP = """\
 {name} will be the only etcd member. This gives up:
   - the etcd members {lost}
-  - what {name} has not received from them: the last requests and settings and, unless replication is synchronous,
-    the last rows
+  - what {name} has not received from them: the last requests and settings and, unless it was the primary or a
+    synchronous standby, the last commits, also acknowledged ones
   - the old etcd cluster: keep those hosts off until this is done. Then switch them on one after the other, and on each run
     what `pgctl token new` prints here before the next. Several that ran again and could not reach {name} could form a
     second cluster, which accepts writes too (split brain).
@@ -45,20 +53,47 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     known = _others(context, {**section, "hosts": [own]}, name)
     lost = ", ".join(known or [each for each in section["hosts"] if each != own]) or "all others"
     context.print_text(_GIVES_UP.format(name=name, lost=lost))
+    answers = hosts.etcd_answers(context, {**section, "hosts": [own]})
     if dry_run:
         context.print_text("\n")
         shown = f"(as it is, but with {own} alone in etcd3.hosts)"
-        hosts.print_steps(context, plan.reset_votes(shown, "(as it is)\n", own, layout))
+        hosts.print_steps(context, plan.reset_votes(shown, "(as it is)\n", own, layout, answers))
         return
     plan.check(hosts.read_host(context))
     if not yes:
         prompt.confirm(f"Permanently lost, and off: {lost}. Continue?", hint="Use --yes to skip the question.")
-    host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout))
+    context.if_interrupted = (
+        "If `pgctl list` gets no answer, run the same command again. If it shows no leader: pgctl failover."
+    )
+    host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout, answers))
     context.print_message(f"etcd: {verdict((EtcdStatus(name, own),))}")
     if configuration.section(text, "postgresql"):
         hosts.use_file_of_agent(context)
-        hosts.wait_until_up(context, name)
-        context.print_message(f"{name} is the leader. `pgctl token new` prints the line by which another host joins.")
+        leader = _await_primary(context, name)
+        context.print_message(f"{leader} is the leader. `pgctl token new` prints the line by which another host joins.")
+
+
+def _await_primary(context: CommandContext, name: str) -> str:
+    """Returns the member that runs as the primary. Requests a failover to `name` if no election would choose it.
+
+    The DCS still has the keys of the lost hosts, so only the answer of an agent counts. Raises PgctlError.
+    """
+    deadline, why = context.deadline(_PRIMARY_WITHIN), ""
+    while context.clock.now() < deadline:
+        with suppress(StoreUnreachable):
+            cluster = context.read_cluster(journal=False)
+            statuses = member_operations.ask_cluster(context, cluster)
+            leader = statuses.get(cluster.leader_name or "")
+            if leader is not None and leader.reachable and health.is_leading(cluster.leader_member):
+                return leader.name
+            blocker = election.blockers_now(cluster, statuses).get(name) if cluster.leader is None else None
+            why = f"{name} {blocker.text}" if blocker else ""
+            if blocker and blocker.reason in _MAY_LACK_COMMITS:
+                context.print_progress(name, f"is promoted by a failover, and the commits that it lacks are lost ({why})")
+                switchover.run(context, cluster, FailoverRequest(None, name), statuses, "failover")
+        context.clock.sleep(Seconds(1.0))
+    hint = f"`pgctl explain` says why. `pgctl failover --candidate {name}` promotes this member."
+    raise PgctlError("etcd works again, but the cluster has no primary", detail=why, hint=hint)
 
 
 def _check_lost(context: CommandContext, section: configuration.Section) -> None:

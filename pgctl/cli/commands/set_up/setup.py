@@ -87,7 +87,10 @@ def setup(
         return
     plan.check(here, etcd=member.store is None)
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
+    context.if_interrupted = hosts.CONTINUE
     host.Worker(hosts.LAYOUT).run(steps)
+    if member.store is None:
+        hosts.etcd_answers(context, configuration.section(text, "etcd3")).run()
     hosts.use_file_of_agent(context)
     hosts.wait_until_up(context, member.name)
     proxies.install(context, front)

@@ -1,0 +1,71 @@
+"""Looks after a host that `pgctl setup` made: its etcd, its certificate, and what earlier releases left."""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+from pgctl.agent.shared.published_state import PublishedState
+from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.config.sections import Configuration
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.units import Seconds
+from pgctl.setup import admission, etcd_leader, etcd_members, renewal, repair
+
+log = logging.getLogger(__name__)
+
+_EVERY = 30.0
+"""Seconds between two checks of this host."""
+_VOTES_WITHIN = Seconds(2.0)
+
+
+class HostCare:
+    """`own` returns the agent's present configuration."""
+
+    def __init__(
+        self, own: Callable[[], Configuration], state: PublishedState, clock: Clock, ask_reload: Callable[[], None]
+    ) -> None:
+        self._own, self._state, self._clock, self._ask_reload = own, state, clock, ask_reload
+        self._errors: dict[str, str] = {}
+
+    def start(self, runner: LongCommands) -> None:
+        """Call it before the first cycle, which may write the server's files."""
+        self._repair()
+        runner.repeat(_EVERY, self._check)
+        if self._has_etcd():
+            runner.repeat(etcd_leader.EVERY, self._place_etcd_leader)
+
+    def _has_etcd(self) -> bool:
+        return self._own().store.options.get("cacert") == self._own().rest.cafile
+
+    def _check(self) -> None:
+        if self._has_etcd():
+            with suppress(StoreUnreachable, OutcomeUnknown):  # the last list stays published
+                self._state.votes = etcd_members.read_voting_members(self._own().store.options, self._clock, _VOTES_WITHIN)
+                admission.name_etcd_hosts(self._own(), self._state.votes)
+        self._try(self._renew, "the certificate of this host expires soon and cannot be renewed")
+        self._repair()
+
+    def _renew(self) -> None:
+        if renewal.renew(self._own(), self._clock.wall()):  # the server reads its files with a reload
+            log.info("renewed the certificate of this host  file=%s", self._own().rest.certfile)
+            self._ask_reload()
+
+    def _repair(self) -> None:
+        own = self._own()
+        failure = "the files of this host cannot be brought up to date; purge no package of PostgreSQL"
+        self._try(lambda: repair.repair(admission.layout_of(own), own.postgres.data_dir), failure)
+
+    def _place_etcd_leader(self) -> None:
+        view = self._state.last_view
+        if view.cluster is not None and view.cluster.leader_name == view.me:
+            etcd_leader.place(view.cluster, self._own().store.options, self._clock)
+
+    def _try(self, work: Callable[[], None], failure: str) -> None:
+        """Logs each error once."""
+        try:
+            work()
+        except PgctlError as error:
+            if self._errors.get(failure) != str(error):
+                log.error("%s  why=%s", failure, error)
+            self._errors[failure] = str(error)

@@ -1,0 +1,17 @@
+"""`POST /stop`: shuts the server down in maintenance mode, as an operator would by pg_ctl. No rule starts it again then."""
+
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.model.server_config import StopMode
+from pgctl.primitives.units import Instant
+
+_CHECKPOINT_WITHIN = 120.0
+
+
+def stop(runner: LongCommands, command: Command) -> str:
+    """Raises ServerError."""
+    server = runner.server
+    if server.is_running():
+        server.checkpoint(deadline=Instant(runner.clock.now() + _CHECKPOINT_WITHIN))  # so that the shutdown's own is short
+        server.stop(StopMode.FAST, deadline=command.deadline)
+    return "stopped"

@@ -1,0 +1,95 @@
+"""Takes the cluster's data directory out of Debian's list of servers, which is /etc/postgresql/*/*/postgresql.conf.
+
+`apt purge postgresql-15` deletes the data directory of every entry for 15, whichever version the data have by then, and the
+entry's configuration files. So an adopted server's configuration moves into its data directory, and the entry is retired. A
+running server keeps reading the files that it was started with: until its restart these lead to the new ones, and name an
+empty data directory. Each step can be repeated.
+"""
+
+import logging
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from pgctl.postgresql import files
+from pgctl.postgresql.config import own_file
+from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.setup.facts import DEBIAN, ENTRY_FILES, RETIRED
+
+log = logging.getLogger(__name__)
+
+_MAIN, _BASE = "postgresql.conf", "postgresql.base.conf"
+_LINK, _EMPTY = "pgdata", "no-data"
+_MOVED = "# pgctl runs this server, and its configuration has moved. This file goes after the server's next restart.\n"
+
+
+def release(data_dir: Path, debian: Path = Path(DEBIAN)) -> None:
+    """Leaves no entry that names this data directory. Raises ServerError."""
+    for main in sorted(debian.glob(f"*/*/{_MAIN}")):
+        if not os.access(main, os.R_OK):
+            continue  # another user's server
+        leads_on = f"{_MOVED}include {config_text.quoted(str(data_dir / _MAIN))}\n"
+        named = own_file.values(main).get("data_directory")
+        if files.read_text(main) != leads_on and not (named and Path(named).resolve() == data_dir.resolve()):
+            continue
+        with files.writing(main.parent):
+            if named and str(main) in (files.read_text(data_dir / "postmaster.opts") or ""):
+                _move_configuration(main, data_dir)
+                _name_empty_directory(main.parent)
+                files.write(main, leads_on)
+            _forget_last_start(main, data_dir)
+            if not _runs_with(main, data_dir):
+                _retire(main.parent)
+                log.info("Debian no longer lists this server, so that no package deletes its data  entry=%s", main.parent)
+
+
+def _move_configuration(main: Path, data_dir: Path) -> None:
+    """Copies the files in effect, with what they include. Those of pg_hba.conf and pg_ident.conf become links."""
+    text, values, dropped = files.read_text(main) or "", own_file.values(main), {"data_directory", "external_pid_file"}
+    for kind in ("hba", "ident"):
+        old, new = Path(values.get(f"{kind}_file") or main.with_name(f"pg_{kind}.conf")), data_dir / f"pg_{kind}.conf"
+        if old.parent == main.parent:
+            dropped.add(f"{kind}_file")
+            files.write(new, files.read_text(old) or "")
+            link = old.with_name(f"{old.name}.link")
+            link.unlink(missing_ok=True)
+            link.symlink_to(new)
+            link.replace(old)
+    if text.startswith(config_text.HEAD):  # an agent has put its own file in front of the operator's
+        files.write(data_dir / _BASE, _without(own_file.lines(main.with_name(_BASE)), dropped))
+        files.write(data_dir / _MAIN, config_text.without_settings(text, dropped)[0])
+    else:
+        files.write(data_dir / _BASE, _without(own_file.lines(main), dropped))
+        files.write(main.with_name(_BASE), text)
+        files.write(data_dir / _MAIN, config_text.main_file(_BASE, None, {}))
+
+
+def _without(lines: Iterable[own_file.Line], names: set[str]) -> str:
+    return "".join(f"{'# ' if line.name in names else ''}{line.text}\n" for line in lines)
+
+
+def _name_empty_directory(entry: Path) -> None:
+    """Debian's psql fails on an entry without a data directory. Its tools follow this link, and the server does not."""
+    (entry / _EMPTY).mkdir(exist_ok=True)
+    (entry / _LINK).unlink(missing_ok=True)
+    (entry / _LINK).symlink_to(entry / _EMPTY)
+
+
+def _forget_last_start(main: Path, data_dir: Path) -> None:
+    """An agent writes the configuration file that postmaster.opts names, and so does one of an earlier release."""
+    last = files.read_text(data_dir / "postmaster.opts") or ""
+    if str(main) in last:
+        files.write(data_dir / "postmaster.opts", last.replace(str(main), str(data_dir / _MAIN)))
+
+
+def _runs_with(main: Path, data_dir: Path) -> bool:
+    running = postmasters.read_pid_file(data_dir / "postmaster.pid")
+    return running is not None and str(main) in postmasters.title(running.pid)
+
+
+def _retire(entry: Path) -> None:
+    for path in (entry / name for name in ENTRY_FILES):
+        if os.path.lexists(path):
+            path.replace(f"{path}{RETIRED}")
+    (entry / _LINK).unlink(missing_ok=True)

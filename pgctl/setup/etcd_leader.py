@@ -1,0 +1,55 @@
+"""Keeps etcd's leader off the hosts whose loss stops commits.
+
+A new leader of etcd starts every lease again. If the lost host had etcd's leader too, the cluster waits for etcd's election
+and then for a whole `ttl`. Moving the leader only makes leases longer, so it is safe at any time.
+"""
+
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+
+from pgctl.model.cluster import Cluster
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.units import Seconds
+from pgctl.setup import etcd_members
+from pgctl.setup.etcd_members import EtcdMembers
+
+log = logging.getLogger(__name__)
+
+EVERY = 5.0
+"""Seconds between two checks by the primary's agent."""
+_ANSWER_WITHIN = Seconds(2.0)
+_FEWEST = 3
+"""With fewer members etcd outlives no host, wherever its leader is."""
+
+
+def _need(cluster: Cluster, name: str) -> int:
+    """How much commits need that host: the primary's most, then a synchronous standby's."""
+    return 2 if name == cluster.leader_name else int(cluster.synchronous and cluster.sync.is_standby(name))
+
+
+def better_host(cluster: Cluster, voters: Sequence[EtcdStatus]) -> str | None:
+    """The member that should become etcd's leader; None if the present one is as good as any that answers."""
+    leader = next((each.name for each in voters if each.leads), None)
+    healthy = [each.name for each in voters if not each.problem]
+    if leader is None or len(voters) < _FEWEST:
+        return None
+    best = min(healthy, key=lambda name: _need(cluster, name), default=leader)
+    return best if _need(cluster, best) < _need(cluster, leader) else None
+
+
+def place(cluster: Cluster, options: Mapping[str, object], clock: Clock) -> None:
+    """Moves etcd's leader if there is a better host. If that fails, the next call tries again."""
+    with suppress(StoreUnreachable, OutcomeUnknown), closing(EtcdMembers(options, clock)) as etcd:
+        members = {each.name: each for each in etcd.list()}
+        leader_id = etcd.leader_id()
+        leader = next((each for each in members.values() if each.id == leader_id), None)
+        if leader is None or not _need(cluster, leader.name):
+            return
+        target = better_host(cluster, etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN))
+        if target in members:
+            with closing(EtcdMembers({**options, "hosts": [leader.host]}, clock)) as there:
+                there.hand_over(members[target])
+            log.info("moved etcd's leader to a host that commits do not need  from=%s to=%s", leader.name, target)

@@ -1,0 +1,43 @@
+"""Brings a host that `pgctl setup` or `pgctl join` of any release has made up to date. Stops and starts nothing.
+
+The agent does this while it runs. The package does it too, as `python -m pgctl.setup.repair`: an upgrade restarts no
+agent, and a witness has none.
+"""
+
+import logging
+from pathlib import Path
+
+from pgctl.primitives.errors import PgctlError
+from pgctl.setup import configuration, debian_entry, host, yaml_edit
+from pgctl.setup.layout import Layout
+from pgctl.setup.steps import File
+
+log = logging.getLogger(__name__)
+
+
+def repair(layout: Layout, data_dir: str | None) -> None:
+    """Raises PgctlError."""
+    if data_dir:
+        debian_entry.release(Path(data_dir))
+    before = text = host.text_of(layout.etcd)
+    if text is None:
+        return
+    for name, value in configuration.ETCD_SETTINGS.items():
+        text = text if name in yaml_edit.read(text) else yaml_edit.put(text, (name,), value)
+    if text != before:
+        host.Worker(layout).run([File(layout.etcd_changed, ""), File(layout.etcd, text)])
+        log.info("etcd has new settings, which `pgctl upgrade` applies by a restart  file=%s", layout.etcd)
+
+
+def main() -> None:
+    """Reports an error and does not fail, for a package that is half configured helps nobody."""
+    logging.basicConfig(level=logging.INFO, format="pgctl: %(message)s")
+    layout = Layout()
+    try:
+        repair(layout, configuration.section(host.text_of(layout.configuration) or "", "postgresql").get("data_dir"))
+    except PgctlError as error:
+        log.error("%s", error.with_hint)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,45 @@
+"""Checks of the servers' parameters. Pure."""
+
+import re
+from collections.abc import Iterator, Mapping
+
+from pgctl.model import memory_limits
+from pgctl.model.values import json_values
+from pgctl.verdict.reading import Fact, Reading, own_fields
+
+_OF_ONE_HOST = r".*_(file|directory|directories)|listen_addresses|port|cluster_name|primary_.*|recovery_.*"
+_MAY_HOLD_SECRETS = r"command|conninfo|pass|secret|key|token"
+
+
+def beyond_memory(reading: Reading) -> Iterator[Fact]:
+    """Reports cluster-wide sizes that a member's host cannot hold."""
+    parameters = json_values.fields(reading.cluster.settings.postgresql.get("parameters")) if reading.cluster else {}
+    for answer in reading.answers:
+        own = own_fields(answer)
+        for each in memory_limits.too_large(parameters, json_values.integer(own.get("memory")) or 0):
+            if f"parameters.{each.name.lower()}" not in json_values.texts(own.get("overrides")):
+                remedy = reading.command("edit-config", "-p", f"{each.name}=SIZE")
+                yield Fact(f"{answer.name} cannot hold {each.name} = {each.value}", each.reason, remedy, answer.name)
+
+
+def differing(reading: Reading) -> Iterator[Fact]:
+    """Reports parameters that a member has from its own files or ALTER SYSTEM, and another one has not.
+
+    What an agent's configuration sets differs on purpose.
+    """
+    servers = reading.host.server_parameters if reading.host else {}
+    names = {name for found in servers.values() for name, (_, own) in found.items() if own}
+    for name in sorted(name for name in names if not re.fullmatch(_OF_ONE_HOST, name)):
+        values = {member: found.get(name, ("", False))[0] for member, found in servers.items()}
+        if len(set(values.values())) > 1:
+            hidden = re.search(_MAY_HOLD_SECRETS, name) is not None
+            source = next(member for member, found in servers.items() if found.get(name, ("", False))[1])
+            remedy = reading.command("edit-config", "-p", f"{name}={'VALUE' if hidden else values[source]}")
+            yield Fact(f"the members differ in {name}", _grouped(values, hidden), f"set it for all: {remedy}")
+
+
+def _grouped(values: Mapping[str, str], hidden: bool) -> str:
+    groups: dict[str, list[str]] = {}
+    for member, value in values.items():
+        groups.setdefault(value, []).append(member)
+    return "; ".join(f"{'one value' if hidden else repr(value)} on {', '.join(names)}" for value, names in groups.items())

@@ -1,0 +1,35 @@
+"""etcd's leader belongs on a host whose loss stops no commit."""
+
+import pytest
+
+from pgctl.model.cluster import Cluster, Leader, Revision
+from pgctl.model.member import MemberName
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.sync import SyncState
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.setup import etcd_leader
+
+CLUSTER = Cluster(
+    "prod",
+    Leader(MemberName("a"), Revision(1)),
+    settings=Settings(synchronous_mode=SyncMode.ON),
+    sync=SyncState("a", ("b",)),
+)
+
+
+@pytest.mark.parametrize(
+    ("names", "leader", "down", "better"),
+    [
+        ("abc", "a", "", "c"),
+        ("abc", "b", "", "c"),
+        ("abc", "c", "", None),
+        ("abc", "a", "c", "b"),
+        ("abc", "b", "c", None),
+        ("abc", "", "", None),
+        ("abcde", "e", "", None),
+        ("ab", "a", "", None),
+    ],
+)
+def test_the_primary_is_avoided_first_and_then_the_synchronous_standby(names, leader, down, better):
+    voters = [EtcdStatus(name, "", "timed out" if name in down else "", leads=name == leader) for name in names]
+    assert etcd_leader.better_host(CLUSTER, voters) == better

@@ -1,0 +1,31 @@
+"""Sizes that a member cannot hold, and parameters in which members differ."""
+
+from datetime import UTC, datetime
+
+from pgctl.model.cluster import Cluster
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.settings import Settings
+from pgctl.verdict import parameters
+from pgctl.verdict.reading import Host, Reading
+
+NOW = datetime(2030, 1, 1, tzinfo=UTC)
+
+
+def test_only_the_member_that_cannot_hold_a_size_is_named():
+    cluster = Cluster("prod", settings=Settings(postgresql={"parameters": {"shared_buffers": "8GB"}}))
+    small = {"memory": 4 * 1024**3}
+    own = {"large": {"memory": 32 * 1024**3}, "small": small, "own": small | {"overrides": ["parameters.shared_buffers"]}}
+    answers = tuple(PeerStatus(name, True, body={"pgctl": fields}) for name, fields in (own | {"earlier": {}}).items())
+    assert [fact.member for fact in parameters.beyond_memory(Reading("prod", NOW, cluster, answers=answers))] == ["small"]
+
+
+def test_what_one_member_has_by_itself_is_named_without_secrets():
+    adopted = {"timezone": ("Asia/Tokyo", True), "archive_command": ("push s3cret", True), "hba_file": ("/a", True)}
+    joined = {"timezone": ("GMT", False), "archive_command": ("", False), "hba_file": ("/b", True)}
+    servers = {
+        "db1": adopted | {"work_mem": ("4MB", False), "datestyle": ("ISO", True)},
+        "db2": joined | {"work_mem": ("8MB", False), "datestyle": ("ISO", False)},
+    }
+    facts = list(parameters.differing(Reading("prod", NOW, host=Host("", "prod", "db1", server_parameters=servers))))
+    assert [fact.problem for fact in facts] == ["the members differ in archive_command", "the members differ in timezone"]
+    assert "s3cret" not in str(facts) and facts[1].remedy.endswith("edit-config prod -p timezone=Asia/Tokyo")
