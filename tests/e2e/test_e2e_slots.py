@@ -30,9 +30,6 @@ SETTINGS = {
     },
 }
 CHANGES = "SELECT data FROM pg_logical_slot_{}_changes('feed', NULL, NULL) WHERE data LIKE 'table public.t:%'"
-PROTECTED = "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' AND catalog_xmin IS NOT NULL"
-ENOUGH = """SELECT count(*) FROM pg_replication_slots AS feed, pg_replication_slots AS standby WHERE feed.slot_name = 'feed'
-    AND standby.slot_type = 'physical' AND feed.catalog_xmin::text::bigint <= standby.catalog_xmin::text::bigint"""
 
 
 class Consumer:
@@ -90,37 +87,23 @@ def consumer(running: Cluster) -> Consumer:
 
 
 def settle(consumer: Consumer) -> None:
-    """The slot is on every member, its consumer has caught up, and every member has had time to find its own slot good."""
+    """The consumer has caught up, and every standby says that its slot is ready."""
     cluster = consumer.cluster
-    others = [(len(cluster.names) - 1,)]
 
-    def everywhere() -> bool:
-        consumer.insert(1)
-        consumer.consume()
+    def ready() -> bool:
         with suppress(psycopg2.Error):
-            found = all(slots(cluster, name, "logical") == {"feed"} for name in cluster.names)
-            return found and cluster.query(cluster.leader() or "", PROTECTED) == others
+            if all(slots(cluster, name, "logical") == {"feed"} for name in cluster.names):
+                consumer.consume()
+                _cycles(consumer)
+                return all((member := cluster.member(name)) and not member.unready_slots for name in cluster.replicas())
+        consumer.insert(1)
+        with suppress(psycopg2.Error):
+            cluster.query(cluster.wait_leader(), "CHECKPOINT")  # a slot restarts at a record of running transactions
+        consumer.consume()
         return False
 
-    cluster.wait("the slot is everywhere, and the leader keeps what it needs", everywhere, 60)
+    cluster.wait("the slot is ready everywhere", ready, 120)
     cluster.wait_healthy()
-    consumer.insert(5)
-    consumer.consume()
-    leader = cluster.wait_leader()
-    confirmed = "FROM pg_replication_slots WHERE slot_name = 'feed'"
-    at = cluster.query(leader, f"SELECT confirmed_flush_lsn {confirmed}")
-    moved = f"SELECT confirmed_flush_lsn >= '{at[0][0]}' {confirmed}"
-
-    def heard() -> bool:
-        # A slot lets go of old rows when it passes a record of running transactions, of which there may be none yet.
-        consumer.insert(1)
-        consumer.consume()
-        there = all(cluster.query(name, moved) == [(True,)] for name in cluster.replicas())
-        return there and cluster.query(leader, ENOUGH) == others
-
-    cluster.wait("the slots of the standbys have moved, and the leader knows", heard, 60)
-    for _ in range(3):  # a cycle asks the leader, another one has its answer
-        _cycles(consumer)
 
 
 def _cycles(consumer: Consumer) -> None:
