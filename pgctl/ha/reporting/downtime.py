@@ -8,6 +8,7 @@ connection that still streams is no sign of a commit, as it outlives a lost host
 from typing import NamedTuple
 
 from pgctl.ha.failover import failsafe
+from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.events import Refused
@@ -37,9 +38,8 @@ def observe(view: View) -> Outage:
         return found
     if server.phase is Phase.PRIMARY and not server.problem:
         return Outage(view.now, served=True)
-    if server.phase in (Phase.PRIMARY, Phase.HUNG):
-        return Outage(found.accepted_at)
-    return Outage() if _others_may_accept_writes(view) else found
+    unknown = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
+    return Outage(found.accepted_at) if unknown else found
 
 
 def until(view: View, end: Instant) -> Refused | None:
@@ -60,7 +60,8 @@ def _so_far(view: View) -> Outage:
     if job is not None and cut_off is not None and last.served and view.began(last.refused_since) >= job.started:
         return Outage(cut_off, cut_off)
     known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or last.served)
-    since = last.refused_since or cut_off or (view.now if known_down else None)
+    promoting = job.started if job is not None and isinstance(job.job, Promote) else None
+    since = last.refused_since or cut_off or promoting or (view.now if known_down else None)
     if since is None or view.another_leads:
         return last
     accepted_at = _last_accepted(view, last.accepted_at, since)

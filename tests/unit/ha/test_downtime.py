@@ -56,8 +56,8 @@ def test_the_failover_of_an_idle_cluster_has_no_upper_bound():
 
 
 def test_a_primary_without_the_leader_lock_may_accept_writes_in_a_pause():
-    agent = Agent(pause=True).sees(10, Phase.STANDBY, None).sees(108, Phase.STANDBY)
-    assert agent.does(Promote(), 109) == Refused(1, None)
+    agent = Agent(pause=True).sees(10, Phase.STANDBY, None).sees(108, Phase.STANDBY, None, replay_timestamp=commit(107))
+    assert agent.does(Promote(), 109) == Refused(1, 2)
 
 
 def test_a_power_cut_counts_from_the_last_wal():
