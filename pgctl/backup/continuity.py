@@ -70,9 +70,17 @@ class Wal(NamedTuple):
 
     def name(self, number: int) -> str:
         """The file that recovery reads for this segment."""
-        later = (switch.timeline for switch in self.line.switches if number < switch.lsn // self.size)
         high, low = divmod(number, (1 << 32) // self.size)
-        return f"{next(later, self.line.timeline):08X}{high:08X}{low:08X}"
+        return f"{self.timeline(number):08X}{high:08X}{low:08X}"
+
+    def timeline(self, number: int) -> int:
+        """The newest timeline that had begun by the end of this segment."""
+        timeline = self.line.timeline
+        for switch in reversed(self.line.switches):
+            if number >= switch.lsn // self.size:
+                break
+            timeline = switch.timeline
+        return timeline
 
     def number(self, name: str) -> int:
         return int(name[8:16], 16) * ((1 << 32) // self.size) + int(name[16:24], 16)
@@ -110,6 +118,7 @@ def check(
     `names` are the archive's segments and history files, without directories. `archived` is a segment that the server had
     archived before they were listed; without it, missing segments at the very end cannot be told from those yet to come.
     """
+    line = timelines.in_order(line)
     wal = Wal(line, size)
     own = sorted((each for each in backups if timelines.can_follow(line, each.timeline, each.end_lsn)), key=_age)
     if not own:

@@ -9,6 +9,7 @@ Source: PostgreSQL 15, 26.3.5 Timelines.
 """
 
 from enum import StrEnum
+from itertools import accumulate
 from typing import NamedTuple
 
 from pgctl.model import lsn as lsns
@@ -52,6 +53,20 @@ def parse(timeline: int, text: str) -> TimelineHistory:
         except ValueError:
             continue
     return TimelineHistory(timeline, tuple(switches))
+
+
+def show(history: TimelineHistory) -> str:
+    """The text of its history file."""
+    return "".join(f"{each.timeline}\t{lsns.show(each.lsn)}\t{each.reason}\n" for each in history.switches)
+
+
+def in_order(history: TimelineHistory) -> TimelineHistory:
+    """The history with no switch point after a later timeline's.
+
+    A recovery that stops before its target timeline began still lists that as the parent of its own.
+    """
+    ends = reversed([*accumulate((switch.lsn for switch in reversed(history.switches)), min)])
+    return history._replace(switches=tuple(each._replace(lsn=end) for each, end in zip(history.switches, ends, strict=True)))
 
 
 def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:

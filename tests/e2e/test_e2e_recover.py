@@ -63,7 +63,7 @@ def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
     unreadable.chmod(0)
     mark.touch()
     refused = restored()
-    assert refused.returncode == 1 and "the restore of the backup monday ended with status 1" in refused.stderr, refused
+    assert refused.returncode == 1 and "the backup monday is damaged" in refused.stderr, refused
     cluster.wait_healthy()
     assert mark.exists(), "it goes on with its data, and is not copied again"
     unreadable.chmod(0o600)
@@ -115,20 +115,58 @@ def test_the_whole_cluster_goes_back_and_todays_data_is_kept(build, tmp_path):
     assert cluster.pgctl("list", "--check").returncode == 0
 
 
-@pytest.mark.slow
-def test_what_the_archive_lacks_is_waited_for_and_the_cluster_goes_on(archived, tmp_path):
-    cluster, moment = archived
+def test_a_hole_is_found_before_anything_is_removed_and_a_dropped_database_comes_back(archived, tmp_path):
+    cluster, _ = archived
     leader, (name,) = cluster.leader(), cluster.replicas()
-    ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_current_wal_lsn())")
-    cluster.query(leader, "SELECT pg_switch_wal()")
-    gap = tmp_path / "archive/wal" / segment
-    cluster.wait("it is archived", gap.exists)
-    gap.rename(tmp_path / "lost")
-    found = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
-    assert found.returncode == 1 and f"pgctl reinit demo {name}" in found.stderr, found
-    assert cluster.leader() == leader and cluster.writable(leader)
-    (tmp_path / "lost").rename(gap)
-    cluster.wait("it goes on by itself", lambda: rows(cluster, name) == 100)
+    cluster.query(leader, "CREATE DATABASE shop")
+    ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_switch_wal())")
+    moment = now(cluster, leader)
+    cluster.query(leader, "DROP DATABASE shop")
+    file = tmp_path / "archive/wal" / segment
+    cluster.wait("it is archived", file.exists)
+    whole, started = file.read_bytes(), cluster.query(name, "SELECT pg_postmaster_start_time()")
+
+    def recovered(option):
+        return cluster.pgctl("recover", "--to", moment, "--member", name, "--only", option, timeout=120)
+
+    file.write_bytes(whole[:9000] + bytes(8 * [255]) + whole[9008:])
+    found = recovered("--dry-run")
+    assert found.returncode == 1 and f"damaged, in or after {segment}" in found.stderr, found
+    file.unlink()
+    found = recovered("--force")
+    assert found.returncode == 1 and f"lacks the WAL segment {segment}" in found.stderr, found
+    assert cluster.query(name, "SELECT pg_postmaster_start_time()") == started
+    file.write_bytes(whole)
+    found = recovered("--force")
+    assert found.returncode == 0, found
+    assert cluster.query(name, "SELECT current_database()", "shop") == [("shop",)]
+
+
+@pytest.mark.slow
+def test_a_target_within_drop_database_is_no_success(archived):
+    cluster, _ = archived
+    leader, (name,) = cluster.leader(), cluster.replicas()
+    cluster.query(leader, "CREATE DATABASE shop")
+    cluster.query(leader, "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'shop'")  # its first step
+    words = ("recover", "--to", now(cluster, leader), "--member", name, "--only", "--force")
+    found = cluster.pgctl(*words, timeout=120)
+    assert found.returncode == 1 and "DROP DATABASE had already begun for shop" in found.stderr, found
+    assert cluster.pgctl(*words, timeout=120).returncode == 0
+
+
+@pytest.mark.slow
+def test_a_second_recovery_follows_the_timeline_that_served_then(archived):
+    cluster, early = archived
+    assert cluster.pgctl("switchover", "--force").returncode == 0
+    cluster.wait_healthy()
+    cluster.query(cluster.leader(), "INSERT INTO later VALUES (1)")
+    late = now(cluster, cluster.leader())
+    for moment, sql, expected in ((early, "SELECT count(*) FROM lost", 100), (late, "SELECT count(*) FROM later", 1)):
+        found = cluster.pgctl("recover", "--to", moment, "--force", timeout=180)
+        assert found.returncode == 0, found
+        cluster.wait_healthy()
+        assert cluster.query(cluster.leader(), sql) == [(expected,)]
+    assert "of timeline 2, which served then" in found.stdout
 
 
 def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
@@ -179,6 +217,9 @@ def test_pgbackrest_brings_them_as_its_replica_method_is_configured(build, tmp_p
     found = cluster.pgctl("recover", "--to", moment, "--member", name, "--only", "--force", timeout=180)
     assert found.returncode == 0, found
     assert "in pgBackRest" in found.stdout and rows(cluster, name) == 100
+    next((tmp_path / "archive/repo").glob("backup/demo/*F/pg_data/global/1262*")).write_text("damaged")
+    found = cluster.pgctl("recover", "--to", now(cluster, cluster.leader()), "--member", name, "--only", "--dry-run")
+    assert found.returncode == 1 and "is damaged" in found.stderr, found
 
 
 @pytest.mark.slow

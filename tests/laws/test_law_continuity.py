@@ -79,6 +79,13 @@ def test_partial_files_and_other_timelines_close_no_hole(archive):
     assert continuity.check(backups, line, names | others, SIZE) == continuity.check(backups, line, names, SIZE)
 
 
+def test_a_recovery_that_stopped_before_its_target_timeline_began():
+    line = TimelineHistory(3, (Switch(1, 6 * SIZE + 99), Switch(2, 2 * SIZE + 99)))
+    kept, abandoned = Backup("kept", 10, 1, SIZE + 9), Backup("abandoned", 20, 1, 4 * SIZE + 9)
+    names = ["00000003.history", *(name(1, number) for number in range(6)), name(3, 2), name(3, 3)]
+    assert continuity.check([kept, abandoned], line, names, SIZE) == ((((kept,), name(3, 3), None),), (), ())
+
+
 def test_a_failover_with_a_hole_until_the_next_backup():
     line = TimelineHistory(2, (Switch(1, 6 * SIZE + 99),))
     old, new = Backup("old", 10, 1, SIZE + 9, start_lsn=SIZE), Backup("new", 20, 2, 7 * SIZE + 9, start_lsn=7 * SIZE)

@@ -39,7 +39,7 @@ class LongCommands:
         if sum(thread.name == command.path for thread in self._threads) >= _MOST:
             return Reply(503, "too many of these commands are under way")
         try:
-            self._start(command.path, lambda: self._run(command))
+            self.start(command.path, lambda: self._run(command))
         except RuntimeError as error:  # no thread can be created
             return Reply(503, f"the command could not start: {error}")
         return None
@@ -54,7 +54,7 @@ class LongCommands:
                 except Exception:
                     log.exception("an unexpected error in periodic work")
 
-        self._start("now and then", run)
+        self.start("now and then", run)
 
     def stopped(self) -> bool:
         """Whether the agent is stopping, so that running work must end."""
@@ -67,7 +67,8 @@ class LongCommands:
         for thread in self._threads:
             thread.join(max(0.0, until - self.clock.now()))
 
-    def _start(self, name: str, run: Callable[[], None]) -> None:
+    def start(self, name: str, run: Callable[[], None]) -> None:
+        """Runs work in a thread of its own. It must end once `stopped` says so."""
         thread = threading.Thread(target=run, name=name, daemon=True)
         thread.start()
         self._threads.append(thread)

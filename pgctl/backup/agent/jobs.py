@@ -7,10 +7,10 @@ from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.backup.postgresql import base_backup, recover, recover_beside
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
+from pgctl.backup.rules.served import Goal
 from pgctl.ha.types.jobs import Owns
 from pgctl.model.member import State
 from pgctl.model.timeline import TimelineHistory
-from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.server.transitions import Operation
@@ -24,9 +24,11 @@ def in_place(steps: Steps, job: Recover) -> str:
     conf = replace(job.conf, standby=False)
     instance = steps.server.configured(conf)
     postmasters.stop(instance)
-    recover.replay(instance, conf, job.timeline)
+    invalid = recover.replay(instance, conf, job.timeline)
     steps.tell("starting the server")
-    return steps.start_standby(job.conf)
+    started = steps.start_standby(job.conf)
+    recover.require_valid(invalid, job.to)  # after the start: the other databases may be what is wanted
+    return started
 
 
 def beside(steps: Steps, job: RecoverBeside) -> str:
@@ -47,8 +49,8 @@ def beside(steps: Steps, job: RecoverBeside) -> str:
 
 
 def _choose_backup(server: Server, job: Recover | RecoverBeside, line: TimelineHistory) -> Restore:
-    """Chooses the backup for the recovery target in this timeline history. Changes nothing locally. Raises NotBegun."""
-    return base_backup.prepare(server.configured(), job.to, line, job.leader, controldata.identifier(server.instance))
+    """Chooses and checks the backup and the WAL. `line` is today's history. Changes nothing locally. Raises NotBegun."""
+    return base_backup.prepare(server.configured(), Goal(job.to, line, job.served, job.leader))
 
 
 def _restore(steps: Steps, job: Recover, line: TimelineHistory) -> None:

@@ -6,8 +6,10 @@ from dataclasses import replace
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.backup.agent import dry_run
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.rules.catalog import BackupList, write_backups
+from pgctl.backup.rules.served import Goal
 from pgctl.model.server import LastBackup
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.run import Cancelled
@@ -19,8 +21,15 @@ _EVERY = 600.0
 _FIRST = 10.0
 
 
-def answer(runner: LongCommands, _command: Command) -> Document:
-    return write_backups(read(runner.server, runner.stopped))
+def answer(runner: LongCommands, command: Command) -> Document:
+    goal, check = command.body.get("goal"), command.body.get("check")
+    if isinstance(goal, Goal) and check:
+        return dry_run.poll(runner, str(check), goal)
+    found = read(runner.server, runner.stopped)
+    if isinstance(goal, Goal):
+        instance = replace(runner.server.configured(), cancelled=runner.stopped)
+        found = found._replace(line=base_backup.find_line(instance, goal, found.backups))
+    return write_backups(found)
 
 
 def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:

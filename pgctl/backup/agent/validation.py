@@ -1,5 +1,6 @@
 """Checks the requests to list base backups and to recover. Pure."""
 
+from collections.abc import Mapping
 from datetime import UTC, datetime
 
 from pgctl.agent.api.validation.request import (
@@ -11,12 +12,14 @@ from pgctl.agent.api.validation.request import (
     cluster_of,
     flag,
 )
+from pgctl.backup.rules import catalog, served
+from pgctl.backup.rules.served import Goal
 from pgctl.model.values import json_values
 
 BACKUPS_WITHIN = 65.0
 """Seconds: the archive may be far away."""
 RECOVERY_BEGUN_WITHIN = 150.0
-"""Seconds: the archive is asked for its backups, and the leader archives what it has."""
+"""Seconds: the archive is asked for its backups, and for the WAL."""
 
 
 def recover(change: ChangeRequest) -> AcceptedCommand:
@@ -25,12 +28,7 @@ def recover(change: ChangeRequest) -> AcceptedCommand:
     The member looks for a suitable backup before it changes anything.
     """
     body = body_of(change, required=True)
-    to, fault = json_values.timestamp(body.get("to"))
-    if to is None:
-        raise Refused(400, f"to should be a timestamp in ISO 8601, with its time zone{f': {fault}' if fault else ''}")
-    if to > datetime.fromtimestamp(change.wall, UTC):
-        raise Refused(422, "the recovery target is in the future")
-    moment = to.astimezone(UTC).isoformat()
+    moment = _target(change, body).isoformat()
     if candidate := json_values.name(body.get("candidate")):
         limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
         late = f"not done after {limit:.0f} seconds; it may still be in progress"
@@ -43,4 +41,19 @@ def recover(change: ChangeRequest) -> AcceptedCommand:
 
 
 def backups(change: ChangeRequest) -> AcceptedCommand:
-    return accepted(change, None, BACKUPS_WITHIN)
+    """With `to` the answer names the timeline of that time. With `check` too, the recovery to it is checked instead."""
+    body, view = body_of(change, required=False), change.snapshot.view
+    if "to" not in body:
+        return accepted(change, None, BACKUPS_WITHIN)
+    cluster = cluster_of(change)
+    goal = Goal(_target(change, body), catalog.present_line(cluster), served.known(cluster), served.archiver(view))
+    return accepted(change, {"goal": goal, "check": json_values.name(body.get("check"))}, BACKUPS_WITHIN)
+
+
+def _target(change: ChangeRequest, body: Mapping[str, object]) -> datetime:
+    to, fault = json_values.timestamp(body.get("to"))
+    if to is None:
+        raise Refused(400, f"to should be a timestamp in ISO 8601, with its time zone{f': {fault}' if fault else ''}")
+    if to > datetime.fromtimestamp(change.wall, UTC):
+        raise Refused(422, "the recovery target is in the future")
+    return to.astimezone(UTC)

@@ -47,6 +47,8 @@ def recover(
     wanted = None if there else plan.make(context, found, member, to)
     if not only:
         plan.check(context, found, member, to, wanted.backup.size if wanted else 0)
+    if dry_run and wanted is not None:
+        wanted = wanted._replace(checked=plan.check_archive(context, member, to))
     expected = plan.forecast(found, member, to, wanted, only=only)
     if dry_run:
         return context.print_output(forecast.render(found.scope, expected))
@@ -54,8 +56,8 @@ def recover(
     if not force and not (there and only):
         prompt.confirm(f"Restore {member.name}?" if only else f"Recover {found.scope} to {times.to_text(to)}?")
     again = plan.command(found.scope, member, to, only=only)
+    before = follow.last_recovery(context, member)
     if plan.alone(found) and not only:
-        before = follow.last_recovery(context, member)
         context.sent_requests.append(f"recovery of {member.name}, which changes over by itself")
         if not there:
             follow.request_recovery(context, member, to)
@@ -65,7 +67,7 @@ def recover(
         cancel = f"`pgctl reinit {found.scope} {member.name}` cancels it"
         context.sent_requests.append(f"recovery of {member.name}. {again} continues it; {cancel}")
         follow.request_recovery(context, member, to)
-    text = follow.wait(context, found.scope, member, to)
+    text = follow.wait(context, found.scope, member, to, None if there else before)
     if only:
         value = {"cluster": found.scope, "member": member.name, "to": times.to_text(to)}
         context.print_output(formats.single_result(f"{member.name} {text}", {**value, "result": "restored"}))

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from functools import partial
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -18,7 +19,8 @@ from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, StoreU
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 
-_BEGUN_WITHIN = 155.0
+_BEGUN_WITHIN = 15.0
+"""Seconds to wait for the answer, which comes when the member has checked the archive."""
 _INTERVAL = Seconds(1.0)
 _NO_PROGRESS_TIMEOUT = 90.0
 """Seconds without an answer, after which the command gives up waiting."""
@@ -32,8 +34,11 @@ def holds(status: PeerStatus, to: datetime) -> bool:
     return found == to
 
 
-def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime) -> Progress:
-    """The progress of a member that was asked to recover to that target."""
+def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, before: str | None = None) -> Progress:
+    """The progress of a member that was asked to recover to that target.
+
+    `before` is the time of its previous recovery, if this command has asked for another.
+    """
     if not status.body:
         return RequestOutcome.UNKNOWN, f"does not answer ({status.problem or 'no reason known'})"
     if (job := member_operations.job(explanation)) is not None:
@@ -41,6 +46,9 @@ def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime) ->
     if not holds(status, to):
         failed = _last_recovery(explanation).get("failed")
         return RequestOutcome.FAILED, str(failed or "the recovery was cut short, and the member is made a standby again")
+    last = _last_recovery(explanation)
+    if before is not None and last.get("at") != before and last.get("failed"):
+        return RequestOutcome.FAILED, str(last["failed"])
     if status.state == State.RESTORED:
         return RequestOutcome.DONE, f"has the data of {times.to_text(to)}"
     failure = str(explanation.get("last_failure") or "")
@@ -57,18 +65,24 @@ def request_recovery(context: CommandContext, member: Member, to: datetime) -> N
     body = {"to": to.isoformat()}
     result = member_operations.call(context, member, "POST", schema.RECOVER, body, _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
+        if any(holds(status, to) for status in member_operations.ask_status(context, [member])):
+            return  # it still checks the archive
         raise OutcomeUnknown(f"{member.name} did not say whether it has begun", detail=result.text)
     if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{member.name} did not begin, and is unchanged", detail=result.text)
 
 
-def wait(context: CommandContext, scope: str, member: Member, to: datetime) -> str:
+def wait(context: CommandContext, scope: str, member: Member, to: datetime, before: str | None) -> str:
     """Prints the member's progress until it has recovered, and returns its last text. Raises PgctlError, OutcomeUnknown."""
-    followed = member_operations.follow(context, [member], lambda status, explanation: read(status, explanation, to))
+    followed = member_operations.follow(context, [member], partial(read, to=to, before=before))
     result = followed[member.name]
     if result.outcome is RequestOutcome.FAILED:
-        hint = f"The member tries again by itself. `pgctl reinit {scope} {member.name}` makes it a standby again."
-        raise PgctlError(f"{member.name} is not recovered", detail=result.text, hint=hint)
+        (status,) = member_operations.ask_status(context, [member])
+        next_step = "The member tries again by itself"
+        if status.state == State.RESTORED:
+            next_step = "The same command continues with the data as it is"
+        hint = f"{next_step}. `pgctl reinit {scope} {member.name}` makes it a standby again."
+        raise PgctlError(f"{member.name} is not recovered", detail=result.text, hint=hint if holds(status, to) else "")
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"stopped waiting for {member.name}", detail=result.text)
     return result.text

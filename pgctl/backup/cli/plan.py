@@ -11,6 +11,7 @@ from pgctl.backup.rules.catalog import Backup, BackupList, read_backups
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import LONGEST
 from pgctl.cli.output import times
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
@@ -18,8 +19,8 @@ from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, measured
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import PgctlError, UsageError
-from pgctl.primitives.units import Wall, show_bytes, show_seconds
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
+from pgctl.primitives.units import Wall, show_bytes, show_count, show_seconds
 from pgctl.rest import schema
 
 _ARCHIVE_ANSWERS = 70.0
@@ -35,6 +36,10 @@ class RecoveryPlan(NamedTuple):
     lost: int
     """The estimated bytes of WAL that were written after the target time."""
     ago: float
+    abandoned: int = 0
+    """The timeline of the target, if a later recovery has left it."""
+    checked: str = ""
+    """What a dry run has read of the archive."""
 
 
 def parse_target(context: CommandContext, text: str) -> datetime:
@@ -83,9 +88,10 @@ def alone(cluster: Cluster) -> bool:
 
 def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime) -> RecoveryPlan:
     """Chooses the backup and estimates the WAL. Raises PgctlError if no backup is old enough."""
-    found = _backups(context, member)
+    found = _backups(context, member, to)
     own = [backup for backup in found.backups if backup.identifier in ("", cluster.known_identifier)]
-    line = backup_lists.present_line(cluster)
+    present = backup_lists.present_line(cluster)
+    line = found.line or present
     backup, now = backup_lists.choose(own, to, line), context.clock.wall()
     if backup is None:
         first = backup_lists.oldest(own, line)
@@ -97,7 +103,31 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     written, age = lsns.lag(cluster.status.optime, backup.end_lsn), max(1.0, now - backup.ended)
     since = now - to.timestamp()
     lost = round(written * min(1.0, since / age))
-    return RecoveryPlan(found.archive, backup, written - lost, lost, since)
+    return RecoveryPlan(
+        found.archive, backup, written - lost, lost, since, line.timeline if line.timeline < present.timeline else 0
+    )
+
+
+def check_archive(context: CommandContext, member: Member, to: datetime) -> str:
+    """Has the member read the backup and the WAL, and returns what it has read. Raises PgctlError, OutcomeUnknown."""
+    body, deadline = {"to": to.isoformat(), "check": str(context.clock.wall())}, context.deadline(LONGEST)
+    while context.clock.now() < deadline:
+        result = member_operations.call(context, member, "POST", schema.BACKUPS, body, _ARCHIVE_ANSWERS)
+        said = json_values.fields(json_values.load(result.body)) if result.status == 200 else {}
+        if "backups" in said:
+            return f"nothing: the agent of {member.name} is too old for that"
+        if "segments" in said:
+            wal = f"the WAL up to the target ({show_count(json_values.number(said['segments']), 'segment')})"
+            return f"the backup, and {wal}" if said.get("backup_verified") else f"{wal}, but not the backup's files"
+        if "progress" not in said:
+            detail, hint = (json_values.text(said.get(key)) or "" for key in ("detail", "hint"))
+            raise PgctlError(
+                str(said.get("error") or f"{member.name} did not check the archive"),
+                detail=detail if said else result.text,
+                hint=hint,
+            )
+        context.print_status(f"{member.name}: {said['progress']}")
+    raise OutcomeUnknown(f"the wait for {member.name} to check the archive timed out")
 
 
 def check(context: CommandContext, cluster: Cluster, member: Member, to: datetime, needed: int) -> None:
@@ -120,8 +150,8 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
         )
 
 
-def _backups(context: CommandContext, member: Member) -> BackupList:
-    result = member_operations.call(context, member, "POST", schema.BACKUPS, timeout=_ARCHIVE_ANSWERS)
+def _backups(context: CommandContext, member: Member, to: datetime) -> BackupList:
+    result = member_operations.call(context, member, "POST", schema.BACKUPS, {"to": to.isoformat()}, _ARCHIVE_ANSWERS)
     found = read_backups(result.body) if result.status == 200 else None
     if found is None:
         why = "its agent is too old for this" if result.status == 501 else result.text
@@ -141,6 +171,9 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
             f"  backup  {plan.backup.label} of {_local(plan.backup.ended)}{size}, in {plan.archive}",
             f"  WAL     about {show_bytes(plan.wal)} from the archive",
         ]
+        if plan.abandoned:
+            steps[-1] = f"  WAL     of timeline {plan.abandoned}, which served then and was left by a later recovery"
+        steps += [f"  checked {plan.checked}"] if plan.checked else []
     if only:
         steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
         return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), "nothing")
@@ -149,7 +182,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
         + ("starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."),
         f"Today's data is kept on {leader}, beside its data directory.",
     ]
-    lost = f", about {show_bytes(plan.lost)} of WAL" if plan is not None else ""
+    lost = f", about {show_bytes(plan.lost)} of WAL" if plan is not None and not plan.abandoned else ""
     loss = f"all that was written since {at}, and until {leader} stops{lost}"
     return Forecast("recovery", tuple(steps), measured(cluster.journal, "switchover"), loss)
 

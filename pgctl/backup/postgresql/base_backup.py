@@ -1,32 +1,46 @@
-"""Chooses the base backup for a point-in-time recovery, and makes sure that the archive has the WAL.
+"""Chooses the base backup for a point-in-time recovery, and makes sure that the archive has all that it needs.
 
-This happens before anything is changed. The newest WAL is only on the leader, and recovery ends only at a commit after its
-target. So the leader commits a transaction and archives all its WAL.
+This happens before anything is changed. The newest WAL is only on the leader, and only a commit after the target shows that
+the WAL reaches it. So the leader commits a transaction and archives all its WAL, if the archive has no such commit yet.
 """
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.backup import continuity
+from pgctl.backup.postgresql import wal_check
 from pgctl.backup.postgresql.archives import sources
+from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.archives.source import Source
+from pgctl.backup.postgresql.archives.wal import Fetcher
+from pgctl.backup.postgresql.wal_check import Checked
 from pgctl.backup.rules import catalog as backup_lists
+from pgctl.backup.rules import served
 from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.rules.served import Goal
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
+from pgctl.postgresql.process import controldata
+from pgctl.postgresql.run import Finished
 from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.wal import segments, timeline_history
 from pgctl.primitives.errors import NotBegun, ServerError
-from pgctl.primitives.units import Seconds, show_bytes
+from pgctl.primitives.units import Instant, Seconds, show_bytes
 
 log = logging.getLogger(__name__)
 
 _ASK_WITHIN = Seconds(60.0)
 _ARCHIVED_WITHIN = Seconds(60.0)
+_COMMITTED_WITHIN = Seconds(5.0)
 _AGAIN = Seconds(0.2)
 _ARCHIVER = """
 SELECT current_setting('archive_mode') <> 'off', coalesce(left(last_archived_wal, 24) >= %s, false), last_archived_time
@@ -41,6 +55,9 @@ class Restore(NamedTuple):
     backup: Backup
     to: datetime
     line: TimelineHistory
+    wal: Checked
+    restore_command: str
+    """By which the WAL was checked."""
 
 
 def has_archive(options: Options) -> bool:
@@ -66,23 +83,77 @@ def read_backups(instance: Instance) -> tuple[Source, tuple[Backup, ...]]:
     return source, source.backups(ask)
 
 
-def prepare(instance: Instance, to: datetime, line: TimelineHistory, leader: Upstream | None, identifier: str) -> Restore:
-    """Chooses the backup, and checks that the archive has all that is needed. Raises NotBegun."""
+def prepare(instance: Instance, goal: Goal, *, dry_run: bool = False) -> Restore:
+    """Chooses the backup, and checks it and the WAL up to the target. Raises NotBegun.
+
+    A backup whose restore verifies it is read beforehand only in a `dry_run`.
+    """
     try:
         instance.progress("looking for a backup")
         source, found = read_backups(instance)
-        own = [backup for backup in found if backup.identifier in ("", identifier) or not identifier]
-        backup = backup_lists.choose(own, to, line)
+        own, line = _own(instance, found), find_line(instance, goal, found)
+        backup = backup_lists.choose(own, goal.to, line)
         if backup is None:
-            raise ServerError(f"{source} has no backup from before {to}", detail=_what_there_is(own, line))
+            raise ServerError(f"{source} has no backup from before {goal.to}", detail=_what_there_is(own, line))
         source.restore(backup, instance.data_dir)  # refuses what it could not restore
         _check_room(instance.data_dir, backup)
-        if leader is not None:
-            instance.progress("waiting for the leader to archive its newest WAL")
-            _have_archived(instance, leader, to)
+        if not (command := archived_wal.restore_command(instance)):
+            hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
+            raise ServerError("there is no restore_command", hint=hint)
+        with archived_wal.fetching(instance, command) as fetcher:
+            wal = _check_wal(fetcher, source, backup, line, goal)
+        if dry_run or not source.restore_verifies:
+            instance.progress(f"verifying the backup {backup.label}")
+            if damage := source.verify(backup, partial(_run_to_end, instance)):
+                hint = "Remove it from the archive: the recovery then begins with the backup before it."
+                raise ServerError(f"the backup {backup.label} is damaged", detail=damage, hint=hint)
+        if not dry_run and goal.leader is not None:  # so that a second recovery can reach any time until now
+            until = instance.after(_COMMITTED_WITHIN)
+            with suppress(ServerError), connection.remote(instance, goal.leader, instance.section.superuser, until) as conn:
+                _commit(conn, until)
     except ServerError as error:
         raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
-    return Restore(source, backup, to, line)
+    return Restore(source, backup, goal.to, line, wal, command)
+
+
+def find_line(instance: Instance, goal: Goal, backups: Sequence[Backup]) -> TimelineHistory:
+    """The timeline history that leads to the target. Raises ServerError."""
+    present = goal.present._replace(timeline=goal.present.timeline or segments.newest_timeline(instance) or 1)
+    with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
+
+        def history_of(timeline: int) -> TimelineHistory | None:
+            local = timeline_history.of(instance, timeline)
+            return local if timeline == 1 or (local and local.switches) or not fetcher.command else fetcher.history(timeline)
+
+        line = served.line_at(goal._replace(present=present), _own(instance, backups), history_of)
+    if line is None:
+        raise ServerError(f"the archive lacks the history file of the timeline that served at {goal.to}")
+    return line
+
+
+def _own(instance: Instance, backups: Sequence[Backup]) -> list[Backup]:
+    identifier = controldata.identifier(instance)
+    return [backup for backup in backups if backup.identifier in ("", identifier) or not identifier]
+
+
+def _run_to_end(instance: Instance, command: Sequence[str]) -> Finished:
+    """Runs a program without a deadline, and keeps all its lines."""
+    lines: list[str] = []
+    return Finished(instance.run_script(command, None, on_line=lines.append).status, tuple(lines))
+
+
+def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, line: TimelineHistory, goal: Goal) -> Checked:
+    instance = fetcher.instance
+
+    def archive_newest() -> None:
+        if goal.leader is not None and line.timeline >= goal.present.timeline:
+            instance.progress("waiting for the leader to archive its newest WAL")
+            _have_archived(instance, goal.leader, goal.to)
+        for command in source.take_in_wal:
+            instance.run_script(command, instance.after(_ASK_WITHIN))
+
+    wal = continuity.Wal(line, segments.size(instance) or continuity.SEGMENT_SIZE)
+    return wal_check.check(fetcher, wal, backup, goal.to, controldata.identifier(instance), archive_newest)
 
 
 def _what_there_is(found: list[Backup], line: TimelineHistory) -> str:
@@ -104,12 +175,16 @@ def _check_room(data_dir: Path, backup: Backup) -> None:
         )
 
 
+def _commit(conn: Connection, until: Instant) -> None:
+    conn.row("SELECT set_config('synchronous_commit', 'local', false)", None, until)
+    conn.row("SELECT txid_current()", None, until)
+
+
 def _have_archived(instance: Instance, leader: Upstream, to: datetime) -> None:
     """Raises ServerError if the archive lacks WAL for the recovery."""
     until = instance.after(_ARCHIVED_WITHIN)
     with connection.remote(instance, leader, instance.section.superuser, until) as conn:
-        conn.row("SELECT set_config('synchronous_commit', 'local', false)", None, until)
-        conn.row("SELECT txid_current()", None, until)
+        _commit(conn, until)
         segment = conn.row("SELECT pg_walfile_name(pg_switch_wal())", None, until)[0]
         while True:
             archives, done, last = conn.row(_ARCHIVER, (segment,), until)

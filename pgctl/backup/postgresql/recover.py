@@ -10,24 +10,32 @@ Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive Backup; 27.4
 
 import logging
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 
+from pgctl.backup import continuity
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.catalog import Backup
+from pgctl.model import lsn as lsns
+from pgctl.model import timeline as timelines
 from pgctl.model.server_config import ServerConfig
+from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, parameters, recovery_target, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.operations import restored, script, staging, tablespaces
+from pgctl.postgresql.process import controldata
+from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, show_bytes
 
 log = logging.getLogger(__name__)
 
+_ASK_WITHIN = 10.0
 _COMMANDS = ("restore_command", "recovery_end_command")
 """Settings that a restore may leave in postgresql.auto.conf for its own use."""
 
@@ -92,18 +100,14 @@ def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:
     if wanted.source.restore_command:
         commands = {"restore_command": wanted.source.restore_command}
     if not commands.get("restore_command"):
-        configured = instance.options.recovery_conf.get("restore_command") or instance.options.parameters.get(
-            "restore_command"
-        )
-        if not configured:
-            hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
-            raise ServerError("there is no restore_command", hint=hint)
-        commands["restore_command"] = str(configured)
+        commands["restore_command"] = wanted.restore_command
     staged.chmod(staged.stat().st_mode & 0o750)
-    target = {
-        "recovery_target_time": wanted.to.isoformat(sep=" "),
-        "recovery_target_timeline": str(wanted.line.timeline or "latest"),
-    }
+    stop, timeline = wanted.wal.stop, wanted.wal.timeline
+    line = TimelineHistory(timeline, tuple(switch for switch in wanted.line.switches if switch.timeline < timeline))
+    target = {"recovery_target_lsn": lsns.show(stop)} if stop else {"recovery_target": "immediate"}
+    target |= {"recovery_target_inclusive": "on", "recovery_target_timeline": str(line.timeline)}
+    if line.switches:  # PostgreSQL reads it here if the archive lacks it
+        files.write(staged / "pg_wal" / continuity.history_name(line.timeline), timelines.show(line))
     recovery_target.write(staged, wanted.to, commands | target)
     for mark in (files.unfinished(staged), staged / "recovery.signal"):
         files.write(mark, "")
@@ -112,14 +116,41 @@ def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:
     settings_copy.remove(staged)
 
 
-def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[str, ...] = ()) -> None:
+def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[str, ...] = ()) -> set[str]:
     """Recovers restored data to their target, and begins `timeline`. Continues an interrupted attempt.
 
-    Raises ServerError, for example if the archive lacks WAL.
+    Returns the databases that are invalid there. Raises ServerError, for example if the archive lacks WAL.
     """
-    if (instance.data_dir / "recovery.signal").exists():
-        recovery = recovery_target.recovery(instance.data_dir)
-        restored.replay(instance, recovery, conf, timeline, ("--archive_mode=off", *extra))
+    recovery, signal = recovery_target.recovery(instance.data_dir), instance.data_dir / "recovery.signal"
+    line, control = recovery.get("recovery_target_timeline", ""), controldata.read(instance)
+    # Only the end of the recovery begins a timeline. The signal is also gone after a start as a standby.
+    short = line.isdigit() and control is not None and control.checkpoint_timeline <= int(line)
+    invalid: set[str] = set()
+    if short or signal.exists():
+        files.write(signal, "")
+        files.remove_if_there(instance.data_dir / "standby.signal")
+        extra = ("--archive_mode=off", *extra)
+        restored.replay(
+            instance, recovery, conf, timeline, extra, lambda at: invalid.update(invalid_databases(instance, at))
+        )
+    return invalid
+
+
+def invalid_databases(instance: Instance, host: str = "") -> set[str]:
+    """Those whose DROP DATABASE has begun and not ended; none if the server cannot be asked."""
+    until = instance.after(_ASK_WITHIN)
+    with suppress(ServerError), connection.local(instance, "recovery", until, host=host) as conn:
+        return {name for (name,) in conn.rows("SELECT datname FROM pg_database WHERE datconnlimit = -2", None, until)}
+    return set()
+
+
+def require_valid(invalid: set[str], to: datetime) -> None:
+    """Raises ServerError if there are invalid databases."""
+    if invalid:
+        raise ServerError(
+            f"at {to.isoformat()} DROP DATABASE had already begun for {', '.join(sorted(invalid))}",
+            detail="that takes a checkpoint's time, so choose an earlier target",
+        )
 
 
 def _commands(staged: Path, data_dir: Path) -> dict[str, str]:

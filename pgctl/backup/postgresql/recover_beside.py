@@ -45,7 +45,8 @@ def restore(instance: Instance, wanted: Restore, conf: ServerConfig, timeline: i
     _clear(instance)
     try:
         recover.restore(other, wanted, "it is made again")
-        recover.replay(other, conf, timeline, apart)
+        invalid = recover.replay(other, conf, timeline, apart)
+        recover.require_valid(invalid and invalid - recover.invalid_databases(instance), wanted.to)
     except ServerError:
         _clear(instance)
         raise

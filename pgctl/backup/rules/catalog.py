@@ -31,6 +31,8 @@ class BackupList(NamedTuple):
 
     archive: str
     backups: tuple[Backup, ...] = ()
+    line: TimelineHistory | None = None
+    """The history that leads to the recovery target, if one was named and the agent is not too old for that."""
 
 
 def present_line(cluster: Cluster) -> TimelineHistory:
@@ -42,24 +44,26 @@ def present_line(cluster: Cluster) -> TimelineHistory:
 
 def choose(backups: Sequence[Backup], to: datetime, line: TimelineHistory) -> Backup | None:
     """The newest backup that was complete at `to` and belongs to this timeline history."""
-    usable = [backup for backup in backups if backup.ended <= to.timestamp() and _on_line(backup, line)]
+    usable = [backup for backup in backups if backup.ended <= to.timestamp() and on_line(backup, line)]
     return max(usable, key=lambda backup: backup.ended, default=None)
 
 
 def oldest(backups: Sequence[Backup], line: TimelineHistory) -> Backup | None:
     """The oldest backup in this timeline history. Its end is the earliest possible recovery target."""
-    return min((backup for backup in backups if _on_line(backup, line)), key=lambda backup: backup.ended, default=None)
+    return min((backup for backup in backups if on_line(backup, line)), key=lambda backup: backup.ended, default=None)
 
 
-def _on_line(backup: Backup, line: TimelineHistory) -> bool:
+def on_line(backup: Backup, line: TimelineHistory) -> bool:
     """`/history` may lack the oldest timelines, so any timeline before its first counts as an ancestor."""
     first = min((switch.timeline for switch in line.switches), default=line.timeline)
-    return not line.timeline or backup.timeline < first or timelines.can_follow(line, backup.timeline, backup.end_lsn)
+    follows = timelines.can_follow(timelines.in_order(line), backup.timeline, backup.end_lsn)
+    return not line.timeline or backup.timeline < first or follows
 
 
 def write_backups(found: BackupList) -> dict[str, object]:
     """The answer to `POST /backups`."""
-    return {"archive": found.archive, "backups": [backup._asdict() for backup in found.backups]}
+    line = {"timeline": found.line.timeline, "history": timelines.show(found.line)} if found.line else {}
+    return {"archive": found.archive, "backups": [backup._asdict() for backup in found.backups], **line}
 
 
 def read_backups(text: str) -> BackupList | None:
@@ -68,4 +72,6 @@ def read_backups(text: str) -> BackupList | None:
     archive, listed = json_values.text(body.get("archive")), body.get("backups")
     if archive is None or not isinstance(listed, list):
         return None
-    return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)))
+    timeline = json_values.timeline(body.get("timeline"))
+    line = timelines.parse(timeline, json_values.text(body.get("history")) or "") if timeline else None
+    return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)), line)

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from datetime import datetime
 
+from pgctl.backup.rules.served import Serving
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import MemberRequest
 from pgctl.model.server_config import ServerConfig, Upstream
@@ -18,6 +19,7 @@ class Recover(Job, name="recover", owns=Owns.DATA, event="recover"):
     to: datetime
     line: TimelineHistory | None = None
     """The timelines that led to today."""
+    served: tuple[Serving, ...] = ()
     timeline: int = 0
     """The number that was claimed for the restored data."""
     leader: Upstream | None = None

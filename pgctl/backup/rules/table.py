@@ -3,7 +3,7 @@
 from dataclasses import replace
 from datetime import datetime
 
-from pgctl.backup.rules import catalog
+from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.jobs import Recover, RecoverBeside, RecoverRequest
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile, timeline_claim
@@ -37,14 +37,15 @@ def recovery_unfinished(view: View) -> bool:
 
 def recover(view: View) -> Plan:
     """Claims a timeline for the restored data, so that no other member opens the same number."""
-    request, leader = view.member_request, upstreams.leader_upstream(view)
+    request = view.member_request
     assert isinstance(request, RecoverRequest)
     timeline = timeline_claim.free_timeline(view)
     job = Recover(
         to=request.to,
         line=catalog.present_line(view.stored),
+        served=served.known(view.stored),
         timeline=timeline,
-        leader=leader,
+        leader=served.archiver(view),
         conf=restored.conf(view),
     )
     return replace(_claimed(view, job), reason=f"to {request.to.isoformat()}")
@@ -52,13 +53,14 @@ def recover(view: View) -> Plan:
 
 def recover_beside(view: View) -> Plan:
     """The server stays the primary until the data is restored."""
-    request, own = view.member_request, view.stored.member(view.me)
+    request = view.member_request
     assert isinstance(request, RecoverRequest)
     job = RecoverBeside(
         to=request.to,
         line=catalog.present_line(view.stored),
+        served=served.known(view.stored),
         timeline=timeline_claim.free_timeline(view),
-        leader=upstreams.upstream_of(view, own, slot=False) if own else None,
+        leader=served.archiver(view),
         conf=upstreams.primary_conf(view),
     )
     claim = timeline_claim.claim(view, job.timeline)

@@ -15,13 +15,13 @@ import logging
 import math
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
-from pgctl.postgresql import files
+from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, parameter_check, start
 from pgctl.postgresql.process import postmaster as postmasters
@@ -75,14 +75,23 @@ def running_apart(
 
 
 def replay(
-    instance: Instance, recovery: Mapping[str, str], conf: ServerConfig, timeline: int, extra: tuple[str, ...] = ()
+    instance: Instance,
+    recovery: Mapping[str, str],
+    conf: ServerConfig,
+    timeline: int,
+    extra: tuple[str, ...] = (),
+    inspect: Callable[[str], object] = run.ignore,
 ) -> None:
-    """Recovers the data with these settings, begins `timeline`, and stops the server. Raises ServerError."""
+    """Recovers the data with these settings, begins `timeline`, and stops the server. Raises ServerError.
+
+    `inspect` gets the directory of the socket before the stop.
+    """
     line = recovery["recovery_target_timeline"]
     if timeline and line.isdigit():
         reserved_timelines.write_files(instance, reserved_timelines.missing_files(instance, int(line), timeline), ())
     own = (f"--recovery_target_timeline={line}", *extra)
-    with running_apart(instance, recovery, conf, extra=own):
+    with running_apart(instance, recovery, conf, extra=own) as host:
+        inspect(host)
         instance.progress("ending the recovery")
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
@@ -62,9 +63,9 @@ def mark(instance: Instance, name: str, state: str) -> Path:
 
 def inherited(history: TimelineHistory, size: int) -> Iterator[str]:
     """The complete segments of the ancestors in this history, newest first."""
-    if history.switches and size:
-        for number in range(history.switches[-1].lsn // size - 1, 0, -1):
-            timeline = next(switch.timeline for switch in history.switches if number < switch.lsn // size)
+    if size and (switches := timelines.in_order(history).switches):
+        for number in range(switches[-1].lsn // size - 1, 0, -1):
+            timeline = next(switch.timeline for switch in switches if number < switch.lsn // size)
             yield segments.name_of(timeline, Lsn(number * size), size)
 
 

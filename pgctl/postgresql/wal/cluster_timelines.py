@@ -9,7 +9,6 @@ pg_wal.
 Source: PostgreSQL 15, timeline.c; xlogrecovery.c (rescanLatestTimeLine); walreceiver.c (WalRcvFetchTimeLineHistoryFiles).
 """
 
-from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData
@@ -57,4 +56,4 @@ def bring(instance: Instance, control: ControlData | None, known: KnownTimelines
         path = wal / f"{timeline:08X}.history"
         found = timelines.parse(timeline, files.read_text(path) or "")
         if before and not (found.switches and timelines.agree(found, line)):
-            files.write(path, "".join(f"{each.timeline}\t{lsns.show(each.lsn)}\t{each.reason}\n" for each in before))
+            files.write(path, timelines.show(TimelineHistory(timeline, tuple(before))))

@@ -13,16 +13,18 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pgctl.backup.postgresql.archives import incremental
-from pgctl.backup.postgresql.archives.source import Ask, Source
+from pgctl.backup.postgresql.archives.source import Ask, Run, Source
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
 from pgctl.postgresql import files
 from pgctl.primitives.errors import ServerError, explained
 
 _SIZE = re.compile(r'"Size": (\d+)')
 _IDENTIFIER = re.compile(r'"System-Identifier": (\d+)')
-_RANGE = re.compile(r'"Timeline": (\d+), "Start-LSN": "[^"]*", "End-LSN": "([^"]*)"')
+_RANGE = re.compile(r'"Timeline": (\d+), "Start-LSN": "([^"]*)", "End-LSN": "([^"]*)"')
 """The WAL that the backup needs to be consistent."""
+_ADDED = "is present on disk but not in the manifest"
 _UNPACKED_BY = {".lz4": "lz4", ".zst": "zstd"}
 """Programs that must be named to tar, as older versions know neither. tar detects the other formats itself."""
 
@@ -68,14 +70,35 @@ class Directory(Source):
                 combine = _installed(self.program("pg_combinebackup"), found)
                 return ([combine, f"--output={place}", *map(str, links)],)
 
+    def verify(self, backup: Backup, run: Run) -> str:
+        """Files that were added to a backup, and changes to its configuration, are no damage."""
+        found = self.path / backup.label
+        for archive in sorted(found.glob("*.tar*")):
+            if not (done := run(["tar", *_unpacked_by(archive), "-tf", str(archive)])).ok:
+                return f"{archive.name}: {done.lines[-1] if done.lines else done.status}"
+        if not (found / "global").is_dir():
+            return "" if any(found.glob("base.tar*")) else "it holds no data directory"
+        with self._reading():
+            links = incremental.chain(found, files.read_text(found / incremental.MANIFEST) or "")
+        program = _installed(self.program("pg_verifybackup"), found)
+        for link in links:
+            ignored = [f"--ignore={path.name}" for path in link.glob("*.conf")]
+            done = run(["env", "LC_ALL=C", program, "--quiet", "--no-parse-wal", *ignored, str(link)])
+            if not done.ok and (errors := [line for line in done.lines if _ADDED not in line]):
+                return "; ".join(errors[:3])
+        return ""
+
     def _reading(self) -> AbstractContextManager[None]:
         return explained(f'could not read the backups in "{self.path}"')
 
 
 def _unpack(archive: Path, goal: Path) -> Sequence[str]:
+    return ["tar", *_unpacked_by(archive), "-xf", str(archive), "-C", str(goal)]
+
+
+def _unpacked_by(archive: Path) -> list[str]:
     program = _UNPACKED_BY.get(archive.suffix)
-    by = [f"--use-compress-program={_installed(program, archive)}"] if program else []
-    return ["tar", *by, "-xf", str(archive), "-C", str(goal)]
+    return [f"--use-compress-program={_installed(program, archive)}"] if program else []
 
 
 def _installed(program: str, needed_by: Path) -> str:
@@ -92,8 +115,10 @@ def _read(place: Path) -> Iterator[Backup]:
     ranges = _RANGE.findall(text or "")
     if text is None or not ranges or not (links := incremental.chain(place, text)):
         return
-    timeline, end = ranges[-1]
+    timeline, _, end = ranges[-1]
+    has_wal = any(place.glob("pg_wal.tar*")) or any(place.glob("pg_wal/" + "?" * 24))
+    start = Lsn(0) if has_wal else min(lsns.parse(begin) for _, begin, _ in ranges)
     size = sum(map(int, _SIZE.findall(text))) if links == (place,) else incremental.size(links)
     # From PostgreSQL 17 on the manifest has the system identifier.
     identifier = found[1] if (found := _IDENTIFIER.search(text)) else incremental.identifier(place)
-    yield Backup(place.name, manifest.stat().st_mtime, int(timeline), lsns.parse(end), size, identifier)
+    yield Backup(place.name, manifest.stat().st_mtime, int(timeline), lsns.parse(end), size, identifier, start)

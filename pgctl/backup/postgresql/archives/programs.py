@@ -7,8 +7,9 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePath
+from typing import ClassVar
 
-from pgctl.backup.postgresql.archives.source import Ask, Source
+from pgctl.backup.postgresql.archives.source import Ask, Run, Source
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
 from pgctl.model.values import json_values
@@ -68,6 +69,8 @@ def _options(words: list[str], verbs: Collection[str], flags: Collection[str]) -
 _PGBACKREST_FLAGS = frozenset({"delta", "no-delta", "force", "link-all", "no-link-all", "archive-async", "no-online"})
 _PGBACKREST_GENERAL = ("stanza", "config", "repo", "log-path", "lock-path", "log-level")
 """Prefixes of the options that every pgBackRest command accepts."""
+_PGBACKREST_BAD_OPTION = 31
+_PGBACKREST_UNREADABLE = 99
 _PGBACKREST_CHOSEN_HERE = frozenset({
     "set", "type", "target", "target-action", "target-exclusive", "target-timeline", "delta", "force", "pg1-path",
     "archive-mode", "link-all", "no-link-all", "link-map",
@@ -78,6 +81,7 @@ _PGBACKREST_CHOSEN_HERE = frozenset({
 @dataclass(frozen=True, slots=True)
 class PgBackRest(Source):
     words: Command
+    restore_verifies: ClassVar[bool] = True
 
     def __str__(self) -> str:
         return "pgBackRest"
@@ -97,7 +101,20 @@ class PgBackRest(Source):
         found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
         if found is None:
             raise ServerError("pgBackRest did not list its backups", detail="; ".join(lines[-3:]))
-        return tuple(backup for stanza in json_values.rows(found) for backup in _of_stanza(stanza))
+        backups = tuple(backup for stanza in json_values.rows(found) for backup in _of_stanza(stanza))
+        if not backups and (errors := [error for stanza in json_values.rows(found) for error in _errors(stanza)]):
+            raise ServerError("pgBackRest cannot read its repository", detail=errors[0])
+        return backups
+
+    def verify(self, backup: Backup, run: Run) -> str:
+        """Before version 2.55 it reads all backups. Its exit status says nothing about them."""
+        words = [*self._program, "--output=text", "--verbose", "verify"]
+        done = run([*words, f"--set={backup.label}"])
+        done = run(words) if done.status == _PGBACKREST_BAD_OPTION else done
+        said = next((line.strip() for line in done.lines if f"backup: {backup.label}, status:" in line), None)
+        if said is None:
+            raise ServerError(f"pgBackRest did not verify the backup {backup.label}", detail=done.tail)
+        return "" if "status: valid" in said else said
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
         """With --type=standby pgBackRest writes the restore_command that goes with this backup."""
@@ -108,6 +125,13 @@ class PgBackRest(Source):
 def pgbackrest(section: Mapping[str, object]) -> PgBackRest | None:
     words = _split(section, "pgbackrest", ("restore",), _PGBACKREST_FLAGS)
     return PgBackRest(words) if words is not None else None
+
+
+def _errors(stanza: Mapping[str, object]) -> Iterator[str]:
+    """`info` exits with 0 also with a wrong key or passphrase."""
+    for status in (json_values.fields(repository.get("status")) for repository in json_values.rows(stanza.get("repo"))):
+        if status.get("code") == _PGBACKREST_UNREADABLE:
+            yield str(status.get("message")).partition("\n")[0]
 
 
 def _of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
@@ -142,6 +166,7 @@ class Barman(Source):
 
     words: Command
     server: str
+    can_verify: ClassVar[bool] = False
 
     def __str__(self) -> str:
         return "Barman"
@@ -150,6 +175,14 @@ class Barman(Source):
     def restore_command(self) -> str:
         """Replaces the command that Barman writes, which needs sudo and Barman's configuration in the default place."""
         return f"{shlex.join([*self._program, 'get-wal', self.server])} %f > %p"
+
+    @property
+    def take_in_wal(self) -> tuple[Sequence[str], ...]:
+        return ([*self._program, "archive-wal", self.server],)
+
+    def verify(self, backup: Backup, run: Run) -> str:
+        """Barman has checksums only of some kinds of backups."""
+        return ""
 
     def backups(self, ask: Ask) -> tuple[Backup, ...]:
         done = [row for row in json_values.rows(self._ask(ask, "list-backup", self.server)) if row.get("status") == "DONE"]
@@ -189,4 +222,5 @@ def _read(label: str, shown: object) -> Iterator[Backup]:
         sizes = (about.get("cluster_size_bytes"), base.get("disk_usage_bytes"), base.get("backup_size_bytes"))
         size = next(filter(None, map(json_values.integer, sizes)), 0)  # the first is there from 3.11 on, the second before
         timeline, identifier = json_values.number(base.get("timeline")), str(about.get("system_id") or "")
-        yield Backup(label, ended + 1, timeline, lsns.parse(end), size, identifier)  # Barman reports whole seconds
+        start = lsns.parse(json_values.text(base.get("begin_lsn")) or "0/0")
+        yield Backup(label, ended + 1, timeline, lsns.parse(end), size, identifier, start)  # Barman reports whole seconds

@@ -2,16 +2,28 @@
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import ClassVar, Protocol
 
 from pgctl.backup.rules.catalog import Backup
+from pgctl.postgresql.run import Finished
 
 Ask = Callable[[Sequence[str]], tuple[str, ...]]
 """Runs a program, and returns the lines that it printed. Raises ServerError when it fails."""
+Run = Callable[[Sequence[str]], Finished]
+"""Runs a program that may take long, and may fail."""
 
 
 class Source(Protocol):
     """An archive of base backups. `str()` gives its name for messages."""
+
+    can_verify: ClassVar[bool] = True
+    restore_verifies: ClassVar[bool] = False
+    """Whether the restore of a damaged backup fails."""
+
+    @property
+    def take_in_wal(self) -> tuple[Sequence[str], ...]:
+        """The commands after which WAL that was just archived can be fetched."""
+        return ()
 
     @property
     def restore_command(self) -> str:
@@ -25,6 +37,9 @@ class Source(Protocol):
 
     def backups(self, ask: Ask) -> tuple[Backup, ...]:
         """The complete backups. Raises ServerError."""
+
+    def verify(self, backup: Backup, run: Run) -> str:
+        """Reads the whole backup. Returns what is wrong with it; empty if nothing is. Raises ServerError."""
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
         """The commands that restore the backup into the empty directory `place`. Raises ServerError if it cannot."""

@@ -1,12 +1,14 @@
 """Base backups are listed on request, and periodically by the leader."""
 
+import json
 import queue
 import threading
 
 from pgctl.backup.agent import listing
 from pgctl.backup.agent.extension import EXTENSION
-from pgctl.backup.rules.catalog import Backup, BackupList, read_backups
+from pgctl.backup.rules.catalog import Backup, BackupList, read_backups, write_backups
 from pgctl.model.lsn import Lsn
+from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.rest import schema
 from tests.unit.agent.fakes import PATIENCE
 from tests.unit.agent.test_long_commands import Asked
@@ -17,6 +19,8 @@ BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 4
 def test_the_list_is_read_back_as_it_was(monkeypatch):
     monkeypatch.setattr(listing, "read", lambda server, cancelled: BACKUPS)
     assert read_backups(Asked(EXTENSION.long_commands).reply(schema.BACKUPS).body) == BACKUPS
+    targeted = BACKUPS._replace(line=TimelineHistory(3, (Switch(1, Lsn(77), "after LSN 0/4D"),)))
+    assert read_backups(json.dumps(write_backups(targeted))) == targeted
     assert read_backups("OK") is read_backups('{"backups": []}') is read_backups('{"a": 1}') is None
 
 

@@ -41,6 +41,13 @@ def test_why_it_failed():
     assert follow.read(PeerStatus("b", False, problem="gone"), {}, TO)[0] is RequestOutcome.UNKNOWN
 
 
+def test_data_at_the_target_are_no_success_if_this_recovery_has_failed():
+    status = PeerStatus("b", True, state="restored", body={"pgctl": {"restored_to": TO.isoformat()}})
+    explanation = {"deeds": [{"what": "recover", "at": "2", "failed": "DROP DATABASE had begun"}]}
+    outcomes = [follow.read(status, explanation, TO, before)[0] for before in ("1", "2", None)]
+    assert outcomes == [RequestOutcome.FAILED, RequestOutcome.DONE, RequestOutcome.DONE]
+
+
 def member(name, **tags):
     return Member(MemberName(name), state="running", tags=Tags(**tags))
 

@@ -9,6 +9,7 @@ import pytest
 from pgctl.backup.postgresql import recover, recover_beside
 from pgctl.backup.postgresql.archives.directory import Directory
 from pgctl.backup.postgresql.base_backup import Restore
+from pgctl.backup.postgresql.wal_check import Checked
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
 from pgctl.model.lsn import Lsn
@@ -96,7 +97,7 @@ def restored(place: Path, command: str, size: int, space: Path | None = None) ->
     options = pg_options.merge({"recovery_conf": {"restore_command": "cp"}}, {})
     archive = Archive(place)
     type(archive).command = command
-    wanted = Restore(archive, Backup("monday", 0.0, 1, Lsn(1), size), TO, TimelineHistory(1, ()))
+    wanted = Restore(archive, Backup("monday", 0.0, 1, Lsn(1), size), TO, TimelineHistory(1), Checked(None, 1, 1), "cp")
     try:
         recover.restore(replace(instance, options=options), wanted, "it is to be older")
     except ServerError as error:

@@ -1,0 +1,64 @@
+"""Checks a point-in-time recovery without doing it. That may take long, so it runs on while the client polls."""
+
+import threading
+from dataclasses import replace
+
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.backup.postgresql import base_backup
+from pgctl.backup.rules.served import Goal
+from pgctl.primitives.errors import ServerError
+
+_ABANDONED_AFTER = 30.0
+"""Seconds without a poll."""
+_ANSWER_WITHIN = 1.0
+_MOST = 3
+
+
+class _Check:
+    def __init__(self, runner: LongCommands, goal: Goal) -> None:
+        self._runner, self._goal = runner, goal
+        self._polled = runner.clock.now()
+        self._ended = threading.Event()
+        self._progress = "beginning"
+        self._result: Document = {"error": "internal error", "hint": "The member's log has the details."}
+
+    def abandoned(self) -> bool:
+        return self._runner.stopped() or self._runner.clock.now() - self._polled > _ABANDONED_AFTER
+
+    def poll(self) -> Document:
+        self._polled = self._runner.clock.now()
+        return self._result if self._ended.wait(_ANSWER_WITHIN) else {"progress": self._progress}
+
+    def run(self) -> None:
+        instance = replace(self._runner.server.configured(), progress=self._tell, cancelled=self.abandoned)
+        try:
+            found = base_backup.prepare(instance, self._goal, dry_run=True)
+            self._result = {"segments": found.wal.segments, "backup_verified": found.source.can_verify}
+        except ServerError as error:
+            self._result = {"error": error.message, "detail": error.detail, "hint": error.hint}
+        finally:
+            self._ended.set()
+
+    def _tell(self, line: str) -> None:
+        self._progress = line
+
+
+_checks: dict[str, _Check] = {}
+"""By the name that the client chose. Requests take turns, so it needs no lock."""
+
+
+def poll(runner: LongCommands, name: str, goal: Goal) -> Document:
+    """Begins the check of that name, or returns its progress or its result. Raises ServerError."""
+    for each in [each for each, check in _checks.items() if check.abandoned()]:
+        del _checks[each]
+    if name not in _checks:
+        if len(_checks) >= _MOST:
+            raise ServerError(
+                "too many dry runs are under way", hint=f"One ends {_ABANDONED_AFTER:.0f} s after its command."
+            )
+        _checks[name] = _Check(runner, goal)
+        runner.start("dry run", _checks[name].run)
+    found = _checks[name].poll()
+    if "progress" not in found:
+        del _checks[name]
+    return found

@@ -1,0 +1,81 @@
+"""Which timeline history leads to the data of a recovery target. Pure.
+
+It is today's, unless a point-in-time recovery since then has abandoned the WAL of that time. Today's history would then skip
+from the earlier recovery's target to the data after it, and recovery would stop there without an error.
+"""
+
+from collections.abc import Callable, Iterable
+from datetime import datetime
+from typing import NamedTuple
+
+from pgctl.backup.rules import catalog
+from pgctl.backup.rules.catalog import Backup
+from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.types.view import View
+from pgctl.model.cluster import Cluster
+from pgctl.model.events import LEADER_CHANGES
+from pgctl.model.server_config import Upstream
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.values import json_values
+
+_AT_TARGET = ("before ", "after ", "at restore point", "reached consistency")
+"""How the reason of a switch begins if a recovery stopped at a target. Source: PostgreSQL 15, getRecoveryStopReason."""
+
+
+class Serving(NamedTuple):
+    """`timeline` was the cluster's at `since`, in seconds since 1970."""
+
+    timeline: int
+    since: float
+
+
+class Goal(NamedTuple):
+    """A recovery target, and what the DCS says about the way there. `leader` is to archive what it has."""
+
+    to: datetime
+    present: TimelineHistory
+    served: tuple[Serving, ...] = ()
+    leader: Upstream | None = None
+
+
+def known(cluster: Cluster) -> tuple[Serving, ...]:
+    """`/history` has the ancestors of today's timeline. Only the event history has those that were abandoned."""
+    events = (event for event in cluster.journal.events if event.what in LEADER_CHANGES and not event.failed)
+    said = [(line.timeline + 1, line.timestamp) for line in cluster.history.lines]
+    said += [(event.timeline, event.at) for event in events if event.timeline]
+    times = ((timeline, json_values.timestamp(text)[0]) for timeline, text in said)
+    return tuple(Serving(timeline, at.timestamp()) for timeline, at in times if at is not None)
+
+
+def archiver(view: View) -> Upstream | None:
+    """The server that has the newest WAL: the leader's, which may be this member's."""
+    leader = view.stored.leader_member
+    return upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
+
+
+def line_at(
+    goal: Goal, backups: Iterable[Backup], history_of: Callable[[int], TimelineHistory | None]
+) -> TimelineHistory | None:
+    """The history that has all WAL of the timeline that served at the target; None if its history file is gone.
+
+    It goes on to the last timeline that followed without a recovery, as the last segment of each is archived only as the
+    first of the next. `history_of` reads a history file.
+    """
+    present = history_of(goal.present.timeline) or goal.present
+    served = [*goal.served, *(Serving(each.timeline, each.ended) for each in backups if catalog.on_line(each, present))]
+    then = max((each.timeline for each in served if each.since <= goal.to.timestamp()), default=present.timeline)
+    if _until_recovery(present, then) == present:
+        return present
+    later = sorted({each.timeline for each in goal.served if then <= each.timeline < present.timeline})
+    lines = (_until_recovery(line, then) for line in (present, *map(history_of, later)) if line is not None)
+    return max(filter(None, lines), key=lambda line: line.timeline, default=None)
+
+
+def _until_recovery(line: TimelineHistory, timeline: int) -> TimelineHistory | None:
+    """The history up to its first point-in-time recovery after `timeline` began; None if `timeline` is no part of it."""
+    if timeline not in (line.timeline, *(switch.timeline for switch in line.switches)):
+        return None
+    for at, switch in enumerate(line.switches):
+        if switch.timeline >= timeline and switch.reason.startswith(_AT_TARGET):
+            return TimelineHistory(switch.timeline, line.switches[:at])
+    return line
