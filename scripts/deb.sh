@@ -68,7 +68,7 @@ END
 echo /etc/needrestart/conf.d/pgctl.conf >"$root/DEBIAN/conffiles"
 cat >"$root/DEBIAN/prerm" <<'END'
 #!/bin/sh
-[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd
+[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
 [ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl stop pgctl-keepalived pgctl-pgbouncer pgctl-haproxy
 END
 chmod 755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"

@@ -15,17 +15,20 @@ from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.primitives.errors import ServerError
 from pgctl.setup.facts import DEBIAN, ENTRY_FILES, RETIRED
 
 log = logging.getLogger(__name__)
 
 _MAIN, _BASE = "postgresql.conf", "postgresql.base.conf"
+_OF_DEBIAN = ("data_directory", "external_pid_file", "stats_temp_directory")
+"""Places that only the tools of Debian look after."""
 _LINK, _EMPTY = "pgdata", "no-data"
 _MOVED = "# pgctl runs this server, and its configuration has moved. This file goes after the server's next restart.\n"
 
 
-def release(data_dir: Path, debian: Path = Path(DEBIAN)) -> None:
-    """Leaves no entry that names this data directory. Raises ServerError."""
+def release(data_dir: Path, config_dir: Path, debian: Path = Path(DEBIAN)) -> None:
+    """Leaves no entry that names this data directory. `config_dir` is the agent's setting. Raises ServerError."""
     for main in sorted(debian.glob(f"*/*/{_MAIN}")):
         if not os.access(main, os.R_OK):
             continue  # another user's server
@@ -33,6 +36,8 @@ def release(data_dir: Path, debian: Path = Path(DEBIAN)) -> None:
         named = own_file.values(main).get("data_directory")
         if files.read_text(main) != leads_on and not (named and Path(named).resolve() == data_dir.resolve()):
             continue
+        if config_dir.resolve() == main.parent.resolve():
+            raise ServerError(f"{main} names the data directory, and stays while postgresql.config_dir is set")
         with files.writing(main.parent):
             if named and str(main) in (files.read_text(data_dir / "postmaster.opts") or ""):
                 _move_configuration(main, data_dir)
@@ -46,7 +51,7 @@ def release(data_dir: Path, debian: Path = Path(DEBIAN)) -> None:
 
 def _move_configuration(main: Path, data_dir: Path) -> None:
     """Copies the files in effect, with what they include. Those of pg_hba.conf and pg_ident.conf become links."""
-    text, values, dropped = files.read_text(main) or "", own_file.values(main), {"data_directory", "external_pid_file"}
+    text, values, dropped = files.read_text(main) or "", own_file.values(main), set(_OF_DEBIAN)
     for kind in ("hba", "ident"):
         old, new = Path(values.get(f"{kind}_file") or main.with_name(f"pg_{kind}.conf")), data_dir / f"pg_{kind}.conf"
         if old.parent == main.parent:

@@ -11,8 +11,8 @@ _MB, _GB = 1024**2, 1024**3
 _ARCHIVE = {"archive_mode": "on", "archive_command": "/bin/true"}
 """Keeps nothing. A change of the mode needs a restart, and one of the command does not."""
 _OF_ONE_HOST = (
-    r"(hba|ident|external_pid|config)_file|data_directory|listen_addresses|port|cluster_name|ssl(_(cert|key|ca|crl)_file)?"
-    r"|primary_.*|recovery_.*|synchronous_standby_names"
+    r"(hba|ident|external_pid|config)_file|(data|stats_temp)_directory|listen_addresses|port|cluster_name"
+    r"|ssl(_(cert|key|ca|crl)_file)?|primary_.*|recovery_.*|synchronous_standby_names"
 )
 _SECRET = r"ssl_passphrase_command|.*\..*(pass|secret|key|token|conninfo).*"
 """Such parameters stay out of the DCS. Other hosts get them with their clone, in postgresql.base.conf."""

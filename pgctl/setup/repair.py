@@ -15,10 +15,14 @@ from pgctl.setup.steps import File
 log = logging.getLogger(__name__)
 
 
-def repair(layout: Layout, data_dir: str | None) -> None:
-    """Raises PgctlError."""
+def repair(layout: Layout, data_dir: str | None, config_dir: str | None = None) -> None:
+    """The directories are those of the agent's file; a witness has none. Raises PgctlError."""
+    _update_etcd(layout)
     if data_dir:
-        debian_entry.release(Path(data_dir))
+        debian_entry.release(Path(data_dir), Path(config_dir or data_dir))
+
+
+def _update_etcd(layout: Layout) -> None:
     before = text = host.text_of(layout.etcd)
     if text is None:
         return
@@ -34,7 +38,8 @@ def main() -> None:
     logging.basicConfig(level=logging.INFO, format="pgctl: %(message)s")
     layout = Layout()
     try:
-        repair(layout, configuration.section(host.text_of(layout.configuration) or "", "postgresql").get("data_dir"))
+        server = configuration.section(host.text_of(layout.configuration) or "", "postgresql")
+        repair(layout, server.get("data_dir"), server.get("config_dir"))
     except PgctlError as error:
         log.error("%s", error.with_hint)
 

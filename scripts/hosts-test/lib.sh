@@ -37,7 +37,7 @@ await() { # COMMAND...: until it succeeds
 }
 
 healthy() { # N [VOTES]: asked on that host
-    await on "$1" "pgctl list --check >list && grep -C 9 '${2:-3 members, any one}' list"
+    await on "$1" "pgctl list --check >list && grep -C 9 '${2:-3 [a-z]*, any one}' list"
 }
 
 join() { # N LINE [OPTIONS]: host N runs the line that another one has printed

@@ -54,7 +54,7 @@ class HostCare:
     def _repair(self) -> None:
         own = self._own()
         failure = "the files of this host cannot be brought up to date; purge no package of PostgreSQL"
-        self._try(lambda: repair.repair(admission.layout_of(own), own.postgres.data_dir), failure)
+        self._try(lambda: repair.repair(admission.layout_of(own), own.postgres.data_dir, own.postgres.config_dir), failure)
 
     def _place_etcd_leader(self) -> None:
         view = self._state.last_view

@@ -8,6 +8,7 @@ import pytest
 
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
+from pgctl.primitives.errors import ServerError
 from pgctl.setup import debian_entry, repair
 from pgctl.setup.layout import Layout
 
@@ -32,7 +33,7 @@ def adopted(tmp_path, request):
 
 def release(entry, data):
     for _ in range(2):
-        debian_entry.release(data, entry.parents[1])
+        debian_entry.release(data, data, entry.parents[1])
 
 
 def test_a_stopped_server_gets_its_files_and_loses_its_entry(adopted):
@@ -71,10 +72,12 @@ def test_a_clone_in_the_place_of_debians_server_keeps_its_own_files(adopted):
     assert not (entry / "postgresql.conf").exists() and own_file.values(data / "postgresql.conf") == {"work_mem": "7MB"}
 
 
-def test_another_servers_entry_stays(adopted):
+def test_the_entry_of_another_server_stays_and_so_does_one_that_the_agent_is_told_to_use(adopted):
     entry, data = adopted
     before = (entry / "postgresql.conf").read_text()
     release(entry, data.with_name("other"))
+    with pytest.raises(ServerError, match="config_dir is set"):
+        debian_entry.release(data, entry, entry.parents[1])
     assert (entry / "postgresql.conf").read_text() == before
 
 

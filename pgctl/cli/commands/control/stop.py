@@ -44,7 +44,7 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
         if member_operations.exit_code(results) is not ExitCode.DONE:
             context.warn(f"{found.scope} is in maintenance mode. {context.if_interrupted}")
             break
-    context.warn(*(f"{name} is unreachable: its server may still run" for name in health.silent(found)))
+    results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in health.silent(found)]
     context.read_until(found.scope, context.deadline(), lambda now: not _running(now, results), 1.0)
     return context.print_output(member_operations.render(results))
 

@@ -11,7 +11,7 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import first_host, hosts
+from pgctl.cli.setup import first_host, hosts, proxies
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
@@ -21,6 +21,7 @@ from pgctl.setup import configuration, etcd_members, host, leaving, plan
 from pgctl.setup.configuration import Member
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.facts import DebianServer, Host
+from pgctl.setup.proxy import services
 from pgctl.setup.steps import File, Step
 
 _LEAVE_ETCD_WITHIN = Seconds(30.0)
@@ -62,6 +63,8 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     cleanup = leaving.remove_files(layout, watchdog=here.has_watchdog)
     leads = cluster is not None and bool(others) and cluster.leader_name == name
     context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {outcome}")
+    if services.is_installed():
+        context.print_message("Its proxies stop: applications need another host's, or the port of the server.")
     if dry_run:
         hosts.print_steps(context, (leaving.STOP_AGENT, *steps, *cleanup))
         return
@@ -70,6 +73,9 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     context.if_interrupted = hosts.CONTINUE
     if cluster and leads:
         _switch_over(context, cluster)
+    if cluster:
+        proxies.forget(context, cluster, [name])
+    services.remove(layout)
     host.Worker(layout).run([leaving.STOP_AGENT])
     if member and _debian_server(member, here) is None and _runs(member):
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
