@@ -34,6 +34,7 @@ from pgctl.ha.types.effects import (
     FindMissingWal,
     HoldLease,
     KeepLogicalSlots,
+    KillServer,
     MoveFence,
     NudgeStandbys,
     Quit,
@@ -85,6 +86,7 @@ _AT_ONCE = (
 _STORE, _SERVER, _QUESTIONS = "the DCS", "the server", "the question to a server"
 CONFIGURATION, FENCE = "the work on the server's configuration", "the start of the fence process"
 _LANES: Mapping[type[Request[Any]], str] = {
+    KillServer: "the kill of the server",  # a lane of its own, as the others may hang on its disk
     **dict.fromkeys((WriteConf, NudgeStandbys, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
     **dict.fromkeys((ReadUpstreamHistory, FindMissingWal, ReadActivity), _QUESTIONS),
 }
@@ -185,7 +187,8 @@ class Driver:
             case ReadCluster():
                 return self._read_cluster()
             case ReadServer():
-                return self._read_server()
+                state = self._read_server()
+                return replace(state, probe=services.prober.attend(state, self.settings, services.jobs.running))
             case ReadJobOwnership():
                 return services.jobs.owns
             case ShowView():
@@ -211,6 +214,8 @@ class Driver:
                 return leadership.release(services, request, self._budget())
             case StartJob(job):
                 return self._start(job)
+            case KillServer(postmaster):
+                services.server.kill_at_once(postmaster)
             case CancelJob(why):
                 services.jobs.cancel(why)
             case MoveFence(armed):

@@ -8,6 +8,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.poolers import PoolerWorker
+from pgctl.agent.workers.prober import Prober
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,3 +20,4 @@ class Services(SharedServices):
     jobs: Jobs
     logical_slots: LogicalSlotWorker
     poolers: PoolerWorker
+    prober: Prober

@@ -40,6 +40,7 @@ from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.agent.workers.poolers import BALANCERS_WITHIN, PoolerWorker
+from pgctl.agent.workers.prober import Prober
 from pgctl.agent.workers.store_watcher import StoreWatcher
 from pgctl.config import local, machine
 from pgctl.config.sections import Configuration, LogSection, StoreSection
@@ -153,6 +154,7 @@ class Agent:
             ),
             LogicalSlotWorker(server.maintain_logical_slots),
             poolers,
+            Prober(server.configured, clock, wakeup.set),
         )
 
     def run(self) -> str:

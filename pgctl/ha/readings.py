@@ -3,7 +3,7 @@
 from pgctl.ha import vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, preferred, switchover
+from pgctl.ha.failover import candidates, crash_recovery, preferred, serving, switchover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
@@ -32,6 +32,8 @@ def peers(view: View) -> AskPeers | None:
         heard = last is not None and not health.is_leading(last)
         unheard = former is not None and not heard and not vacancy.may_accept_writes(view)
         return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
+    if serving.overdue(view):
+        return AskPeers(candidates.electorate(view))
     stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
     ending = where is Situation.JOB and server_facts.holds_lock(view) and server_facts.nearly_stopped(view)
     if server_facts.handing_over(view) and (stopped or ending):

@@ -5,9 +5,9 @@ from typing import Any
 
 from pgctl.ha import retries, vacancy
 from pgctl.ha.facts import creation
-from pgctl.ha.failover import crash_recovery, failsafe, preferred, request
+from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serving
 from pgctl.ha.replication import progress
-from pgctl.ha.reporting import downtime, own_events
+from pgctl.ha.reporting import downtime, exhaustion, own_events
 from pgctl.ha.slots import logical, lost, wanted
 from pgctl.ha.sync import evidence, release
 from pgctl.ha.types.memory import Memory
@@ -22,6 +22,8 @@ OBSERVERS: tuple[Observer, ...] = (
     progress.observe,
     creation.observe,
     crash_recovery.observe,
+    serving.observe,
+    exhaustion.observe,
     failsafe.observe,
     request.observe,
     request.observe_handover,

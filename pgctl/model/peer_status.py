@@ -33,6 +33,8 @@ class PeerStatus:
     """Why it keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
     unready_slots: tuple[str, ...] = ()
     """Logical slots whose consumers could not continue if it were promoted now. Patroni does not say."""
+    probe_failure: str = ""
+    """The `serving.Cause` why its server runs and does not serve."""
     dcs_unseen_for: float = 0.0
     """Seconds since it last read the DCS, by its own clock; 0 if it does not say."""
     senders: tuple[WalSender, ...] | None = None

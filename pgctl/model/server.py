@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter, RejectedParameter
+from pgctl.model.serving import ProbeResult, Wraparound
 from pgctl.model.timeline import TimelineHistory
 
 UNANSWERED = "the server runs, and does not tell its state"
@@ -221,6 +222,11 @@ class ServerState:
     unfinished: bool = False
     """The data belongs to a new cluster whose bootstrap was interrupted."""
     disk: DiskSpace | None = field(default=None, compare=False)
+    wraparound: Wraparound | None = field(default=None, compare=False)
+    waits_for_disk: bool = field(default=False, compare=False)
+    """A process is writing WAL at this moment, or waits for one that is."""
+    probe: ProbeResult = ProbeResult()
+    """Whether a new client could connect and commit, as far as the agent has tried."""
     upgraded_from: str = ""
     """For data that a live upgrade made: the system identifier of its source, as recorded in the data directory."""
     prepared_upgrade: str = ""

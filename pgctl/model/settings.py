@@ -26,6 +26,7 @@ class Settings(NamedTuple):
     max_timelines_history: int = 0
     primary_start_timeout: float = 300
     primary_stop_timeout: float = 0
+    primary_probe_timeout: float = 30
     primary_race_backoff: float = 0
     check_timeline: bool = False
     synchronous_mode: SyncMode = SyncMode.OFF
@@ -46,6 +47,11 @@ class Settings(NamedTuple):
     def stop_timeout(self) -> float:
         """Seconds for an orderly shutdown: a standby or a session that hangs must not keep the server from coming back."""
         return self.primary_stop_timeout or 30.0
+
+    @property
+    def probe_interval(self) -> float:
+        """Seconds between two probes of a server that serves, and until one that does not is reported."""
+        return self.primary_probe_timeout / 3
 
     @property
     def synchronous(self) -> bool:
@@ -106,6 +112,12 @@ TABLE: tuple[Setting, ...] = (
         "time to stop, after a checkpoint, before it is forced; 0: 30 s, and 60 s when the agent ends",
         0,
         ("master_stop_timeout",),
+    ),
+    Setting(
+        "primary_probe_timeout",
+        Kind.SECONDS,
+        "time a running primary may be unable to connect or commit, then it is restarted or replaced; 0: no probe",
+        0,
     ),
     Setting("primary_race_backoff", Kind.SECONDS, "wait before a race while WAL still arrives", 0),
     Setting("synchronous_mode", Kind.SYNC, "keep synchronous standbys, and promote only them"),

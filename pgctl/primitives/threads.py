@@ -8,6 +8,7 @@ the process can start no more threads.
 import os
 import queue
 import threading
+import weakref
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
@@ -20,13 +21,13 @@ _MOST_IDLE = 8
 class Call(Generic[R_co]):
     """Work that has begun in a helper of the calling thread."""
 
-    def __init__(self, work: Callable[[], R_co], name: str) -> None:
+    def __init__(self, work: Callable[[], R_co], name: str, helper: "_Helper | None" = None) -> None:
         """Raises RuntimeError if no helper is idle and none can be started."""
         self.ended = threading.Event()
         self._work, self._name = work, name
         self._result: R_co
         self._error: BaseException | None = None
-        _own.helpers.idle().take(self)
+        (helper or _own.helpers.idle()).take(self)
 
     def result(self) -> R_co:
         """Returns what the work has returned, or raises its error. Call it after `ended`."""
@@ -66,6 +67,19 @@ class _Helper:
         while call := self._calls.get():
             call.run(self)
             del call  # an idle helper keeps no result alive
+
+
+class OwnThread:
+    """A thread for one kind of work that may never end. It starts at once, so that it is there when no more can start."""
+
+    def __init__(self, name: str) -> None:
+        self._name, self._helper, self._lock = name, _Helper(), threading.Lock()
+        weakref.finalize(self, self._helper.dismiss)
+
+    def begin(self, work: Callable[[], R_co]) -> Call[R_co] | None:
+        """None while earlier work still runs. Any thread may call it."""
+        with self._lock:
+            return None if self._helper.busy else Call(work, self._name, self._helper)
 
 
 class _Helpers:

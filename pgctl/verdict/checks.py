@@ -13,7 +13,7 @@ from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
 from pgctl.setup import ca
 from pgctl.setup.layout import Layout
-from pgctl.verdict import cluster, members, parameters
+from pgctl.verdict import cluster, members, parameters, serving
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 
@@ -113,6 +113,8 @@ CHECKS = (
     Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.",
           _store, _PROBLEM),
     Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader), _PROBLEM),
+    Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
+    Check("wraparound", _WARNING, "At the limit all writes fail, and no failover helps.", serving.wraparound, _RISK),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
           stored(cluster.candidate), _RISK),
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
@@ -123,6 +125,7 @@ CHECKS = (
     Check("vote", _WARNING, _NO_QUORUM, _etcd_members, _PROBLEM),
     Check("vote", _WARNING, _NO_QUORUM, _etcd_quorum, _RISK),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK),
+    Check("disk-filling", _WARNING, "A server whose disk is full stops.", serving.filling_disks, _RISK),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots), _RISK),
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving, _RISK),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused), _RISK),

@@ -115,13 +115,13 @@ def disks(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"{answer.name} has {show_bytes(free)} left for its {place}",
                 f"{free / total:.0%} of {show_bytes(total)}",
-                _disk_fix(reading, answer.name, place),
+                disk_fix(reading, answer.name, place),
                 answer.name,
                 Severity.ERROR if free / total <= NO_SPACE else None,
             )
 
 
-def _disk_fix(reading: Reading, name: str, place: str) -> str:
+def disk_fix(reading: Reading, name: str, place: str) -> str:
     """Returns the fix, with a query for the likely cause: slots on a file system for pg_wal alone, else tables."""
     what = reading.command("query", "-m", name, "-c", _HELD_BY_SLOTS if place == "pg_wal" else _SIZES)
     return (

@@ -350,7 +350,7 @@ def test_failover_slots_are_synchronized_and_survive_a_promotion(pair: tuple[Mem
 
 def test_a_killed_postmaster_is_seen_and_starts_again(alpha: Member) -> None:
     """The pidfd tells at once; backends that outlive the postmaster do not keep the new one from starting."""
-    fd, state = alpha.server.postmaster_fd(), alpha.look()
+    state, fd = alpha.look(), alpha.server.postmaster_fd()
     assert fd is not None and state.postmaster is not None
     assert alpha.server.postmaster_fd() == fd
     os.kill(state.postmaster.pid, signal.SIGKILL)

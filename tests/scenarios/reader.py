@@ -114,7 +114,7 @@ from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant, Wall
-from tests.scenarios import holdup_words, timeline_words
+from tests.scenarios import holdup_words, serving_words, timeline_words
 
 NOW, WALL, IDENTIFIER = Instant(1000.0), Wall(1_700_000_000.0), "7000000000000000001"
 UPGRADED = "7000000000000000002"
@@ -720,4 +720,5 @@ READERS = {
     "memory": memory,
     **timeline_words.READERS,
     **holdup_words.READERS,
+    **serving_words.READERS,
 }

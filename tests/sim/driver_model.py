@@ -17,6 +17,7 @@ from pgctl.model import history
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import UNANSWERED, Phase, ServerState
+from pgctl.model.serving import Cause, Failure, ProbeResult
 from pgctl.primitives.units import Instant, Seconds
 from tests.sim import failsafe_model, stored
 from tests.sim.observe import Observer
@@ -42,6 +43,7 @@ class DriverModel:
         self.observer = Observer(agent)
         self._told = ""
         self._answer = ServerState(Phase.DOWN)
+        self._probe = ProbeResult()
 
     def begin(self) -> None:
         agent = self._agent
@@ -66,7 +68,7 @@ class DriverModel:
             case effects.ReadCluster():
                 self._read(reply)
             case effects.ReadServer():
-                agent.later(pause, lambda: reply(self.look()))
+                agent.later(pause, lambda: reply(self._probed(self.look())))
             case effects.ReadJobOwnership():
                 reply(agent.jobs.look().owns)
             case ShowView(view):
@@ -91,6 +93,9 @@ class DriverModel:
             case effects.KeepLogicalSlots(plan):
                 agent.logical_slots.want(plan, records)
                 reply(effects.APPLIED)
+            case effects.KillServer():
+                self._node.crash_server("killed")
+                reply(effects.APPLIED)
             case effects.RefuseRequest():
                 agent.order = None
                 reply(effects.APPLIED)
@@ -101,6 +106,13 @@ class DriverModel:
 
     def _answer_within(self) -> float:
         return 1.0 if self._agent.settings.ttl <= 10 else 2.0
+
+    def _probed(self, state: ServerState) -> ServerState:
+        """With what the probe has found, as if it ran at every reading."""
+        server, last, now = self._node.server, self._probe, Instant(self._agent.now)
+        login = last.login or Failure(Cause.POSTMASTER, now) if server.postmaster_hangs and state.running else None
+        self._probe = ProbeResult(login, last.write or Failure(Cause.DISK, now) if server.disk_hangs else None)
+        return state if self._probe == state.probe else replace(state, probe=self._probe)
 
     def look(self) -> ServerState:
         server: Server = self._node.server

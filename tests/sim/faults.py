@@ -108,6 +108,8 @@ class Injector:
             "kill backend": node.kill_backend,
             "cancel commits": lambda: self._cancel(node),
             "hang server": lambda: self._hang(node, lasts),
+            "hang disk": lambda: self._span(node.server, "disk_hangs", lasts, True, False),
+            "hang postmaster": lambda: self._span(node.server, "postmaster_hangs", lasts, True, False),
             "refuse login": lambda: self._span(node.server, "refuses_login", lasts, True, False),
             "slow stop": lambda: self._span(node, "slow_stop", lasts, act.number, 0.0),
             "fail jobs": lambda: self._span(node, "fail_jobs", lasts, True, False),
@@ -379,7 +381,7 @@ class Injector:
         for node in self._nodes.values():
             self._take_away(node)
             node.cut_from_store, node.fail_jobs, node.host_up, node.server.hung = False, False, True, False
-            node.slow_jobs = False
+            node.slow_jobs = node.server.disk_hangs = node.server.postmaster_hangs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False
             node.server.replay_stands_at, node.server.recovers_for = None, 0.0
             node.stale_for = node.clock.wall_off = node.server.slow_disk = node.slow_steps = 0.0

@@ -5,7 +5,7 @@ Agent and fence can each be killed or frozen; the server can crash and hang; the
 
 from dataclasses import dataclass
 
-from pgctl.ha.failover import awaited, crash_recovery
+from pgctl.ha.failover import awaited, crash_recovery, serving
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.view import Lease
@@ -223,7 +223,10 @@ class Node:
         server, cluster = agent.shown.server, agent.shown.cluster
         if failover_requests.handover_near(agent.shown) and (now := agent.driver.look()).phase is server.phase:
             server = now  # its positions, which are asked for then
-        tags = agent.shown.host.tags
+        tags, withdrawn = (
+            agent.shown.host.tags,
+            crash_recovery.lets_others_lead(agent.shown) or serving.reported(agent.shown),
+        )
         return PeerStatus(
             name,
             server.lsn is not None,
@@ -234,7 +237,7 @@ class Node:
             replayed=server.replay_lsn,
             timeline=server.timeline,
             wal_end=awaited.own_end(agent.shown),
-            tags=tags._replace(nofailover=True) if crash_recovery.lets_others_lead(agent.shown) else tags,
+            tags=tags._replace(nofailover=True) if withdrawn else tags,
             watchdog_failed=bool(agent.shown.host.watchdog_error),
             up_to_date=cluster is None or cluster.leader is None,
             identifier=server.system_identifier or "",

@@ -67,6 +67,9 @@ class Server:
     promoted_in: int = -1
     """The start in which it was ordered to promote: its WAL receiver goes on to no other timeline from then on."""
     hung: bool = False
+    disk_hangs: bool = False
+    postmaster_hangs: bool = False
+    """With either it answers its agent and its standbys, and no client commits. A new postmaster does not hang."""
     refuses_login: bool = False
     """Its agent gets no session; clients and standbys do."""
     recovers_for: float = 0.0
@@ -240,7 +243,7 @@ class Server:
         """A postmaster that is not up yet; `come_up` follows."""
         self.phase = Phase.STARTING
         self.control = "in archive recovery" if standby else "in production"
-        self.streams = self.hung = self.restored = False
+        self.streams = self.hung = self.postmaster_hangs = self.restored = False
         self.starts += 1
         self.born = self.starts
         self.reload()

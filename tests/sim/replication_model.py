@@ -107,6 +107,7 @@ class Replication:
     def _write(self, at: float, ticks: int) -> None:
         """Clients find a server that takes writes, and write to it from `at`, one record every `EVERY` seconds."""
         writable = [server for server in self._world.servers.values() if server.writable and not server.hung]
+        writable = [server for server in writable if not (server.disk_hangs or server.postmaster_hangs)]
         if writable and self.clients:
             self.commit(writable[0] if len(writable) == 1 else self._world.random.choice(writable), at, ticks)
 

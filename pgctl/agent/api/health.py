@@ -2,13 +2,15 @@
 
 A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
 `standby_leader` need both the lease and a server that was *seen* in that role. An observation does not count if it is older
-than two TTLs, or if the process has ended since. A standby with diverged data is no replica. `/leader` needs only the lease.
+than two TTLs, or if the process has ended since. A standby with diverged data is no replica. A server that fails the probe
+passes no check, and one that has stopped for wraparound is only good for reading. `/leader` needs only the lease.
 """
 
 from collections.abc import Mapping
 
 from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.ha.failover import serving
 from pgctl.ha.replication import divergence
 from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.model.member import Role, State
@@ -60,8 +62,9 @@ def _results(
 ) -> Mapping[str, bool]:
     """The result of each check, by its name."""
     view = snapshot.view
-    phase = view.server.phase if api_status.fresh(snapshot, now) else Phase.HUNG
-    role, running = body["role"], body["state"] == State.RUNNING
+    serves, wraparound = serving.reported(view) is None, view.server.wraparound
+    phase = view.server.phase if serves and api_status.fresh(snapshot, now) else Phase.HUNG
+    role, running = body["role"], serves and body["state"] == State.RUNNING
     sync, quorum = "sync_standby" in body, "quorum_standby" in body
     cluster = api_status.known_cluster(snapshot, now)
     standby_cluster = view.settings.standby_cluster is not None
@@ -81,7 +84,7 @@ def _results(
     leads, seen = primary or standby_leader, cluster is not None  # only the DCS lists the synchronous standbys
     return {
         "leader": leader,
-        "primary": primary,
+        "primary": primary and not (wraparound and wraparound.stopped),
         "standby_leader": standby_leader,
         "replica": replica,
         "read_only": leads or replica,

@@ -6,9 +6,9 @@ The status body is Patroni's, and the key `pgctl`, by which another member knows
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha.failover import awaited, candidates
+from pgctl.ha.failover import awaited, candidates, serving
 from pgctl.ha.replication import own_data
-from pgctl.ha.reporting import member_key
+from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import Decision, View
@@ -103,7 +103,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         "version": pgctl.__version__,
         "looked_age_s": round(max(0.0, now - snapshot.view.now), 3),
         "rule": snapshot.decision.rule if snapshot.decision else None,
-        **_for_doctor(server),
+        **_for_doctor(view),
         **schema.write_wal_end(awaited.own_end(view)),
         **(schema.write_senders(own.senders) if own.primary else {}),
         **({"holdups": list(clients)} if (clients := holdups.of_server(server)) else {}),
@@ -142,14 +142,24 @@ def _restored_to(view: View) -> str:
     return (view.running.job.recovery_target if view.running else None) or view.server.restored_to
 
 
-def _for_doctor(server: ServerState) -> dict[str, object]:
+def _for_doctor(view: View) -> dict[str, object]:
     """What `pgctl doctor` judges, as far as it is known."""
+    server = view.server
     found: dict[str, object] = {"can_rewind": server.can_rewind} if answering(server) else {}
     if server.archive_failure:
         found["archive_failure"] = server.archive_failure
     if room := server.disk:
         data, wal = {"free": room.free, "total": room.total}, {"free": room.wal_free, "total": room.wal_total}
+        for sizes in (data, wal):
+            if (left := exhaustion.full_in(view, wal=sizes is wal)) is not None:
+                sizes["full_in_s"] = round(left)
         found["disk"] = {"data": data} if data["total"] == wal["total"] else {"data": data, "pg_wal": wal}
+    if server.wraparound is not None:
+        found["wraparound"] = {name: value for name, value in server.wraparound._asdict().items() if value != ""}
+    if failure := serving.reported(view):
+        found["probe"] = {"failure": failure.cause, "why": str(failure), "for_s": round(view.since(failure.since), 3)}
+    elif server.probe.busy:
+        found["probe"] = {"busy": server.probe.busy}
     return found
 
 

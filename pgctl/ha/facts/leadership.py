@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, preferred, switchover, takeover
+from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, preferred, serving, switchover, takeover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import promotion as sync_promotion
@@ -231,7 +231,8 @@ def _candidates(view: View) -> tuple[str, ...]:
 )
 def server_stuck(view: View) -> bool:
     starting = server_facts.starting_too_long(view) and candidate_available(view)
-    return server_facts.unresponsive(view) or starting or promotion_overdue(view)
+    unresponsive = server_facts.unresponsive(view) and not serving.disk_stalled(view)
+    return unresponsive or starting or promotion_overdue(view)
 
 
 # --- what the others have --------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ not acquire the lock in the first one. A position counts as a vote only if it wa
 from dataclasses import replace
 
 from pgctl.ha import vacancy
-from pgctl.ha.failover import crash_recovery, failsafe
+from pgctl.ha.failover import crash_recovery, failsafe, serving
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
 from pgctl.ha.replication.progress import Progress
@@ -107,6 +107,8 @@ def own_status(view: View) -> PeerStatus:
 
 def withdrawn(view: View) -> str | None:
     """Why this member keeps itself out of the election, which only it can know. It publishes that."""
+    if failure := serving.reported(view):
+        return f"does not serve: {failure}"
     if crash_recovery.lets_others_lead(view):
         return "released the leader lock a moment ago, as its server did not come up"
     return foreign_timeline.why(view)

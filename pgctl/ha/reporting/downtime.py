@@ -7,7 +7,7 @@ connection that still streams is no sign of a commit, as it outlives a lost host
 
 from typing import NamedTuple
 
-from pgctl.ha.failover import failsafe
+from pgctl.ha.failover import failsafe, serving
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
@@ -29,6 +29,8 @@ class Outage(NamedTuple):
     """The first time from which they are known to have been refused; None while they may be accepted."""
     served: bool = False
     """The server here was a healthy primary when it last ran."""
+    failed_probe: bool = False
+    """It ran and did not serve, so WAL that it wrote meanwhile does not show that a new client could commit."""
 
 
 def observe(view: View) -> Outage:
@@ -36,6 +38,9 @@ def observe(view: View) -> Outage:
     found, server = _so_far(view), view.server
     if view.busy and found.refused_since is not None:
         return found
+    if server.phase in (Phase.PRIMARY, Phase.HUNG) and (failure := serving.reported(view)):
+        last_passed = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
+        return Outage(min(last_passed, found.accepted_at or last_passed), failed_probe=True)
     if server.phase is Phase.PRIMARY and not server.problem:
         return Outage(view.now, served=True)
     unknown = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
@@ -44,7 +49,7 @@ def observe(view: View) -> Outage:
 
 def until(view: View, end: Instant) -> Refused | None:
     """The downtime that a job has ended at `end`; None if there was none."""
-    accepted_at, refused_since, _ = _so_far(view)
+    accepted_at, refused_since, *_ = _so_far(view)
     if refused_since is None:
         return None
     least = round(max(0.0, end - refused_since), 3)
@@ -64,8 +69,8 @@ def _so_far(view: View) -> Outage:
     since = last.refused_since or cut_off or promoting or (view.now if known_down else None)
     if since is None or view.another_leads:
         return last
-    accepted_at = _last_accepted(view, last.accepted_at, since)
-    return Outage(accepted_at, max(since, accepted_at or since), last.served)
+    accepted_at = last.accepted_at if last.failed_probe else _last_accepted(view, last.accepted_at, since)
+    return last._replace(accepted_at=accepted_at, refused_since=max(since, accepted_at or since))
 
 
 def _last_accepted(view: View, known: Instant | None, refused_since: Instant) -> Instant | None:

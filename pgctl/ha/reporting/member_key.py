@@ -2,7 +2,9 @@
 
 from datetime import UTC, datetime
 
+from pgctl.ha.failover import serving
 from pgctl.ha.replication import divergence, kept_settings, remote_primary
+from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
@@ -51,6 +53,8 @@ def problems(view: View) -> tuple[str, ...]:
     hint = "to rename it, stop its agent, change `name`, and start it again"
     name = None if bad_name is None else f"its name {bad_name}; {hint}"
     found = (
+        serving.problem(view),
+        *exhaustion.problems(view),
         _restored(view),
         view.memory.needs_operator,
         failure,

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime
-from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Request, StartJob
+from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob
 from pgctl.ha.types.jobs import Clone, Job, Promote, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, View
 from pgctl.ha.vacancy import Vacancy
@@ -60,6 +60,9 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         asked = closed.request
         unfulfilled = Event(stamp(view), "unfulfilled", view.me, target=asked.candidate or "", rule=rule, by=asked.by)
         events = _add(events, unfulfilled._replace(why=closed.reason))
+    if any(isinstance(effect, KillServer) for effect in effects):
+        what = "demotion" if view.leads else "stop"
+        return _add(events, Event(stamp(view), what, view.me, timeline=view.server.timeline, rule=rule, why=why))
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == "upgrade":
         return events  # which is over when the new version serves
     if job is not None:

@@ -10,6 +10,7 @@ A guard reports under the id of the present situation, if it has one for it, and
 from pgctl.ha.actions import lead, reconcile
 from pgctl.ha.facts import backup, cluster, jobs, server
 from pgctl.ha.retries import Retries
+from pgctl.ha.rules import serving
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, rule
@@ -115,4 +116,5 @@ GUARDS = (
         [accepts_writes, server.lease_nearly_out, ~server.members_agree, ~server.leaderless, ~cluster.paused, ~jobs.busy],
         lead.stop_fast,
     ),
+    *serving.GUARDS,
 )

@@ -6,7 +6,7 @@ request. If it cannot renew the lease, a guard shuts the primary down.
 
 from pgctl.ha.actions import lead, switchover, sync
 from pgctl.ha.facts import jobs, leadership, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, serving
 from pgctl.ha.types.rule import rule
 
 LEAD = (
@@ -57,6 +57,7 @@ LEAD = (
         switchover.step_aside,
     ),
     rule("lead.80", "a restart is requested: restart the server", [jobs.restart_requested], lead.restart),
+    serving.REPORT,
     # Last: it is never urgent.
     rule(
         "lead.85",

@@ -19,7 +19,7 @@ from pgctl.model.history import History, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import ServerState
+from pgctl.model.server import Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
 from pgctl.model.sync import SyncState
 from pgctl.model.timeline import TimelineHistory
@@ -274,6 +274,12 @@ class RunCallback(Request[Answer]):
 
     action: str
     role: str
+
+
+class KillServer(Request[Answer]):
+    """Kills this postmaster and its children at once, also on a disk that hangs. Afterwards they acknowledge nothing."""
+
+    postmaster: Postmaster
 
 
 class StartJob(Request[Answer]):

@@ -11,6 +11,7 @@ import signal
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from pgctl.model.server import ControlData, Postmaster
@@ -20,7 +21,8 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.primitives import linux
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import ServerError, explained
+from pgctl.primitives.threads import OwnThread
 from pgctl.primitives.units import Instant, show_seconds
 
 log = logging.getLogger(__name__)
@@ -32,7 +34,7 @@ _AFTER_KILL = 5.0
 _SLICE_MS = 5
 """Milliseconds between two checks of pg_control and `cancelled` during a stop."""
 _START_SLACK = 3.0
-_LATELY = 0.01
+_LATELY, _READ_WITHIN = 0.01, 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +94,7 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
     process = _stat(pid_file.pid)
     if process is None:
         return None
-    name, started, _ = process
+    name, started, _, _ = process
     with suppress(OSError):
         if not os.path.samefile(f"/proc/{pid_file.pid}/cwd", instance.data_dir):
             return None
@@ -121,8 +123,8 @@ def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path
     return {}
 
 
-def _stat(pid: int) -> tuple[str, float, int] | None:
-    """(name, start in seconds since boot, parent) of a living process; None when gone or a zombie. Source: proc(5)."""
+def _stat(pid: int) -> tuple[str, float, int, str] | None:
+    """(name, start in seconds since boot, parent, state) of a process; None when gone or a zombie. Source: proc(5)."""
     try:
         text = _text(f"/proc/{pid}/stat")
     except OSError:
@@ -131,7 +133,7 @@ def _stat(pid: int) -> tuple[str, float, int] | None:
     fields = rest.split()
     if len(fields) < 20 or fields[0] in "ZX":
         return None
-    return name, int(fields[19]) / os.sysconf("SC_CLK_TCK"), int(fields[1])
+    return name, int(fields[19]) / os.sysconf("SC_CLK_TCK"), int(fields[1]), fields[0]
 
 
 def _processes() -> Iterator[tuple[int, str, int]]:
@@ -144,6 +146,18 @@ def _processes() -> Iterator[tuple[int, str, int]]:
 def children(pid: int) -> list[int]:
     """The processes whose parent is `pid`."""
     return [child for child, _, parent in _processes() if parent == pid]
+
+
+def started_since(postmaster: Postmaster, since: Instant) -> list[int]:
+    """Its children that have started since then. The kernel rounds their start down to a tick."""
+    earliest = since - 1 / os.sysconf("SC_CLK_TCK")
+    return [pid for pid in children(postmaster.pid) if (process := _stat(pid)) is not None and process[1] >= earliest]
+
+
+def is_runnable(pid: int) -> bool:
+    """Whether a process runs, or waits only for a processor."""
+    process = _stat(pid)
+    return process is not None and process[3] == "R"
 
 
 def title(pid: int) -> str:
@@ -171,18 +185,23 @@ def serves(pid_file: Path, postmaster: Postmaster) -> bool:
 
 
 class ServesLately:
-    """Caches `serves` for 10 ms, as load balancers may ask a thousand times a second."""
+    """Caches `serves` for 10 ms, as load balancers may ask a thousand times a second.
+
+    Another thread reads the file, so that a disk that hangs does not stop the REST API. Meanwhile it is enough to be alive.
+    """
 
     def __init__(self, pid_file: Path, clock: Clock) -> None:
         self._pid_file, self._clock = pid_file, clock
         self._last: tuple[Postmaster | None, bool] = (None, False)
         self._until = Instant(0)
+        self._reader = OwnThread("postmaster.pid")
 
     def __call__(self, postmaster: Postmaster) -> bool:
         (looked_at, served), now = self._last, self._clock.now()
         if looked_at is not postmaster or now >= self._until:
             self._until = Instant(now + _LATELY)  # other threads take the last answer meanwhile
-            served = serves(self._pid_file, postmaster)
+            reading = self._reader.begin(partial(serves, self._pid_file, postmaster))
+            served = reading.result() if reading is not None and reading.ended.wait(_READ_WITHIN) else is_alive(postmaster)
             self._last = postmaster, served
         return served
 
@@ -290,6 +309,22 @@ def kill_tree(instance: Instance, postmaster: Postmaster | None) -> None:
     if postmaster is not None and (fd := open_fd(postmaster)) is not None:
         _send(fd, signal.SIGSTOP)
         _kill_all(instance, [fd, *_pidfds(children(postmaster.pid))])
+
+
+def kill_at_once(postmaster: Postmaster) -> None:
+    """As `kill_tree`, but does not wait: a process that hangs on its disk ends much later, and does nothing more before.
+
+    Raises ServerError. It needs no pidfd for each child, as their pids are not reused while their parent is stopped.
+    """
+    with explained("could not kill the server", hint="Stop it by hand."), suppress(ProcessLookupError):
+        os.listdir("/proc/self")  # raises without a free descriptor, where `is_alive` would say no
+        if is_alive(postmaster):
+            os.kill(postmaster.pid, signal.SIGSTOP)
+            for _ in range(2):  # it may have been starting another one
+                for child in children(postmaster.pid):
+                    with suppress(ProcessLookupError):
+                        os.kill(child, signal.SIGKILL)
+            os.kill(postmaster.pid, signal.SIGKILL)
 
 
 def orphans(instance: Instance) -> list[int]:

@@ -17,8 +17,8 @@ from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, holdups, missing_wal, pending_restart, without_session
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.sql import connection, queries
-from pgctl.postgresql.sql.connection import Connection, NoAnswer, SessionRefused
+from pgctl.postgresql.sql import connection, queries, wraparound
+from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, SessionRefused
 from pgctl.postgresql.wal import segments, waldump
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
@@ -27,7 +27,8 @@ _WAL_END_WITHIN = 1.0
 """Seconds for pg_waldump, which prints the last pages."""
 _WAL_LATE = 15.0
 """Seconds after which a starting standby is reported to wait for WAL."""
-
+_TIMED_OUT = "57014"
+"""The SQLSTATE query_canceled, as after statement_timeout."""
 
 _NO_DATA = (Phase.EMPTY, Phase.UNREADABLE)
 _NOT_UP = (Phase.DOWN, Phase.STARTING, Phase.STOPPING)
@@ -161,13 +162,17 @@ class Probe:
             try:
                 conn = self.connection(self._instance, deadline)
                 row = queries.read_state(conn, deadline)
-                self._last = holdups.with_replay(self._state(postmaster, row), row, conn, deadline)
+                ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
+                state = replace(self._state(postmaster, row), wraparound=ages)
+                self._last = holdups.with_replay(state, row, conn, deadline)
                 return self._last
             except (NoAnswer, SessionRefused) as error:
                 failure = error
                 break
             except ServerError as error:
                 failure = error
+                if isinstance(error, QueryFailed) and error.sqlstate == _TIMED_OUT:
+                    break  # another try would outlast the deadline, and that closes the session
         again = phase_from_files(self._instance)
         if again in _NOT_UP:
             return self._not_up(again, postmaster)
@@ -226,6 +231,7 @@ class Probe:
             pending_restart=pending_restart.parameters(
                 self._instance, row["pending"] or (), row["limits"] or {}, standby=recovering
             ),
+            waits_for_disk=row["waits_for_disk"],
             checkpoint_timeline=row["checkpoint_timeline"],
             archive_failure=row["archive_failure"] or "",
             archived_at=row["archived_at"],
@@ -246,13 +252,13 @@ class Probe:
             self._conn.close()
             self._conn = None
 
-    def postmaster_fd(self, instance: Instance) -> int | None:
+    def postmaster_fd(self) -> int | None:
         """See `Server.postmaster_fd`."""
         if self._fd is not None:
             if not postmasters.exited(self._fd, 0):
                 return self._fd
             os.close(self._fd)
-        self._fd = postmasters.open_fd(postmasters.find(instance))
+        self._fd = postmasters.open_fd(self._seen)
         return self._fd
 
     def close(self) -> None:

@@ -14,6 +14,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData, Phase, Postmaster, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import serving
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import NoAnswer, QueryFailed, SessionRefused
 from pgctl.postgresql.wal import segments, waldump
@@ -24,7 +25,6 @@ _NOT_YET = "57P03"
 """cannot_connect_now: it starts, recovers after a crash, or shuts down."""
 _DAMAGED = ("42501", "58", "XX")
 """SQLSTATEs for server files that are unreadable, missing or damaged."""
-_ELSEWHERE = "template1"
 _ACCEPTS, _REJECTS = 0, 1
 """Exit statuses of pg_isready."""
 _ASK_WITHIN = 2.0
@@ -34,7 +34,7 @@ _STREAMING = re.compile(r"(walreceiver|walsender) .*streaming ([0-9A-F]+/[0-9A-F
 def phase_by_answer(instance: Instance, error: ServerError, up: Phase, deadline: Instant) -> Phase:
     """`up`, STARTING or HUNG, by the error that ended a session or a query."""
     if isinstance(error, NoAnswer):
-        return Phase.HUNG
+        return up if serving.only_busy(instance) else Phase.HUNG
     if isinstance(error, QueryFailed):
         return up
     if isinstance(error, SessionRefused):
@@ -47,7 +47,7 @@ def phase_by_answer(instance: Instance, error: ServerError, up: Phase, deadline:
 def _serves_elsewhere(instance: Instance, deadline: Instant) -> bool:
     """Whether another database than the agent's can be used. The session there ends at once, to disturb nothing."""
     try:
-        connection.local(instance, "heartbeat", deadline, database=_ELSEWHERE).close()
+        connection.local(instance, "heartbeat", deadline, database=serving.ELSEWHERE).close()
     except ServerError:
         return False
     return True

@@ -13,7 +13,7 @@ from pgctl.config.sections import BootstrapSection, PostgresSection
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import RejectedParameter, State
-from pgctl.model.server import ControlData, LastBackup, Phase, Positions, ServerState
+from pgctl.model.server import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
@@ -93,11 +93,11 @@ class Server:
         return self._state.read(self.configured(), budget)
 
     def postmaster_fd(self) -> int | None:
-        """A pidfd of the postmaster, readable when it exits; the same one until then. None when there is no postmaster.
+        """A pidfd of the postmaster that `probe` found last, readable when it exits; the same one until then, or None.
 
-        It is closed here, not by the caller. Source: pidfd_open(2).
+        Reads no file, as the disk may hang. It is closed here, not by the caller. Source: pidfd_open(2).
         """
-        return self._state.probe.postmaster_fd(self._instance)
+        return self._state.probe.postmaster_fd()
 
     def timeline_history(self, timeline: int) -> TimelineHistory | None:
         """The local history file of `timeline`; None when there is none (timeline 1 never has one)."""
@@ -106,6 +106,10 @@ class Server:
     def is_running(self) -> bool:
         """Whether there is a postmaster. Asks it nothing; any thread may call this."""
         return postmasters.find(self._instance) is not None
+
+    def kill_at_once(self, postmaster: Postmaster) -> None:
+        """Kills that postmaster and its children. Reads no file, and does not wait for them. Raises ServerError."""
+        postmasters.kill_at_once(postmaster)
 
     def end_orphans(self) -> None:
         """Kills server processes that have no postmaster, or none that postmaster.pid names. Raises ServerError."""

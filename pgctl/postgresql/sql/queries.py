@@ -10,7 +10,7 @@ from pgctl.model.server import Phase, Positions, Slot, WalSender
 from pgctl.model.values import json_values
 from pgctl.postgresql import version
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql import connection, wraparound
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
@@ -51,6 +51,9 @@ SELECT json_build_object({_POSITIONS},
   'replay_wait', (SELECT json_build_array(wait_event_type, wait_event) FROM pg_stat_activity
                   WHERE r.recovery AND backend_type = 'startup'),
   'apply_delay', extract(epoch FROM current_setting('recovery_min_apply_delay')::interval),
+  'waits_for_disk', EXISTS (SELECT FROM pg_stat_get_activity(NULL)
+                            WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')),
+  'ages', {wraparound.AGES},
   'slots', (SELECT json_agg(row_to_json(s) ORDER BY slot_name) FROM pg_replication_slots s),
   'archive_failure', CASE WHEN current_setting('server_version_num')::int >= 150000
                           THEN (SELECT last_failed_wal FROM pg_stat_archiver

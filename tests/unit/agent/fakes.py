@@ -23,6 +23,7 @@ from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.poolers import PoolerWorker
+from pgctl.agent.workers.prober import Prober
 from pgctl.agent.workers.store_watcher import StoreWatcher
 from pgctl.config.sections import BootstrapSection, CtlSection, WatchdogSection
 from pgctl.dcs.cluster_store import ClusterStore
@@ -208,6 +209,9 @@ class FakeServer(Server):
     def for_job(self, progress: Callable[[str], None], cancelled: Callable[[], bool]) -> "FakeServer":
         self.progress = progress
         return self
+
+    def kill_at_once(self, postmaster) -> None:
+        self.calls.append("kill_at_once")
 
     def end_orphans(self) -> None:
         self._do("end_orphans")
@@ -492,6 +496,7 @@ class FakeAgent:
             self.jobs,
             LogicalSlotWorker(self.server.maintain_logical_slots),
             self.poolers,
+            Prober(lambda: self.server.configured(), self.clock, self.wakeup.set),
         )
         self.driver = Driver(self.services, settings)
         self.driver.begin()

@@ -41,7 +41,7 @@ from pgctl.model.failsafe import Ping
 from pgctl.model.history import History, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
-from pgctl.model.server import ControlData
+from pgctl.model.server import ControlData, Postmaster
 from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
 from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
@@ -80,7 +80,7 @@ SAMPLES: dict[str, Any] = {
     "plan": SlotPlan(), "action": "on_start", "role": "replica", "job": Stop(), "why": "", "armed": False,
     "sync": SyncState(), "arm": True, "writable": False, "ping": Ping("a", "", ""), "deadline": Instant(0),
     "journal": Journal(), "claim": TimelineClaim(2, "a"),
-    "leader": Upstream("b", "192.0.2.1", 5432), "lsn": Lsn(1), "replayed": None,
+    "leader": Upstream("b", "192.0.2.1", 5432), "lsn": Lsn(1), "replayed": None, "postmaster": Postmaster(99, 1.0),
 }  # fmt: skip
 
 

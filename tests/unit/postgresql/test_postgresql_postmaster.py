@@ -229,3 +229,16 @@ def test_a_look_at_it_counts_for_ten_milliseconds(instance: Instance) -> None:
     assert not look(replace(found))  # another one is looked at
     clock.sleep(Seconds(0.011))
     assert not look(found)
+
+
+def test_a_file_that_hangs_does_not_hold_up_a_health_check(instance: Instance) -> None:
+    """A named pipe cannot be opened before it has a writer."""
+    look = postmasters.ServesLately(instance.pid_file, FakeClock())
+    with program(instance.data_dir) as pid:
+        note(instance, pid)
+        found = postmasters.find(instance)
+        instance.pid_file.unlink()
+        os.mkfifo(instance.pid_file)
+        assert found is not None and look(found)
+    assert not look(replace(found))
+    os.close(os.open(instance.pid_file, os.O_WRONLY))

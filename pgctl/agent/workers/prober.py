@@ -1,0 +1,96 @@
+"""Probes whether a new client could connect and commit, in a thread of its own, because a write may never end.
+
+It has no timer: the loop's readings of the server start it. This module decides nothing (`ha.failover.serving`).
+"""
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from pgctl.ha.types.jobs import Owns, Stop
+from pgctl.ha.types.view import JobState
+from pgctl.model.lsn import Lsn
+from pgctl.model.server import Phase, Postmaster, ServerState
+from pgctl.model.serving import Cause, Failure, ProbeResult
+from pgctl.model.settings import Settings
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.process import serving
+from pgctl.postgresql.process.serving import Login
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.threads import OwnThread
+from pgctl.primitives.units import Instant
+
+log = logging.getLogger(__name__)
+
+_AGAIN = 1.0
+"""Seconds between two probes at least, while something is wrong."""
+
+
+class Prober:
+    """Used by the loop's thread. `wake` is called when logins begin or cease to fail."""
+
+    def __init__(self, instance: Callable[[], Instance], clock: Clock, wake: Callable[[], None]) -> None:
+        self._instance, self._clock, self._wake = instance, clock, wake
+        self._thread = OwnThread("probe")
+        self._began = Instant(0)
+        self._lsn: Lsn | None = None
+        self._logins: tuple[tuple[int, float] | None, Login, Failure | None] = None, Login(), None
+        """The postmaster of the last login, its outcome, and the failure that it continues."""
+        self._write_error: Failure | None = None
+        self._blocked: Failure | None = None
+        """What it means if the probe under way does not end."""
+
+    def attend(self, server: ServerState, settings: Settings, job: JobState | None) -> ProbeResult:
+        """Returns what is known of this server so far, and begins the next probe if that is due.
+
+        A job that owns the server may run one of its own, or replace its files. But a stop can hang on the disk.
+        """
+        postmaster, (probed, login, failure) = server.postmaster, self._logins
+        wal_moves = None not in (self._lsn, server.lsn) and server.lsn != self._lsn
+        self._lsn = server.lsn
+        owned = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, Stop)
+        if postmaster is None or owned or not settings.primary_probe_timeout:
+            self._logins, self._write_error = (None, Login(), None), None
+            return ProbeResult(write=self._blocked)
+        if probed != (postmaster.pid, postmaster.started):
+            login, failure = Login(), None
+        found = ProbeResult(failure, self._write_error or self._blocked, "" if failure else login.detail)
+        wrong = found.login or found.write or server.phase is Phase.HUNG
+        now = self._clock.now()
+        due = now - self._began >= (_AGAIN if wrong else 0.9 * settings.probe_interval)  # cycles are not that punctual
+        if due and self._thread.begin(partial(self._probe, postmaster, login, failure, wal_moves=wal_moves)):
+            self._began = now
+        return found
+
+    def _probe(self, postmaster: Postmaster, last: Login, failure: Failure | None, *, wal_moves: bool) -> None:
+        """WAL that was flushed a moment ago has tested the disk already, so a busy server gets no further write."""
+        try:
+            instance = self._instance()
+            error = None if wal_moves else self._write(postmaster, instance.wal_dir)
+            if self._log_in(instance, postmaster, last, failure).slow and not wal_moves:
+                error = error or self._write(postmaster, instance.data_dir)  # which may be on another disk
+            self._write_error = error and (self._write_error or error)
+        except Exception:
+            log.exception("an unexpected error ended a probe of the server; it is tried again")
+        finally:
+            self._blocked = None
+
+    def _write(self, postmaster: Postmaster, directory: Path) -> Failure | None:
+        if not postmasters.is_alive(postmaster):  # the directory may be a job's by now
+            return None
+        self._blocked = begun = Failure(Cause.DISK, self._clock.now())
+        error = serving.write(directory)
+        return None if error is None else begun._replace(detail=error)
+
+    def _log_in(self, instance: Instance, postmaster: Postmaster, last: Login, failure: Failure | None) -> Login:
+        since = self._clock.now() if failure is None else failure.since
+        # A login has a deadline, but reading the server's address from its files has none.
+        self._blocked = Failure(Cause.DISK, instance.after(serving.LOGIN_WITHIN))
+        login = serving.log_in(instance, postmaster, since, last)
+        found = None if login.cause is None else Failure(login.cause, since, login.detail)
+        self._logins = (postmaster.pid, postmaster.started), login, found
+        if (found is None) != (failure is None):
+            self._wake()
+        return login

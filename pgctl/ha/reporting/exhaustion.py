@@ -1,0 +1,65 @@
+"""What the server is running out of, where no failover helps: transaction IDs and disk space. Pure."""
+
+from typing import NamedTuple
+
+from pgctl.ha.types.view import View
+from pgctl.model import serving
+from pgctl.model.server import DiskSpace, Phase
+from pgctl.primitives.units import Instant
+
+EVERY, KEPT, NEEDED = 60.0, 31, 11
+"""Seconds between two samples of the free disk space, how many are kept, and how many a forecast needs."""
+LAST_SHARE, LAST_BYTES = 0.05, 1024**3
+"""A file system with less than both is nearly full."""
+
+
+class FreeSpace(NamedTuple):
+    """Samples, oldest first."""
+
+    samples: tuple[tuple[Instant, DiskSpace], ...] = ()
+
+
+def observe(view: View) -> FreeSpace:
+    last, disk = view.recall(FreeSpace), view.server.disk
+    if disk is None:
+        return FreeSpace()
+    if last.samples and view.since(last.samples[-1][0]) < EVERY:
+        return last
+    return FreeSpace((*last.samples, (view.now, disk))[-KEPT:])
+
+
+def full_in(view: View, *, wal: bool) -> float | None:
+    """Seconds until the file system of the data, or that of pg_wal, is full; None if it is not filling.
+
+    The slower half of the samples gives the rate, so that one large file is no trend, nor WAL between two checkpoints.
+    """
+    samples, disk = view.recall(FreeSpace).samples, view.server.disk
+    if disk is None or len(samples) < NEEDED:
+        return None
+
+    def free(space: DiskSpace) -> int:
+        return space.wal_free if wal else space.free
+
+    first, middle, last = samples[0], samples[len(samples) // 2], samples[-1]
+    rate = min((free(old) - free(new)) / (end - begin) for (begin, old), (end, new) in ((first, middle), (middle, last)))
+    return free(disk) / rate if rate > 0 else None
+
+
+def problems(view: View) -> tuple[str, ...]:
+    """A sentence for each. They hold no amounts, as the member key is written for each change."""
+    return tuple(filter(None, (_wraparound(view), _full_disk(view.server.disk))))
+
+
+def _wraparound(view: View) -> str | None:
+    """The primary alone reports it: standbys have the same ages, and cannot change them."""
+    found = view.server.wraparound
+    if found is None or found.age < serving.CRITICAL or view.server.phase is not Phase.PRIMARY:
+        return None
+    what = "it refuses writes to prevent" if found.stopped else "it will refuse writes soon, to prevent"
+    return f"{what} {found.ids} wraparound: {found.cause}; `pgctl doctor` shows the fix"
+
+
+def _full_disk(disk: DiskSpace | None) -> str | None:
+    places = (("its data", disk.free, disk.total), ("pg_wal", disk.wal_free, disk.wal_total)) if disk else ()
+    full = next((name for name, free, total in places if free < min(LAST_BYTES, LAST_SHARE * total)), None)
+    return full and f"the disk for {full} is nearly full; `pgctl doctor` shows what to do"

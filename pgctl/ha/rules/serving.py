@@ -1,0 +1,108 @@
+"""The rules for a server that runs and does not serve. `failover.serving` says when that is so.
+
+Such a server may not react to a signal, and its files may be unreadable, so no job stops it: it is killed. A process that
+hangs in the kernel may stay, but it never runs again, and acknowledges nothing. So the leader lock can be released at once.
+"""
+
+from dataclasses import replace
+
+from pgctl.ha.actions import lead
+from pgctl.ha.facts import jobs, leadership, server
+from pgctl.ha.failover import serving
+from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.failover.serving import Serving
+from pgctl.ha.types.effects import KillServer
+from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.rule import Plan, fact, rule
+from pgctl.ha.types.view import View
+from pgctl.primitives.units import show_seconds
+
+
+@fact("the server does not serve", "the server serves")
+def not_serving(view: View) -> bool:
+    return serving.reported(view) is not None
+
+
+@fact("the server has not served for primary_probe_timeout", "no failure of the probe calls for action")
+def probe_overdue(view: View) -> bool:
+    return serving.overdue(view)
+
+
+@fact("a restart can help", "a restart cannot help", serving.why_no_restart)
+def restart_can_help(view: View) -> bool:
+    return view.server.postmaster is not None and serving.why_no_restart(view) is None
+
+
+@fact("a restart is yet to be tried", "a restart cannot help, or was tried")
+def restart_goes_first(view: View) -> bool:
+    """It loses no commit, which a failover may."""
+    return restart_can_help(view) and not serving.restarted(view)
+
+
+@fact("a kill leaves no server here", "a job may start the server, or its postmaster is not known")
+def kill_is_final(view: View) -> bool:
+    stops = view.running is not None and isinstance(view.running.job, Stop)
+    return (stops or not view.busy) and (view.server.postmaster is not None or not view.server.running)
+
+
+@fact("two such failovers within an hour have not helped", "there were fewer than two such failovers within an hour")
+def failovers_in_vain(view: View) -> bool:
+    return serving.failovers(view) >= serving.MOST_FAILOVERS
+
+
+def _kill(view: View) -> tuple[KillServer, ...]:
+    return () if view.server.postmaster is None else (KillServer(view.server.postmaster),)
+
+
+def kill_and_give_way(view: View) -> Plan:
+    plan = lead.release(view)
+    memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
+    return replace(plan, effects=(*_kill(view), *plan.effects), memory=memory, reason=str(serving.failure(view)), alarm=True)
+
+
+def kill_to_restart(view: View) -> Plan:
+    """From here on it is a server that has crashed."""
+    memory = view.memory.put(view.recall(Serving)._replace(restarted_at=view.now))
+    return Plan(_kill(view), memory, wake_in=lead.SOON, reason=str(serving.failure(view)), alarm=True)
+
+
+def lead_and_report(view: View) -> Plan:
+    """Says how long the server has left, or why nothing is done."""
+    plan, left = lead.lead(view), serving.time_left(view)
+    if left > 0:
+        outlook, wake_in = f"it has {show_seconds(left)} to recover", min(left, 1.0, plan.wake_in or 1.0)
+    else:
+        no_failover = failovers_in_vain.sentence if failovers_in_vain(view) else leadership.candidate_available.why_not(view)
+        outlook, wake_in = f"{restart_can_help.why_not(view)}; {no_failover}", plan.wake_in or view.settings.probe_interval
+    return replace(plan, wake_in=wake_in, reason=f"{serving.failure(view)}; {outlook}", alarm=True)
+
+
+GUARDS = (
+    rule(
+        serving.GIVES_WAY,
+        "the primary does not serve, and another member can take over: kill it, and release the leader lock",
+        [
+            probe_overdue,
+            server.holds_lock,
+            ~restart_goes_first,
+            kill_is_final,
+            leadership.candidate_available,
+            ~failovers_in_vain,
+        ],
+        kill_and_give_way,
+    ),
+    rule(
+        "lead.27",
+        "the primary does not serve, and a restart can help: kill it",
+        [probe_overdue, server.holds_lock, restart_can_help, ~jobs.busy],
+        kill_to_restart,
+    ),
+)
+
+RESTART_STANDBY = rule(
+    "follow.16",
+    "the standby does not serve, and a restart can help: kill it",
+    [probe_overdue, restart_can_help],
+    kill_to_restart,
+)
+REPORT = rule("lead.83", "the primary runs, and does not serve: continue, and report it", [not_serving], lead_and_report)

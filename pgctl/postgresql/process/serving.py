@@ -1,0 +1,110 @@
+"""Does what a new client needs of the local server, without WAL and without a write in a database: a login, and a write to
+the disk. Tells a broken server from a busy one; in doubt it is busy.
+"""
+
+import errno
+import os
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+from pgctl.model.server import Postmaster
+from pgctl.model.serving import Cause
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import NoAnswer, SessionRefused
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+
+FILE = ".pgctl-probe"
+"""Hidden, so that pg_ls_waldir() does not count it."""
+LOGIN_WITHIN = 6.0
+"""Seconds for the logins of one probe."""
+ELSEWHERE = "template1"
+"""The database that shows whether an error is that of the agent's database alone."""
+
+_BLOCK = bytes(4096)
+_BROKEN_DISK = (errno.EIO, errno.EROFS)
+_OVERLOADED = ("53", "55P03", "57014")
+"""SQLSTATEs: too many clients or too little memory, and timeouts."""
+_HARMLESS = ("08", "28", "3D", "55000", "57")
+"""SQLSTATEs that concern the agent's own role or database, or a server that starts or stops."""
+_WAITS_FOR_LOCK = re.compile(r" (initializing|authentication|startup) waiting$")
+_LOCKED = "new sessions wait for a lock on a system catalog"
+_LONGEST = 200
+"""Characters of an error that are published."""
+_YOUNG = 5.0
+"""Seconds for which a process may be that of the agent's last login."""
+
+
+class Login(NamedTuple):
+    """With a `cause` the server is broken. Without one, a `detail` says how it is busy."""
+
+    cause: Cause | None = None
+    detail: str = ""
+    slow: bool = False
+    """The postmaster has started the session, which did not get ready in time."""
+
+
+def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: Login) -> Login:
+    """Opens a session, and closes it. A postmaster that has started any process `since` then does not hang."""
+    if last.detail == _LOCKED and _logins_wait_for_lock(postmaster):
+        return last  # another one would only take up a connection until the lock is released
+    deadline = instance.after(LOGIN_WITHIN)
+    try:
+        own = _session(instance, deadline)
+        return own if own.cause is None else _session(instance, deadline, ELSEWHERE)
+    except NoAnswer:
+        if _logins_wait_for_lock(postmaster):
+            return Login(detail=_LOCKED)
+        if postmasters.started_since(postmaster, since):
+            return Login(detail="new sessions take seconds to start", slow=True)
+        return Login(Cause.POSTMASTER)
+    except ServerError as error:  # the postmaster could not fork, or the trouble is on the agent's side, as with TLS
+        return Login(detail=error.detail[:_LONGEST])
+
+
+def _session(instance: Instance, deadline: Instant, database: str = "") -> Login:
+    """Raises ServerError if the server gives no answer."""
+    try:
+        connection.local(instance, "probe", deadline, database=database).close()
+    except SessionRefused as error:
+        detail = error.detail.rpartition(" failed: ")[2][:_LONGEST]
+        if error.sqlstate.startswith(_OVERLOADED):
+            return Login(detail=detail)
+        if not error.sqlstate.startswith(_HARMLESS):
+            return Login(Cause.SESSIONS, detail)
+    return Login()
+
+
+def only_busy(instance: Instance) -> bool:
+    """Whether a server that gave no answer in time keeps new sessions waiting for a lock, or for a processor."""
+    postmaster = postmasters.find(instance)
+    if postmaster is None:
+        return False
+    young = postmasters.started_since(postmaster, instance.after(-_YOUNG))
+    return any(map(postmasters.is_runnable, young)) or _logins_wait_for_lock(postmaster)
+
+
+def _logins_wait_for_lock(postmaster: Postmaster) -> bool:
+    return any(map(_WAITS_FOR_LOCK.search, postmasters.titles(postmaster).values()))
+
+
+def write(directory: Path) -> str | None:
+    """Overwrites one block and waits for the disk, as a commit does. That may never end.
+
+    Returns the error of a disk that is broken. Any other error, as of a full disk, says nothing: WAL is written into files
+    that exist.
+    """
+    try:
+        file = os.open(directory / FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, files.mode_below(directory))
+        try:
+            os.write(file, _BLOCK)
+            os.fdatasync(file)
+        finally:
+            os.close(file)
+    except OSError as error:
+        return error.strerror if error.errno in _BROKEN_DISK else None
+    return None

@@ -1,0 +1,46 @@
+"""Reads how near the server is to wraparound, and what holds VACUUM back.
+
+Source: PostgreSQL 15, 25.1.5 Preventing Transaction ID Wraparound Failures.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from pgctl.model.serving import ID_LIMIT, OLD, Holder, Wraparound
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+
+_DATABASES = "FROM pg_database WHERE datconnlimit <> -2"
+"""Without those whose DROP DATABASE was interrupted, which the server ignores too."""
+AGES = f"(SELECT json_build_array(max(age(datfrozenxid)), max(mxid_age(datminmxid))) {_DATABASES})"
+"""A part of the query of every cycle."""
+
+_CAUSE = f"""
+SELECT (SELECT datname {_DATABASES} ORDER BY greatest(age(datfrozenxid), mxid_age(datminmxid)) DESC, datname LIMIT 1),
+       coalesce(kind, ''), coalesce(name, ''), coalesce(db, '')
+FROM (SELECT) one LEFT JOIN (
+    SELECT 1, '{Holder.PREPARED}', gid, database::text, age(transaction) FROM pg_prepared_xacts
+    UNION ALL
+    SELECT 2, '{Holder.SLOT}', slot_name::text, database::text,
+           greatest(age(xmin), age(catalog_xmin)) FROM pg_replication_slots
+    UNION ALL
+    SELECT 3, '{Holder.STANDBY}', application_name, NULL, age(backend_xmin) FROM pg_stat_replication
+    UNION ALL
+    SELECT CASE WHEN age(backend_xid) >= coalesce(age(backend_xmin), 0) THEN 0 ELSE 4 END, '{Holder.TRANSACTION}',
+           pid::text, datname::text, greatest(age(backend_xid), age(backend_xmin))
+    FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+) held (place, kind, name, db, age) ON held.age > %s
+ORDER BY held.age DESC, place LIMIT 1"""
+"""Every snapshot is as old as the oldest transaction, so of equal ages the owner of the ID goes first."""
+
+
+def read(conn: Connection, ages: Sequence[int], version: int, deadline: Instant) -> Wraparound:
+    """Completes the result of `AGES`. The cause is looked up only for old IDs, and is left out if that fails."""
+    xid_age, multixact_age = ages
+    reserve = 3_000_000 if version >= 140000 else 1_000_000
+    found = Wraparound(xid_age, multixact_age, stopped=xid_age >= ID_LIMIT - reserve)
+    if found.age >= OLD:
+        with suppress(ServerError):  # a younger holder would still let VACUUM halve the age
+            return Wraparound(xid_age, multixact_age, found.stopped, *conn.row(_CAUSE, (found.age // 2,), deadline))
+    return found

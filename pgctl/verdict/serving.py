@@ -1,0 +1,80 @@
+"""Checks of what keeps clients from connecting and committing, or soon will. Pure."""
+
+from collections.abc import Iterator
+
+from pgctl.model import serving
+from pgctl.model.serving import Cause, Holder, Wraparound
+from pgctl.model.values import json_values
+from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.verdict import members
+from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
+
+SOON, VERY_SOON = 12 * 3600.0, 3600.0
+"""Seconds until a disk is full that cause a warning, and an error."""
+
+_FIXES: dict[str, str] = {
+    Cause.DISK: "on its host, check the storage: journalctl -k, and iostat -x 1",
+    Cause.POSTMASTER: "on its host, see what the postmaster waits for, such as a pipe for its log: ps -o pid,stat,wchan,cmd",
+    Cause.SESSIONS: "fix what the error names, a file or a parameter; the server's log has the details",
+}
+
+
+def probes(reading: Reading) -> Iterator[Fact]:
+    """Reports servers that fail the probe, and warns of those that are too busy for a new session."""
+    for answer in reading.answers:
+        probe = json_values.fields(own_fields(answer).get("probe"))
+        if answer.probe_failure:
+            yield Fact(
+                f"{answer.name} runs and does not serve",
+                f"for {show_seconds(json_values.seconds(probe.get('for_s')) or 0)}: {json_values.text(probe.get('why'))}",
+                _FIXES.get(answer.probe_failure, reading.command("explain", answer.name)),
+                answer.name,
+            )
+        elif busy := json_values.text(probe.get("busy")):
+            fix = "if it is overloaded, end idle or blocking sessions, or use a pooler; the agent leaves a busy server alone"
+            yield Fact(f"{answer.name} opened no new session at the last probe", busy, fix, answer.name, Severity.WARNING)
+
+
+def wraparound(reading: Reading) -> Iterator[Fact]:
+    for answer in reading.answers:
+        found = json_values.record(Wraparound, own_fields(answer).get("wraparound"))
+        if answer.primary and found.age >= serving.OLD:
+            yield Fact(
+                f"{answer.name} {'refuses writes to prevent' if found.stopped else 'approaches'} {found.ids} wraparound",
+                f"{found.age:,} of {serving.ID_LIMIT:,} IDs are used; {found.cause}",
+                _wraparound_fix(reading, answer.name, found),
+                answer.name,
+                Severity.ERROR if found.age >= serving.CRITICAL else None,
+            )
+
+
+def _wraparound_fix(reading: Reading, member: str, found: Wraparound) -> str:
+    def query(sql: str, database: str = "") -> str:
+        return reading.command("query", "-m", member, *(("-d", database) if database else ()), "-c", sql)
+
+    name = "'" + found.holder_name.replace("'", "''") + "'"
+    first: dict[str, str] = {
+        Holder.TRANSACTION: f"end it: {query(f'SELECT pg_terminate_backend({name})')}",
+        Holder.PREPARED: f"commit it, or: {query(f'ROLLBACK PREPARED {name}', found.holder_database)}",
+        Holder.SLOT: f"let its consumer catch up, or: {query(f'SELECT pg_drop_replication_slot({name})')}",
+        Holder.STANDBY: "end the oldest transaction on that standby",
+    }
+    vacuum = query("VACUUM", found.database)  # FULL needs a transaction ID, and FREEZE does more than is needed
+    return f"{first[found.holder]}; then: {vacuum}" if found.holder in first else vacuum
+
+
+def filling_disks(reading: Reading) -> Iterator[Fact]:
+    """Reports disks that will be full soon at the present rate, however much is free."""
+    for answer in reading.answers:
+        for place, space in json_values.fields(own_fields(answer).get("disk")).items():
+            sizes = json_values.fields(space)
+            left = json_values.seconds(sizes.get("full_in_s"))
+            if left is not None and left < SOON:
+                free = show_bytes(json_values.number(sizes.get("free")))
+                yield Fact(
+                    f"the disk of {answer.name} for its {place} will be full in about {show_seconds(left)}",
+                    f"{free} are free, and that has shrunk for ten minutes or more",
+                    members.disk_fix(reading, answer.name, place),
+                    answer.name,
+                    Severity.ERROR if left < VERY_SOON else None,
+                )

@@ -1,0 +1,110 @@
+"""The probe on a real server: what is broken, what is only busy, and how near wraparound is."""
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import psycopg2
+import pytest
+
+from pgctl.model.server import Phase
+from pgctl.model.serving import ID_LIMIT, Cause, Holder
+from pgctl.postgresql.process import serving
+from pgctl.postgresql.process.serving import Login
+from pgctl.postgresql.sql import wraparound
+from pgctl.postgresql.sql.connection import QueryFailed
+from pgctl.primitives.units import Seconds
+from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon, stop_fast
+from tests.contract.services import wait_for
+from tests.contract.test_contract_without_session import all_connections_taken
+
+pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
+
+PARAMETERS = {**DYNAMIC["parameters"], "wal_level": "logical", "max_prepared_transactions": 2, "autovacuum": "off"}
+SECTION = {**DYNAMIC, "parameters": PARAMETERS}
+
+
+@pytest.fixture
+def alpha(tmp_path: Path, pg_bindir: Path) -> Iterator[Member]:
+    with member(tmp_path, "alpha", pg_bindir) as one:
+        yield one.bootstrap(postgresql=SECTION)
+
+
+def session(of: Member) -> closing:
+    return closing(psycopg2.connect(host="127.0.0.1", port=of.section.port, user="postgres", password=PASSWORDS["postgres"]))
+
+
+def test_a_busy_server_has_not_failed_and_a_broken_one_has(alpha: Member) -> None:
+    instance, postmaster = alpha.server.configured(), alpha.look().postmaster
+
+    def log_in() -> Login:
+        return serving.log_in(instance, postmaster, CLOCK.now(), Login())
+
+    def finds(cause: Cause | None, words: str) -> None:
+        """A login on a loaded machine may time out, which says nothing yet."""
+        wait_for(lambda: (found := log_in()).cause is cause and words in found.detail, what=words)
+
+    next_xid = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text"
+    before = alpha.sql(next_xid)
+    wait_for(lambda: log_in() == Login(), what="a login")
+    assert serving.write(instance.wal_dir) is None and alpha.sql(next_xid) == before
+
+    with all_connections_taken(alpha):
+        finds(None, "too many clients")
+    wait_for(lambda: log_in() == Login(), what="a free connection")
+
+    with session(alpha) as holder:
+        holder.cursor().execute("LOCK pg_authid")
+        finds(None, "wait for a lock")
+        # The first reading loses the kept session, and the second gets no new one.
+        assert [alpha.server.probe(Seconds(0.5)).phase for _ in range(2)] == [Phase.PRIMARY] * 2
+
+    alpha.sql("ALTER ROLE ALL SET session_preload_libraries = 'missing'")
+    finds(Cause.SESSIONS, '"missing"')
+
+
+@pytest.mark.slow
+def test_a_probe_writes_no_wal(alpha: Member) -> None:
+    instance, postmaster = alpha.server.configured(), alpha.look().postmaster
+
+    def probes_in_silence() -> bool:
+        """The server itself writes a record now and then."""
+        before = alpha.sql("SELECT pg_current_wal_insert_lsn()")
+        serving.log_in(instance, postmaster, CLOCK.now(), Login())
+        serving.write(instance.wal_dir)
+        alpha.look()
+        return alpha.sql("SELECT pg_current_wal_insert_lsn()") == before
+
+    wait_for(probes_in_silence, what="a probe without WAL")
+    assert alpha.sql("SELECT count(*) FROM pg_ls_waldir() WHERE name LIKE '%pgctl%'") == [(0,)]
+
+
+@pytest.mark.slow
+def test_the_owner_of_the_oldest_id_is_named(alpha: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+    """And not a later transaction, whose snapshot is as old."""
+    monkeypatch.setattr(wraparound, "OLD", 0)
+    assert alpha.look().wraparound.holder == ""
+    with session(alpha) as old, session(alpha) as later:
+        old.cursor().execute("SELECT pg_current_xact_id()")
+        alpha.sql("DO $$ BEGIN FOR i IN 1..3000 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$")
+        later.cursor().execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        assert alpha.look().wraparound[4:] == (Holder.TRANSACTION, str(old.get_backend_pid()), "postgres")
+        old.cursor().execute("PREPARE TRANSACTION 'forgotten'")
+        assert alpha.look().wraparound[4:] == (Holder.PREPARED, "forgotten", "postgres")
+
+
+@pytest.mark.slow
+def test_a_server_that_has_stopped_for_wraparound_says_so(alpha: Member, pg_bindir: Path) -> None:
+    assert not alpha.look().wraparound.stopped
+    alpha.sql("SELECT pg_create_logical_replication_slot('feed', 'pgoutput')")
+    ((oldest,),) = alpha.sql("SELECT oldest_xid::text FROM pg_control_checkpoint()")
+    stop_fast(alpha)
+    data, xid = Path(alpha.section.data_dir), ID_LIMIT - 500_000
+    subprocess.run([pg_bindir / "pg_resetwal", "-x", str(xid), "-u", oldest, data], check=True, capture_output=True)
+    (data / "pg_xact" / f"{xid >> 20:04X}").write_bytes(bytes(256 * 1024))
+    alpha.server.start(alpha.primary_conf(postgresql=SECTION), deadline=soon())
+    with pytest.raises(QueryFailed, match="wraparound"):
+        alpha.sql("CREATE TABLE public.t ()")
+    found = alpha.look().wraparound
+    assert found.stopped and found.cause == 'the slot "feed" holds back VACUUM'
