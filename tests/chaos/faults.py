@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 import psycopg2
 
@@ -123,6 +124,19 @@ def _login_refused(cluster: HostsCluster, name: str) -> Iterator[Taken]:
     host.signal(POSTMASTER, signal.SIGHUP)
 
 
+@contextmanager
+def _sessions_fail(cluster: HostsCluster, name: str) -> Iterator[Taken]:
+    """The server's dynamic shared memory is removed, as by systemd's RemoveIPC. Only a restart ends that."""
+    host = cluster.hosts[name]
+    struck = host.processes(POSTMASTER)[:1]
+    with suppress(OSError):
+        for file in (file for pid in struck for file in Path(f"/proc/{pid}/root/dev/shm").glob("PostgreSQL.*")):
+            file.unlink()
+    yield [name]
+    if host.processes(POSTMASTER)[:1] == struck:
+        host.kill(POSTMASTER)
+
+
 # --- disks ----------------------------------------------------------------------------------------------------
 
 
@@ -134,10 +148,13 @@ def _full_disk(cluster: HostsCluster, name: str) -> Iterator[Taken]:
     filler.unlink(missing_ok=True)
 
 
-@contextmanager
-def _hanging_disk(cluster: HostsCluster, name: str) -> Iterator[Taken]:
-    with hanging_disk(*cluster.hosts[name].processes(SERVER)):
-        yield [name]
+def _hanging_disk(*under: str) -> Callable[[HostsCluster, str], AbstractContextManager[Taken]]:
+    @contextmanager
+    def play(cluster: HostsCluster, name: str) -> Iterator[Taken]:
+        with hanging_disk(*{pid for words in under for pid in cluster.hosts[name].processes(words)}):
+            yield [name]
+
+    return play
 
 
 @contextmanager
@@ -225,13 +242,16 @@ FAULTS: Sequence[Fault] = (
     Fault("power cut, and a slow recovery", 3, _slow_recovery),
     Fault("agent frozen", 3, _frozen(AGENT)),
     Fault("server frozen", 3, _frozen(SERVER)),
+    Fault("postmaster frozen", 2, _frozen(POSTMASTER)),
+    Fault("every new session fails", 2, _sessions_fail),
     Fault("fence frozen", 1, _frozen(FENCE)),
     Fault("agent killed", 3, _killed(AGENT)),
     Fault("server killed", 3, _killed(SERVER)),
     Fault("fence killed", 1, _killed(FENCE)),
     Fault("agent's login refused", 3, _login_refused),
     Fault("disk full", 3, _full_disk),
-    Fault("disk hangs", 2, _hanging_disk),
+    Fault("disk hangs", 2, _hanging_disk(SERVER)),
+    Fault("disk hangs, also under the agent", 2, _hanging_disk(SERVER, AGENT)),
     Fault("archive full", 2, _full_archive),
     Fault("archive hangs", 3, _hanging_archive),
     Fault("host cut off", 4, _cut(there=True, back=True, store=True)),

@@ -28,7 +28,14 @@ from tests.contract.proxy import Proxy
 from tests.e2e.served import Outside
 from tests.e2e.writer import Writer
 
-SETTINGS = {"ttl": 8, "loop_wait": 2, "retry_timeout": 2, "failsafe_mode": True, "slots": clients.FEED}
+SETTINGS = {
+    "ttl": 8,
+    "loop_wait": 2,
+    "retry_timeout": 2,
+    "primary_probe_timeout": 6,
+    "failsafe_mode": True,
+    "slots": clients.FEED,
+}
 BEGUN = time.monotonic()
 
 
