@@ -33,7 +33,7 @@ RULES =
 # make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: files of scripts/hosts-test
 PARTS =
 
-.PHONY: help demo demo-stop test check release-check docs simulate chaos mutate fuzz bench services deb deb-test hosts-test venv clean
+.PHONY: help demo demo-stop test check release-check docs simulate chaos overload mutate fuzz bench services deb deb-test hosts-test venv clean
 
 help:
 	@echo 'make demo       a cluster to try things on, until Ctrl-C (NODES=3, DCS=sqlite|etcd3|consul, FRESH=1, DETACH=1)'
@@ -44,6 +44,7 @@ help:
 	@echo 'make docs       write the generated pages of docs/ again'
 	@echo 'make simulate   seeded histories with faults (SEEDS=1000, START=0, MODE="pause ...", JOBS=1)'
 	@echo 'make chaos      a real cluster on three hosts, and all that may happen to it (MINUTES=30, SEED=1, DCS=etcd3, SYNC=1, FIRST=0)'
+	@echo 'make overload   a real cluster under heavy overload, which must cause no failover and no restart (MINUTES=30, DCS=etcd3)'
 	@echo 'make mutate     each rule broken in turn, and what notices (RULES="lead ...", SEEDS=2 for the simulator too)'
 	@echo 'make fuzz       odd input for every parser, other than that of the tests (EXAMPLES=20000)'
 	@echo 'make bench      the benchmarks (PEER=patroni: the same life beside a released Patroni, in ratios)'
@@ -83,6 +84,9 @@ simulate: venv
 
 chaos:
 	@scripts/run.sh python -m tests.chaos --minutes $(MINUTES) --seed $(SEED) --first $(FIRST) $(if $(DCS),--dcs $(DCS)) $(if $(SYNC),--sync)
+
+overload:
+	@scripts/run.sh python -m tests.e2e.overload --minutes $(MINUTES) $(if $(DCS),--dcs $(DCS))
 
 mutate: venv
 	@.venv/bin/python -m tests.mutants.mutate --start $(START) --seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),0) $(RULES)
