@@ -5,6 +5,7 @@ primary that was serving. Otherwise it began between the last sign of a commit a
 connection that still streams is no sign of a commit, as it outlives a lost host by many seconds.
 """
 
+from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.failover import failsafe, serving
@@ -38,7 +39,9 @@ def observe(view: View) -> Outage:
     found, server = _so_far(view), view.server
     if view.busy and found.refused_since is not None:
         return found
-    if server.phase in (Phase.PRIMARY, Phase.HUNG) and (failure := serving.reported(view)):
+    # An observer sees the last cycle's memory, by which a busy server would seem to have flushed no WAL since.
+    failure = serving.reported(replace(view, memory=view.memory.put(serving.observe(view))))
+    if server.phase in (Phase.PRIMARY, Phase.HUNG) and failure is not None:
         last_passed = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
         return Outage(min(last_passed, found.accepted_at or last_passed), failed_probe=True)
     if server.phase is Phase.PRIMARY and not server.problem:

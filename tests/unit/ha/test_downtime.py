@@ -77,6 +77,12 @@ def test_a_failed_switchover_counts_from_the_stop():
     assert agent.sees(131, Phase.DOWN, wal_written_at=AT + 99).does(StartPrimary(), 133) == Refused(33, 33)
 
 
+def test_a_primary_that_was_waiting_for_its_disk_and_has_written_since_was_serving():
+    agent = Agent().sees(80, Phase.PRIMARY, lsn=1, waits_for_disk=True).sees(99, Phase.PRIMARY, lsn=2)
+    agent.does(Stop(), 101, Phase.DOWN, cut_off=100)
+    assert agent.does(StartPrimary(), 103) == Refused(3, 3)
+
+
 def test_the_stop_of_a_primary_that_hangs_is_not_where_the_downtime_began():
     agent = Agent().sees(70, Phase.PRIMARY).sees(99, Phase.HUNG)
     agent.does(Stop(), 101, Phase.DOWN, cut_off=100)
