@@ -94,6 +94,7 @@ RESTRICTED = (
         ("threading",),
         (
             "agent/*",
+            "backup/agent/*",
             "cli/demo/supervisor.py",
             "dcs/*",
             "primitives/http_connection.py",

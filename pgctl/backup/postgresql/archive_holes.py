@@ -95,6 +95,7 @@ def _has(fetcher: Fetcher, name: str) -> bool:
 def _replace(fetcher: Fetcher, name: str) -> bool:
     """Archives a segment. Some commands report success, and keep the part of it that is there."""
     if _offer(fetcher.instance, name) and (_has(fetcher, name) or not fetcher.file.exists()):
+        log.info("archived a segment that the former primary had not  segment=%s", name)
         return True
     files.remove_if_there(mark(fetcher.instance, name, "done"))
     return False
@@ -109,7 +110,6 @@ def _offer(instance: Instance, name: str) -> bool:
     try:
         accepted = archive.run_command(instance, command, name) == 0
         if accepted:
-            log.info("archived a file that the archive may have lacked  file=%s", name)
             _done(instance, name)
         return accepted
     finally:
