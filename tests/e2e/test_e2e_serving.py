@@ -94,8 +94,10 @@ def test_an_idle_primary_whose_files_hang_is_replaced(build) -> None:
 
 @pytest.mark.slow
 def test_a_primary_whose_sessions_fail_is_restarted_and_then_replaced(build) -> None:
+    """With autovacuum the server would crash again and again, which is a matter for primary_start_timeout."""
     cluster = build(SETTINGS, nodes=2).start()
     first = cluster.wait_leader()
+    cluster.query(first, "ALTER SYSTEM SET autovacuum = off")
     Path(cluster.plan.data_dir(cluster.plan.node(first)), "global/pg_filenode.map").chmod(0)
     cluster.wait_leader(other_than=first)
     assert 0 < cluster.log(first).index("lead.27") < cluster.log(first).index("lead.25")
