@@ -148,7 +148,9 @@ class Loop:
         assert self._watched_view is not None
         try:
             self._driver.begin()
-            return reconcile.unchanged(self._watched_view, self._driver.perform(ReadServer()))
+            last, server = self._watched_view, self._driver.perform(ReadServer())
+            self._watched_view = replace(last, server=server)  # the next probe shows whether standbys have confirmed this
+            return reconcile.unchanged(last, server)
         except Exception as error:  # noqa: BLE001 - the next cycle gets the same error, and logs it
             log.debug("a probe of the server failed: %r", error)
             return False

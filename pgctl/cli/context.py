@@ -178,6 +178,10 @@ class CommandContext:
             raise self._no_such_cluster(scope)
         return cluster
 
+    def with_alarms(self, cluster: Cluster) -> Cluster:
+        """Adds why the DCS refuses writes, if it does. For commands that judge a cluster's health."""
+        return self.store(cluster.scope).with_alarms(cluster, budget=self.budget(2.0))
+
     def read_all_clusters(self) -> tuple[Cluster, ...]:
         """Reads all clusters of the namespace, sorted by name. Raises ConfigError, StoreUnreachable, NoSuchCluster."""
         with self._open_namespace() as store:

@@ -5,6 +5,7 @@ the revision that was read.
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import TypeVar
 
 from pgctl.config.sections import StoreSection
@@ -24,7 +25,7 @@ from pgctl.model.settings import Settings
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import Seconds, show_bytes
 
 _TELLING = frozenset({keys.LEADER, keys.INITIALIZE, keys.CONFIG, keys.STATUS, keys.HISTORY, keys.FAILOVER, keys.SYNC})
@@ -62,7 +63,14 @@ class ClusterStore:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes, self.revision = (*notes, *malformed_documents(snapshot)), snapshot.revision
         cluster = build_cluster(self._scope, snapshot, self._settings, config, journal=journal)
-        return cluster._replace(kept=settings_table.kept(config or {}, self._settings))
+        cluster = cluster._replace(kept=settings_table.kept(config or {}, self._settings))
+        return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
+
+    def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
+        """Adds why the DCS refuses writes, if it does, and answers. That costs it as much as a write."""
+        with suppress(StoreUnreachable):
+            return cluster._replace(alarms=self._store.alarms(budget=budget))
+        return cluster
 
     def log_in_with(self, section: StoreSection) -> bool:
         """See `Store.log_in_with`."""

@@ -18,7 +18,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.config.sections import StoreSection
-from pgctl.model.cluster import Revision
+from pgctl.model.cluster import Alarm, Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, Seconds
 
@@ -157,6 +157,15 @@ class Store(ABC):
     @abstractmethod
     def close(self) -> None:
         """Ends watches and connections. The lease is left to expire; to release it, delete its keys first."""
+
+    @property
+    def alarmed(self) -> bool:
+        """Whether an earlier answer is a reason to ask for `alarms`."""
+        return False
+
+    def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
+        """Why the DCS refuses all writes although it can be read, if it says so. Raises StoreUnreachable."""
+        return ()
 
     def log_in_with(self, section: StoreSection) -> bool:
         """Uses the credentials and certificates of `section`, for the same DCS, from the next request on.

@@ -11,7 +11,7 @@ from typing import Any
 from pgctl.ha import decide, readings, update_memory
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.replication import foreign_timeline
+from pgctl.ha.replication import foreign_timeline, outdated_dcs
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import next_step
@@ -66,12 +66,14 @@ def cycle(start: View, rulebook: Rulebook) -> Cycle:
         cluster=cluster if isinstance(cluster, Cluster) else None,
         dcs_problem=cluster.reason if isinstance(cluster, Unreadable) else "",
     )
+    view = outdated_dcs.corrected(view)
     view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, rulebook.observers)))
     yield ShowView(view)
     for field, needed in _QUESTIONS:
         if (question := needed(view)) is not None:
             history_read = view.upstream_history_read or field == "upstream_history"
             view = replace(view, upstream_history_read=history_read, **{field: (yield question)})
+    view = outdated_dcs.corrected(view)  # the other members may know more
     decision = decide.decide(view, rulebook)
     for done, effect in enumerate(decision.effects):
         answer: Answer = yield effect

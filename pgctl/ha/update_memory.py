@@ -6,10 +6,10 @@ from typing import Any
 from pgctl.ha import retries, vacancy
 from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serving
-from pgctl.ha.replication import progress
+from pgctl.ha.replication import outdated_dcs, progress
 from pgctl.ha.reporting import downtime, exhaustion, own_events
 from pgctl.ha.slots import logical, lost, wanted
-from pgctl.ha.sync import evidence, release
+from pgctl.ha.sync import evidence, release, slow
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 
@@ -20,6 +20,7 @@ OBSERVERS: tuple[Observer, ...] = (
     vacancy.observe,
     retries.observe,
     progress.observe,
+    outdated_dcs.observe,
     creation.observe,
     crash_recovery.observe,
     serving.observe,
@@ -29,6 +30,7 @@ OBSERVERS: tuple[Observer, ...] = (
     request.observe_handover,
     preferred.observe,
     evidence.observe,
+    slow.observe,
     release.observe,
     wanted.observe,
     logical.observe,

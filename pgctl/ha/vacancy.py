@@ -2,7 +2,7 @@
 
 Invariant. A lease that ends takes the leader key with it, and leaves `/status`. If both are gone, the DCS has lost its keys,
 and the former leader accepts writes for a TTL more. No member is promoted in that time, unless the former leader says that
-its server is a standby.
+its server is a standby. The same holds for a member whose promotion the DCS has lost.
 """
 
 from typing import NamedTuple
@@ -26,6 +26,8 @@ class Vacancy(NamedTuple):
     """Since when this member waits for one whose server recovers."""
     others_unready_at: Instant | None = None
     """When this member, with a restored backup, last saw another that could not take over yet."""
+    fetching_since: Instant | None = None
+    """Since when this member fetches WAL from one that may not be promoted."""
 
 
 def observe(view: View) -> Vacancy:
@@ -50,6 +52,8 @@ def may_accept_writes(view: View) -> bool:
     """Whether it may, as far as its lease and its answer show."""
     found = view.recall(Vacancy)
     until, former = found.former_lease_until, found.former_leader
+    if view.lost_promotion:
+        until, former = Instant(view.began(found.since) + view.settings.ttl), view.lost_promotion
     if until is None or view.now >= until or former == view.me:
         return False
     return not any(peer.name == former and peer.reachable and not peer.primary for peer in view.peers or ())

@@ -35,6 +35,13 @@ class Leader(NamedTuple):
     mine: bool = False
 
 
+class Alarm(NamedTuple):
+    """Why the DCS refuses all writes, and what to do about it."""
+
+    problem: str
+    remedy: str
+
+
 class Cluster(NamedTuple):
     """Everything under the cluster's path at one instant. `settings` are those in effect (repaired, with defaults)."""
 
@@ -58,6 +65,8 @@ class Cluster(NamedTuple):
     """Key name under the cluster's path → revision; absent keys are absent."""
     kept: Mapping[str, object] = MappingProxyType({})
     """The numbers and words that are in effect instead of stored settings that cannot be used."""
+    alarms: tuple[Alarm, ...] = ()
+    """Empty also if the DCS was not asked for them."""
     backup: BackupState = BackupState()
 
     def member(self, name: str) -> Member | None:

@@ -35,6 +35,8 @@ class Election(NamedTuple):
     failsafe_void: bool = False
     """No member can still be the leader in failsafe mode, so `/failsafe` keeps none out."""
     former_leader: str | None = None
+    sources: tuple[PeerStatus, ...] = ()
+    """The standbys that may not be promoted, and from which a candidate can fetch WAL: see `with_sources`."""
 
 
 class Reason(Enum):
@@ -62,6 +64,8 @@ CATCHING_UP = frozenset({Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Re
 """What ends by itself while the primary runs, as after a restart or a burst of writes."""
 TEMPORARY = frozenset({Reason.UNREACHABLE, Reason.PROMISED, Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG})
 """What may end while there is no leader: a member with no other blocker is worth waiting for."""
+MAY_NOT_LEAD = frozenset({Reason.NOFAILOVER, Reason.WATCHDOG, Reason.NOT_IN_FAILSAFE})
+"""What keeps a member out for good, and says nothing against its WAL."""
 
 
 class Blocker(NamedTuple):
@@ -116,6 +120,22 @@ def explain(election: Election, members: Collection[PeerStatus], ignoring: Colle
         return (missing.text,)
     found = ((member.name, blocker(election, member, ignoring)) for member in ranked(election, members))
     return tuple(f"{name} {each.text}" for name, each in found if each is not None)
+
+
+def with_sources(election: Election, members: Collection[PeerStatus]) -> Election:
+    """The automatic election with the standbys whose WAL is the cluster's, but that may not be promoted.
+
+    In synchronous mode only those that `/sync` names count, and only while none that it names could take over by itself.
+    """
+    cluster, sync = election.cluster, election.cluster.sync
+    if not cluster.settings.failover_catchup_timeout or cluster.settings.standby_cluster is not None:
+        return election
+    standbys = [each for each in members if each.reachable and (not cluster.synchronous or sync.lists(each.name))]
+    kept_out = [each for each in standbys if blocker(election, each, TEMPORARY) is not None]
+    if cluster.synchronous and not sync.quorum and any(not blocker(election, each, {Reason.PROMISED}) for each in standbys):
+        return election
+    sound = (each for each in kept_out if not each.tags.nostream and not blocker(election, each, TEMPORARY | MAY_NOT_LEAD))
+    return election._replace(sources=tuple(sound))
 
 
 def missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
@@ -203,7 +223,8 @@ def _of_replication(election: Election, member: PeerStatus, data: Verdict) -> It
         return
     if not _accepts_losses(election):
         # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
-        if cluster.synchronous and not cluster.sync.lists(member.name) and (led or settings.synchronous_mode is SyncMode.ON):
+        unlisted = cluster.synchronous and not cluster.sync.lists(member.name) and not _has_wal_of_source(election, member)
+        if unlisted and (led or settings.synchronous_mode is SyncMode.ON):
             yield Blocker(Reason.NOT_SYNCHRONOUS, "is not synchronous")
         if led and settings.synchronous and settings.synchronous_mode_strict and _refuses_agent(cluster.member(member.name)):
             yield Blocker(Reason.NO_LOGIN, "cannot be promoted with synchronous_mode_strict while its agent cannot log in")
@@ -242,7 +263,21 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
         return None if _accepts_losses(election) or cluster.settings.standby_cluster is not None else 0
     # What a member with every synchronous commit lacks was never acknowledged.
     complete = cluster.synchronous and (sync.leads(member.name) or (sync.quorum == 0 and sync.is_standby(member.name)))
-    return None if complete else cluster.settings.maximum_lag_on_failover
+    return None if complete or _has_wal_of_source(election, member) else cluster.settings.maximum_lag_on_failover
+
+
+def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
+    """Whether the member has all WAL of a standby that has every synchronous commit, and so has them too.
+
+    `/sync` says of each standby that it has them if no votes are needed (`ha.sync.planner`). The source's position must be
+    the end of its WAL, and be read after the leader was gone. Positions on different timelines say nothing.
+    """
+    cluster = election.cluster
+    if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
+        return False
+    proven = (each for each in election.sources if each.final and cluster.sync.is_standby(each.name))
+    complete = (each for each in proven if not data_verdict.lost_wal(cluster, each))
+    return any(each.timeline == member.timeline and 0 < each.lsn <= member.lsn for each in complete)
 
 
 def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:

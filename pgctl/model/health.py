@@ -50,11 +50,12 @@ def complete(cluster: Cluster, names: Collection[str]) -> bool:
 
 def problems(cluster: Cluster) -> tuple[str, ...]:
     """A sentence for each problem: no leader, a leader that does not run, a standby that does not stream or is far behind,
-    and each problem that a member reports itself.
+    each problem that a member reports itself, and a DCS that refuses writes.
 
     Maintenance mode and pending restarts do not count as problems.
     """
-    return tuple(problem for found in problems_by_member(cluster).values() for problem in found)
+    of_members = (problem for found in problems_by_member(cluster).values() for problem in found)
+    return (*(f"{alarm.problem}, so no failover is possible" for alarm in cluster.alarms), *of_members)
 
 
 def archive_problems(cluster: Cluster) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from pgctl.model import sync
+from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Tags, nothing
 from pgctl.model.server import WalEnd, WalSender
@@ -43,6 +44,12 @@ class PeerStatus:
     """Its clients that would hold up a switchover, in words."""
     up_to_date: bool = True
     """False: a pgctl member that has not yet seen that the leader is gone, so its positions may be older than that."""
+    final: bool = False
+    """`lsn` is the end of all WAL that it has, and was read when there was no leader any more."""
+    last_promotion: History = History()
+    """The last line of `/history` that it has kept beside its data."""
+    unbound: bool = False
+    """It knows for certain that no promise to a leader in failsafe mode binds it."""
     failsafe: bool = False
     """It is the leader in failsafe mode, or has promised such a leader not to take over."""
     live: bool = True

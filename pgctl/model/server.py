@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
+from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter, RejectedParameter
 from pgctl.model.serving import ProbeResult, Wraparound
@@ -195,6 +196,8 @@ class ServerState:
     slots: tuple[Slot, ...] = ()
     sync_names: str = ""
     synchronous_commit: str = "on"
+    commits_wait: bool = False
+    """A commit waits for a synchronous standby."""
     checkpointer_idle: bool = True
     """No checkpoint is running. That matters because the checkpointer is what turns on waiting for standbys."""
     pending_restart: tuple[PendingParameter, ...] = ()
@@ -219,6 +222,8 @@ class ServerState:
     """The copy of `/config` beside the data, as this member last saw it; None where there is none."""
     kept_settings_at: float | None = None
     """When that copy was written, in seconds since 1970 by this host's clock."""
+    last_promotion: History = History()
+    """The last line of `/history`, as it was kept beside the data."""
     unfinished: bool = False
     """The data belongs to a new cluster whose bootstrap was interrupted."""
     disk: DiskSpace | None = field(default=None, compare=False)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
+from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import nothing
 from pgctl.model.timeline import TimelineHistory
@@ -81,6 +82,8 @@ class ServerConfig:
     """How data is cloned; None leaves it to the host's own list."""
     settings: Mapping[str, object] | None = None
     """`/config`, of which a copy is kept beside the data; None leaves the copy as it is."""
+    last_promotion: History | None = None
+    """The last line of `/history`, which is kept there too; None leaves it as it is."""
 
 
 @dataclass(frozen=True, slots=True)

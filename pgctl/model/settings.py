@@ -23,6 +23,8 @@ class Settings(NamedTuple):
     retry_timeout: float = 10
     maximum_lag_on_failover: int = 1048576
     maximum_lag_on_syncnode: int = -1
+    maximum_delay_on_syncnode: float = 3
+    failover_catchup_timeout: float = 10
     max_timelines_history: int = 0
     primary_start_timeout: float = 300
     primary_stop_timeout: float = 0
@@ -97,6 +99,18 @@ TABLE: tuple[Setting, ...] = (
     Setting("retry_timeout", Kind.TIMING, "how long one operation on the DCS or the server may be retried", 1),
     Setting("maximum_lag_on_failover", Kind.BYTES, "WAL that a standby may miss and still be promoted unasked", 0),
     Setting("maximum_lag_on_syncnode", Kind.BYTES, "WAL a synchronous standby may miss and stay one; 0, -1: any", -1),
+    Setting(
+        "maximum_delay_on_syncnode",
+        Kind.SECONDS,
+        "time a synchronous standby may take to confirm, then a faster one replaces it; 0: any",
+        0,
+    ),
+    Setting(
+        "failover_catchup_timeout",
+        Kind.SECONDS,
+        "time a candidate has to fetch WAL from a member that may not be promoted; 0: it never does",
+        0,
+    ),
     Setting("check_timeline", Kind.FLAG, "refuse candidates on an older timeline than the cluster's"),
     Setting("max_timelines_history", Kind.COUNT, "lines kept in the history of leaders; 0: all", 0),
     Setting(

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import urlsplit, urlunsplit
 
+from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import tags
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import RejectedParameter, State
@@ -122,6 +123,10 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         dcs_unseen_for=_seconds_since(json_values.integer(body.get("dcs_last_seen")), date),
         senders=tuple(map(_sender, json_values.rows(own["senders"]))) if "senders" in own else None,
         holdups=json_values.texts(own.get("holdups")),
+        # Patroni asks its server for each answer, and one that has begun to stream has no further WAL of its own.
+        final=json_values.flag(own.get("final_lsn")) if "pgctl" in body else bool(received),
+        last_promotion=cluster_documents.read_promotion(own),
+        unbound=json_values.flag(own.get("unbound")),
         up_to_date="pgctl" not in body or json_values.flag(body.get("cluster_unlocked")),
         failsafe=json_values.flag(body.get("failsafe_mode_is_active")),
         live="pgctl" not in body,

@@ -112,6 +112,7 @@ _PROBLEM, _RISK = Impact.PROBLEM, Impact.RISK
 CHECKS = (
     Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.",
           _store, _PROBLEM),
+    Check("store-alarm", _ERROR, "No standby can be promoted, and no setting changed.", stored(cluster.alarms), _PROBLEM),
     Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader), _PROBLEM),
     Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
     Check("wraparound", _WARNING, "At the limit all writes fail, and no failover helps.", serving.wraparound, _RISK),

@@ -12,6 +12,11 @@ from pgctl.primitives.units import show_bytes, show_seconds
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
 
+def alarms(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+    for alarm in cluster.alarms:
+        yield Fact(alarm.problem, "the DCS has raised an alarm", alarm.remedy)
+
+
 def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the leader's problems, as `list --check` does."""
     name = cluster.leader_name or ""

@@ -184,6 +184,14 @@ def test_space_that_ran_out_is_told_and_nothing_was_written(tmp_path: Path, open
             for number in range(200):
                 store.put(f"filler{number}", "x" * 200_000, budget=SOON)
         assert "defragment" in caught.value.hint
+        refused, other = ClusterStore(store, "prod"), ClusterStore(opened([node]), "prod")
+        (alarm,) = refused.read(budget=SOON).alarms
+        unasked = other.read(budget=SOON)
+        assert "NOSPACE" in alarm.problem and unasked.alarms == ()
+        assert other.with_alarms(unasked, budget=SOON).alarms == (alarm,)
+        (raised,) = node.post("/v3/maintenance/alarm", {"action": "GET"})["alarms"]
+        node.post("/v3/maintenance/alarm", {**raised, "action": "DEACTIVATE"})
+        assert store.alarms(budget=SOON) == () and not store.alarmed
 
 
 # --- three nodes ---

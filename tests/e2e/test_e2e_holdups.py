@@ -1,8 +1,10 @@
 """Nothing holds up a promotion, a switchover or a commit: no query, no consumer, no slow or delayed standby."""
 
+import shutil
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import psycopg2
 import pytest
@@ -10,9 +12,12 @@ from psycopg2.extras import LogicalReplicationConnection
 
 from pgctl.model import health
 from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.primitives.errors import StoreUnreachable
 from tests.e2e import editing
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
+from tests.e2e.witness import Witness, overlaps
+from tests.e2e.writer import Writer
 from tests.signals import send_all
 
 pytestmark = pytest.mark.e2e
@@ -54,6 +59,30 @@ def deaf_consumer(cluster: Cluster, leader: str) -> Iterator[None]:
         cursor.start_replication("feed")
         cluster.query(leader, "CREATE TABLE wide AS SELECT repeat('x', 1000000) FROM generate_series(1, 40)")
         yield
+
+
+@contextmanager
+def receiver_frozen(cluster: Cluster, name: str) -> Iterator[None]:
+    """The standby stays connected and answers queries, and confirms nothing, as when its disk stalls."""
+    receiver = [pid for pid in postmasters.children(cluster.server(name).pid) if "walreceiver" in postmasters.title(pid)]
+    send_all(receiver, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        send_all(receiver, signal.SIGCONT)
+
+
+def synchronous(cluster: Cluster, other_than: str = "") -> str:
+    """Waits for one synchronous standby of the present leader."""
+    found: list[str] = []
+
+    def reached() -> bool:
+        state = cluster.read()
+        found[:] = state.sync.standbys if state and state.sync.leader == state.leader_name else ()
+        return len(found) == 1 and found != [other_than]
+
+    cluster.wait("a standby is synchronous", reached)
+    return found[0]
 
 
 def switch_to(cluster: Cluster, candidate: str, *more: str) -> str:
@@ -104,14 +133,10 @@ def test_a_failover_ends_reports_on_the_candidate_and_where_strict_commits_wait(
 def test_a_frozen_standby_does_not_hold_up_a_switchover_to_another(build: Build) -> None:
     cluster = build({**NEVER_FORCED, "postgresql": {"parameters": PATIENT}}).start()
     leader, (frozen, candidate) = cluster.wait_leader(), cluster.replicas()
-    receiver = [pid for pid in postmasters.children(cluster.server(frozen).pid) if "walreceiver" in postmasters.title(pid)]
-    send_all(receiver, signal.SIGSTOP)
-    try:
+    with receiver_frozen(cluster, frozen):
         cluster.query(leader, "CREATE TABLE wide AS SELECT generate_series(1, 500000)")
         switch_to(cluster, candidate, "--no-wait")
         assert cluster.wait_leader(other_than=leader) == candidate
-    finally:
-        send_all(receiver, signal.SIGCONT)
     assert "disconnected a standby" in cluster.log(leader)
     cluster.wait_healthy()
 
@@ -139,3 +164,104 @@ def test_a_delayed_standby_is_no_problem_after_a_switchover_and_streams_again(bu
     assert cluster.query(delayed, "SELECT id FROM precious") == [(1,)]
     delay("0")
     cluster.wait_healthy()
+
+
+@pytest.mark.slow
+def test_a_synchronous_standby_that_does_not_confirm_is_replaced_or_reported(build: Build) -> None:
+    cluster = build({"synchronous_mode": True, "loop_wait": 50, "postgresql": {"parameters": PATIENT}}).start()
+    leader, slow = cluster.wait_leader(), synchronous(cluster)
+    with Writer(cluster) as writer, receiver_frozen(cluster, slow):
+        prompt = synchronous(cluster, other_than=slow)
+        writer.wait_more(20)
+        with receiver_frozen(cluster, prompt):
+            cluster.wait("it is reported", lambda: f"commits wait for {prompt}" in cluster.pgctl("list", "--check").stderr)
+            assert synchronous(cluster) == prompt
+        writer.wait_more(20)
+    assert f"too slow to confirm: {slow}" in cluster.log(leader)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        pytest.param({"synchronous_mode": True}, id="synchronous"),
+        pytest.param({}, id="asynchronous", marks=pytest.mark.slow),
+        pytest.param({"synchronous_mode": "quorum", "synchronous_mode_strict": True}, id="quorum", marks=pytest.mark.slow),
+        pytest.param(
+            {"synchronous_mode": True, "failsafe_mode": True}, id="failsafe", marks=[pytest.mark.slow, pytest.mark.expiry]
+        ),
+    ],
+)
+def test_the_last_commits_are_fetched_from_a_member_that_may_not_be_promoted(
+    build: Build, settings: dict[str, object]
+) -> None:
+    cluster = build({**settings, "failover_catchup_timeout": 600}).start()
+    leader, (tagged, candidate) = cluster.wait_leader(), cluster.replicas()
+    editing.tag(cluster, tagged, nofailover=True)
+    cluster.lose_host(candidate)
+    cluster.end_lease(candidate)
+    if settings:
+        assert synchronous(cluster, other_than=candidate) == tagged
+    cluster.wait("the leader has noticed", lambda: candidate not in (cluster.read().failsafe or ()))
+    cluster.query(leader, "CREATE TABLE late AS SELECT generate_series(1, 100)")
+    ((end,),) = cluster.query(leader, "SELECT pg_current_wal_lsn()")
+    cluster.wait("they arrived", lambda: cluster.query(tagged, f"SELECT pg_last_wal_receive_lsn() >= '{end}'") == [(True,)])
+    cluster.lose_host(leader)
+    cluster.end_lease(leader)
+    cluster.start_agent(candidate)
+    assert cluster.wait_leader(other_than=leader) == candidate
+    assert cluster.query(candidate, "SELECT count(*) FROM late") == [(100,)]
+    cluster.wait_healthy(names=(tagged, candidate))
+
+
+@pytest.mark.store("etcd3")
+@pytest.mark.parametrize("former", ["follows", pytest.param("is down", marks=pytest.mark.slow)])
+def test_the_real_primary_leads_again_after_etcd_is_restored(build: Build, former: str) -> None:
+    """The snapshot names the former leader. One that is down has never heard of the promotion, and returns with etcd."""
+    cluster = build({"synchronous_mode": True}).start()
+    old, new = cluster.wait_leader(), synchronous(cluster)
+    data, snapshot = cluster.plan.path("dcs"), cluster.plan.path("snapshot")
+
+    def replace_etcd(change: Callable[[], object]) -> None:
+        cluster.store.kill()
+        cluster.store.wait()
+        change()
+        cluster.start_store()
+        cluster.wait("etcd is back", lambda: cluster.read() is not None)
+
+    replace_etcd(lambda: shutil.copytree(data, snapshot))
+    if former == "follows":
+        cluster.wait(
+            "the switchover is done", lambda: cluster.pgctl("switchover", "--candidate", new, "--force").returncode == 0
+        )
+    else:
+        cluster.lose_host(old)
+        cluster.end_lease(old)
+    assert cluster.wait_leader(other_than=old) == new
+    running = [name for name in cluster.names if name != old or former == "follows"]
+    records = [Path(cluster.plan.data_dir(cluster.plan.node(name)), "pgctl.promotion.json") for name in running]
+    cluster.wait("the promotion is recorded", lambda: all(map(Path.exists, records)))
+    with Witness(cluster) as witness, Writer(cluster) as writer:
+        writer.wait_more(20)
+        replace_etcd(lambda: (shutil.rmtree(data), shutil.copytree(snapshot, data)))
+        if former != "follows":
+            cluster.start_agent(old)
+        cluster.wait("it leads again", lambda: cluster.leader() == new and cluster.writable(new))
+        writer.wait_more(20)
+        cluster.wait_healthy()
+    assert writer.lost() == () and not overlaps(witness.spans)
+    assert f"the DCS has lost the promotion of {new}" in cluster.log(old)
+
+
+@pytest.mark.slow
+@pytest.mark.store("etcd3")
+def test_a_full_etcd_is_named_with_its_fix(build: Build, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ETCD_QUOTA_BACKEND_BYTES", str(4 << 20))
+    cluster = build(nodes=2).start()
+    leader = cluster.wait_leader()
+    with pytest.raises(StoreUnreachable, match="space exceeded"):
+        for _ in range(1000):
+            cluster.raw_put("filler", "x" * 500_000)
+    cluster.query(leader, "CREATE TABLE written (id int)")
+    checked, doctor = cluster.pgctl("list", "--check"), cluster.pgctl("doctor")
+    assert checked.returncode == doctor.returncode == 1
+    assert "NOSPACE" in checked.stderr and "NOSPACE" in doctor.stdout and "alarm disarm" in doctor.stdout

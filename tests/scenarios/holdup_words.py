@@ -2,9 +2,24 @@
 
 replay blocked                                 after `server`: its replay waits for a query
 replay delayed 3600                            or for recovery_min_apply_delay
+commits wait  [remote_apply]                   after `server`: commits wait for a standby
+unconfirmed b  lsn 0/50  for 5                 b had not confirmed that position so many seconds ago
+was-slow b  for 60                             b was found slow so long ago
+answer d  [final] [unbound] [withdrawn]        after `peer d`: more of what it says
+promoted b  timeline 2  [says c]               kept beside the data here, or told by that peer
+fetching 5  |  outdated 90                     after `memory`: seconds of fetching WAL; of a leader in spite of a lost one
+setting failover_catchup_timeout 0             after `cluster`
 """
 
 from dataclasses import replace
+
+from pgctl.ha.replication.outdated_dcs import Outdated
+from pgctl.ha.sync.slow import Confirmations
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model.history import History, HistoryLine
+from pgctl.model.lsn import Lsn
+
+NOW = 1000.0
 
 
 def replay(draft, words):
@@ -12,4 +27,61 @@ def replay(draft, words):
     draft.server = replace(draft.server, replay_blockers=blockers, delayed_by=words.number("delayed") or 0.0)
 
 
-READERS = {"replay": replay}
+def commits(draft, words):
+    level = "remote_apply" if words.flag("remote_apply") else "on"
+    draft.server = replace(draft.server, commits_wait=words.flag("wait"), synchronous_commit=level)
+
+
+def unconfirmed(draft, words):
+    known = draft.memory.of(Confirmations)
+    added = {words.first(): (words.lsn(), NOW - words.number("for"))}
+    draft.memory = draft.memory.put(known._replace(awaited={**known.awaited, **added}))
+
+
+def was_slow(draft, words):
+    known = draft.memory.of(Confirmations)
+    draft.memory = draft.memory.put(known._replace(slow_at={**known.slow_at, words.first(): NOW - words.number("for")}))
+
+
+def _change_peer(draft, name, **changes):
+    draft.peers = [replace(peer, **changes) if peer.name == name else peer for peer in draft.peers]
+
+
+def answer(draft, words):
+    withdrawn = "is on a foreign timeline" if words.flag("withdrawn") else ""
+    _change_peer(draft, words.first(), final=words.flag("final"), unbound=words.flag("unbound"), withdrawn=withdrawn)
+
+
+def promoted(draft, words):
+    left = words.number("timeline") - 1
+    history = History((HistoryLine(left, Lsn(left * 0x1000000), "", leader=words.first()),), True)
+    if teller := words.value("says"):
+        _change_peer(draft, teller, last_promotion=history)
+    else:
+        draft.server = replace(draft.server, last_promotion=history)
+
+
+def fetching(draft, words):
+    draft.memory = draft.memory.put(draft.memory.of(Vacancy)._replace(fetching_since=NOW - int(words.first())))
+
+
+def outdated(draft, words):
+    draft.memory = draft.memory.put(Outdated(NOW - int(words.first())))
+
+
+def setting(draft, words):
+    name = words.first()
+    draft.cluster = draft.cluster._replace(settings=draft.cluster.settings._replace(**{name: words.number(name)}))
+
+
+READERS = {
+    "replay": replay,
+    "commits": commits,
+    "unconfirmed": unconfirmed,
+    "was-slow": was_slow,
+    "answer": answer,
+    "promoted": promoted,
+    "fetching": fetching,
+    "outdated": outdated,
+    "setting": setting,
+}

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, update_memory
-from pgctl.ha.replication import foreign_timeline
+from pgctl.ha.replication import foreign_timeline, outdated_dcs
 from pgctl.ha.types.view import Decision, View
 from tests.scenarios import reader
 
@@ -27,6 +27,7 @@ def given(block: list[str]) -> list[str]:
 def decided(block: list[str]) -> tuple[View, Decision]:
     """The view that a scenario gives, its memory up to date, and what is decided on it."""
     view = reader.read([line for line in given(block) if not line.startswith("#")])
+    view = outdated_dcs.corrected(view)
     view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, RULES.observers)))
     return view, decide.decide(view, RULES)
 

@@ -116,7 +116,7 @@ class DriverModel:
 
     def look(self) -> ServerState:
         server: Server = self._node.server
-        now = server.look(self._world.replication.senders(server))
+        now = replace(server.look(self._world.replication.senders(server)), last_promotion=server.last_promotion)
         if not server.refuses_login or now.phase not in (Phase.PRIMARY, Phase.STANDBY):
             self._answer = now
             return now

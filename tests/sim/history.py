@@ -152,6 +152,7 @@ class Watchers:
             spread.fitter(world, holder, latest, asked=request is not None and request.candidate == holder)
             if holder
             else frozenset(),
+            spread.contained(world, holder) if holder else frozenset(),
         )
 
     def _sync_changed(self) -> None:

@@ -5,8 +5,9 @@ Agent and fence can each be killed or frozen; the server can crash and hang; the
 
 from dataclasses import dataclass
 
-from pgctl.ha.failover import awaited, crash_recovery, serving
+from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, serving
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import member_key
 from pgctl.ha.types.view import Lease
 from pgctl.model.cluster import Revision
@@ -242,6 +243,10 @@ class Node:
             up_to_date=cluster is None or cluster.leader is None,
             identifier=server.system_identifier or "",
             failsafe=agent.failsafe_active,
+            withdrawn=candidates.withdrawn(agent.shown) or "",
+            final=own_data.status(agent.shown).final,
+            unbound=failsafe.unbound(agent.shown, agent.promise.read(), Instant(other.clock.now())),
+            last_promotion=server.last_promotion,
         )
 
     # --- the leader key ---------------------------------------------------------------------------------------------

@@ -15,6 +15,7 @@ server ends hears nothing: its commit is written, and was never acknowledged.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
+from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData, Phase, Postmaster, RestoredBackup, ServerState, Slot, WalEnd, WalSender
 from pgctl.model.server_config import ServerConfig, SlotPlan
@@ -120,6 +121,7 @@ class Server:
     """The identifier of data of the next version that are made beside these."""
     copy: "Server | None" = None
     """Data of the next version, copied beside these."""
+    last_promotion: History = History()
     closed_to_clients: bool = False
     version: int = 150000
     boasts: int = 0
@@ -207,6 +209,7 @@ class Server:
             replication_state="streaming" if self.streams and standby else None,
             senders=senders,
             sync_names=self.names_text if up else "",
+            commits_wait=bool(self.waiting and self.names.names),
             slots=tuple(
                 Slot(name, "physical", name in {one.application_name for one in senders}, position(at))
                 for name, at in sorted(self.slots.items())
@@ -364,7 +367,7 @@ class Server:
     def copy_from(self, other: "Server") -> None:
         """A base backup."""
         self.identifier, self.wal, self.flushed = other.identifier, other.wal[: other.flushed], other.flushed
-        self.version = other.version
+        self.version, self.last_promotion = other.version, other.last_promotion
         self.timeline, self.switches = other.timeline, list(other.switches)
         self.control_timeline, self.checkpoint_at = other.control_timeline, other.flushed
         self.published = self.apart = self.unopened = self.restored = False
@@ -396,7 +399,7 @@ class Server:
 
     def empty(self) -> None:
         self.crash()
-        self.restored = False
+        self.restored, self.last_promotion = False, History()
         self.identifier, self.wal, self.timeline, self.switches, self.phase = None, [], 1, [], Phase.EMPTY
         self.flushed, self.written_names, self.slots, self.logical, self.prepared = 0, "", {}, {}, ""
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
@@ -410,6 +413,7 @@ class Server:
         own = parameters.get("synchronous_standby_names", "") if isinstance(parameters, Mapping) else ""
         self.written_names = str(own) if conf.sync_names is None else conf.sync_names
         self.closed_to_clients = conf.closed
+        self.last_promotion = conf.last_promotion or self.last_promotion
 
     def reload(self) -> None:
         if self.apart and not self.closed_to_clients:

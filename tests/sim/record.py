@@ -99,7 +99,7 @@ class DataRemoved:
 class KeySet:
     """The leader key is `holder`'s now, or nobody's. `phase` and `timeline` are its server's; `latest` is the last
     timeline in `/history`, `sync` is `/sync`, `named` the candidate of an open manual failover, `fitter` those who
-    should lead instead.
+    should lead instead, `contains` the other members whose WAL it has in full.
     """
 
     at: float
@@ -111,6 +111,7 @@ class KeySet:
     named: str | None = None
     paused: bool = False
     fitter: frozenset[str] = frozenset()
+    contains: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,6 +44,16 @@ def fitter(world: Any, holder: str, latest: int, *, asked: bool = False) -> froz
     )  # fmt: skip
 
 
+def contained(world: Any, holder: str) -> frozenset[str]:
+    """The other members that have WAL, and none that the key's new holder lacks."""
+    own = world.servers[holder].wal
+    return frozenset(
+        name
+        for name, each in world.servers.items()
+        if name != holder and each.flushed and own[: each.flushed] == each.wal[: each.flushed]
+    )
+
+
 def stranded(world: Any, identifier: str | None, latest: int) -> frozenset[str]:
     """The members that could lead but for a foreign timeline, if no other has eligible data of the latest timeline."""
     ours = {

@@ -6,7 +6,7 @@ The status body is Patroni's, and the key `pgctl`, by which another member knows
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha.failover import awaited, candidates, serving
+from pgctl.ha.failover import awaited, candidates, failsafe, serving
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
@@ -15,6 +15,7 @@ from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events, holdups
 from pgctl.model.cluster import Cluster
+from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
 from pgctl.model.member import Role
 from pgctl.model.server import Phase, ServerState
@@ -107,6 +108,9 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         **schema.write_wal_end(awaited.own_end(view)),
         **(schema.write_senders(own.senders) if own.primary else {}),
         **({"holdups": list(clients)} if (clients := holdups.of_server(server)) else {}),
+        **({"final_lsn": True} if own.final else {}),
+        **cluster_documents.write_promotion(server.last_promotion),
+        **({"unbound": True} if failsafe.unbound(view, snapshot.promise, now) else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
         **({"unready_slots": list(own.unready_slots)} if own.unready_slots else {}),
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),

@@ -21,7 +21,7 @@ _KNOCK = Seconds(0.5)
 def read(context: CommandContext, scope: str) -> Reading:
     """Reads the cluster as far as possible. Raises ConfigError, NoSuchCluster."""
     try:
-        return with_answers(context, context.read_cluster(scope))
+        return with_answers(context, context.with_alarms(context.read_cluster(scope)))
     except StoreUnreachable as error:
         return without_store.reading(context, scope, error)
 

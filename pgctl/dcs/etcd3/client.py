@@ -44,6 +44,8 @@ class Etcd3Client:
         self._without_http: set[str] = set()
         """Advertised addresses that speak only gRPC, and have been logged."""
         self._token = ""
+        self.alarmed = False
+        """Whether etcd has refused a request for lack of space."""
         self._confirmed: dict[str, Instant] = {}
         """Member → when the last request in `_BY_MAJORITY` that it answered was sent."""
 
@@ -71,6 +73,7 @@ class Etcd3Client:
             try:
                 return self._post(url, path, body, timeout)
             except Refusal as error:
+                self.alarmed = self.alarmed or messages.NO_SPACE in error.detail
                 if error.outcome is not RequestOutcome.TOKEN_REFUSED or renewed or not self._access.username:
                     raise
                 renewed = True
@@ -107,7 +110,7 @@ class Etcd3Client:
         response = self._http.request(
             "POST", target, body=json_body(body), headers=headers, timeout=Seconds(deadline - sent)
         )
-        answer = messages.read_answer(response.status, response.body)
+        answer = messages.read_answer(response.status, response.body, path)
         if path in _BY_MAJORITY:
             member = messages.member(answer)
             self._confirmed[member] = max(sent, self.confirmed(member))

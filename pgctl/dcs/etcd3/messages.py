@@ -12,7 +12,7 @@ from typing import NamedTuple
 from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.store import Item, Snapshot
-from pgctl.model.cluster import Revision
+from pgctl.model.cluster import Alarm, Revision
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import NoReply, NotSent
 
@@ -28,6 +28,9 @@ _NOT_DONE_TEXTS = (
     "etcdserver: not capable",
     "rpc not supported for learner",
 )
+ALARM = "/maintenance/alarm"
+"""Its answer has no header before etcd 3.5. `/maintenance/status` has the alarms too, but may need the root user."""
+NO_SPACE = "space exceeded"
 _TOKEN_TEXTS = ("user name is empty", "invalid auth token", "revision of auth store is old", "permission denied")
 
 _PLAIN = {
@@ -41,6 +44,16 @@ _PLAIN = {
     ),
 }
 """etcd's plain-text errors, with their outcome and a hint."""
+_ALARMS = {
+    "NOSPACE": Alarm(
+        "etcd is full (NOSPACE) and refuses writes",
+        "with etcdctl: compact to the current revision, defrag each member in turn, then alarm disarm",
+    ),
+    "CORRUPT": Alarm(
+        "an etcd member has damaged data (CORRUPT), and etcd refuses writes",
+        "replace the member that etcdctl alarm list names, then: etcdctl alarm disarm",
+    ),
+}
 
 
 class WatchMessage(NamedTuple):
@@ -114,7 +127,7 @@ def read_watch_message(result: Document) -> WatchMessage:
     )
 
 
-def read_answer(status: int, body: bytes) -> Document:
+def read_answer(status: int, body: bytes, path: str = "") -> Document:
     """Parses an answer, or the first `result` of a stream. Raises Refusal, NotSent, NoReply.
 
     Streams carry their errors with status 200. An answer that is not JSON or lacks etcd's header comes from a proxy, and the
@@ -127,13 +140,13 @@ def read_answer(status: int, body: bytes) -> Document:
     error = document.get("error")
     if status == 200 and error is None:
         result = mapping(document["result"]) if "result" in document else document
-        if not mapping(result.get("header")):
+        if not mapping(result.get("header")) and path != ALARM:
             raise client_errors.error_for("etcd", f"status {status}, not an answer of etcd", RequestOutcome.UNKNOWN)
         return result
     inner = mapping(error)
     text = str(inner.get("message") or document.get("message") or error or f"status {status}")
     code = number(inner.get("grpc_code") or inner.get("code") or document.get("code"))
-    hint = "Compact and defragment etcd, then disarm its alarm." if "space exceeded" in text else ""
+    hint = "Compact and defragment etcd, then disarm its alarm." if NO_SPACE in text else ""
     raise client_errors.error_for("etcd", text, outcome(code, text), hint)
 
 
@@ -155,6 +168,12 @@ def outcome(code: int, text: str) -> RequestOutcome:
     if any(words in text for words in _NOT_DONE_TEXTS):
         return RequestOutcome.NOT_DONE
     return RequestOutcome.REFUSED if code in _REFUSED_CODES else RequestOutcome.UNKNOWN
+
+
+def read_alarms(reply: Document) -> tuple[Alarm, ...]:
+    """Each kind once, however many members have raised it."""
+    raised = [row.get("alarm") for row in rows(reply.get("alarms"))]
+    return tuple(alarm for name, alarm in _ALARMS.items() if name in raised)
 
 
 def read_members(reply: Document) -> tuple[str, tuple[str, ...]]:

@@ -19,7 +19,7 @@ from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
 from pgctl.dcs.streams import Opened, Streams
-from pgctl.model.cluster import Revision
+from pgctl.model.cluster import Alarm, Revision
 from pgctl.model.values.json_values import number
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, PgctlError
@@ -103,6 +103,17 @@ class Etcd3Store(LeasedStore[int]):
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         reply = self._client.call("/kv/range", messages.prefix_range(self._base), end=self._end(budget), repeatable=True)
         return messages.read_snapshot(reply, self._base, self._lease.ids())
+
+    @property
+    def alarmed(self) -> bool:
+        return self._client.alarmed
+
+    def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
+        self._client.alarmed = False  # a user who may not ask for them does so once for each refused write
+        reply = self._client.call(messages.ALARM, {"action": "GET"}, end=self._end(budget), repeatable=True)
+        found = messages.read_alarms(reply)
+        self._client.alarmed = bool(found)
+        return found
 
     def _change(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
-from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, switchover, takeover
+from pgctl.ha.failover import awaited, candidates, catch_up, crash_recovery, failsafe, switchover, takeover
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.request import Handover
@@ -37,13 +37,17 @@ from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import holdups
+from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
-from pgctl.primitives.units import show_seconds
+from pgctl.primitives.units import show_bytes, show_seconds
 
 SOON = 0.5
 """Seconds until the next cycle while the agent waits for something that sends no event."""
+FETCHED = 0.1
+"""The same while writes wait for WAL from another standby."""
 
 
 def start(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
@@ -303,6 +307,23 @@ def wait_for_recovering(view: View) -> Plan:
     memory = view.memory.put(vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since)))
     plan = reconcile.following(replace(view, memory=memory))
     return replace(plan, reason=awaited.describe(view), wake_in=SOON)
+
+
+def fetch_wal(view: View) -> Plan:
+    """PostgreSQL connects to the source only when it has replayed all WAL that it has, so no query may hold that up."""
+    found, vacancy = catch_up.source(view), view.recall(Vacancy)
+    assert found is not None
+    source, upstream = found
+    since = view.began(vacancy.fetching_since)
+    effects = (
+        *reconcile.fence(view, armed=False),
+        *reconcile.conf(view, replace(upstreams.standby_conf(view), upstream=upstream)),
+        *((EndReplayBlockers(),) if view.server.replay_blockers else ()),
+        *reconcile.publish(view),
+    )
+    missing = show_bytes(lsns.lag(source.lsn, view.server.lsn or Lsn(0)))
+    wake_in = FETCHED if view.since(since) < view.settings.failover_catchup_timeout else SOON
+    return Plan(effects, view.memory.put(vacancy._replace(fetching_since=since)), wake_in, f"{missing} from {source.name}")
 
 
 def ask_again(view: View) -> Plan:

@@ -10,13 +10,13 @@ from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.replication import kept_settings, remote_primary
+from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.sync import next_step
+from pgctl.ha.sync import next_step, slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import (
     Answer,
@@ -76,6 +76,7 @@ def arm_fence(view: View) -> Effects:
 
 def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one, or `again`."""
+    wanted = replace(wanted, last_promotion=outdated_dcs.to_keep(view))  # not in a job's, which may replace the data
     written = view.memory.conf == wanted and not again and not _may_be_shut_out(view, wanted)
     recovers = bool(view.server.to_recover)  # by an operator's settings, which are left alone
     down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
@@ -127,7 +128,7 @@ def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
 
 def unchanged(view: View, server: ServerState) -> bool:
     """Whether a cycle with this server would do no more than the last one. `view` is that one's, with the memory it left."""
-    if _standing(server) != _standing(view.server):
+    if slow.suspected(view, server) or _standing(server) != _standing(view.server):
         return False
     keeping = next_step.choose(replace(view, server=server))
     return keeping.write is None and not keeping.pending

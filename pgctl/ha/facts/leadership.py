@@ -4,7 +4,17 @@ from collections.abc import Callable
 
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, preferred, serving, switchover, takeover
+from pgctl.ha.failover import (
+    awaited,
+    candidates,
+    catch_up,
+    crash_recovery,
+    failsafe,
+    preferred,
+    serving,
+    switchover,
+    takeover,
+)
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import promotion as sync_promotion
@@ -206,6 +216,15 @@ def recovering_member_awaited(view: View) -> bool:
 
 
 @fact(
+    "a member that may not be promoted has more WAL than any candidate",
+    "no member that may not be promoted has WAL to fetch, or the time for that is over",
+    _show_positions,
+)
+def wal_to_fetch(view: View) -> bool:
+    return catch_up.source(view) is not None
+
+
+@fact(
     "the data here is stale, and a member that `/sync` does not name has more WAL",
     "the data here is not stale, or no member that `/sync` leaves out has more WAL",
     _show_positions,
@@ -221,7 +240,7 @@ def candidate_available(view: View) -> bool:
 
 
 def _candidates(view: View) -> tuple[str, ...]:
-    return takeover.eligible(view) or takeover.substitutes(view)
+    return takeover.eligible(view) or takeover.substitutes(view) or catch_up.able(view)
 
 
 @fact(

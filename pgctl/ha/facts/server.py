@@ -7,7 +7,7 @@ function. The other subjects have files of their own here.
 
 from pgctl.ha.failover import crash_recovery
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import divergence, own_data
+from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
@@ -86,6 +86,8 @@ def _show_last_failure(view: View) -> str:
 
 def _why_no_rewind(view: View) -> str | None:
     retries = view.recall(Retries)
+    if view.lost_promotion:  # the data may have every commit since the snapshot, so it is set aside
+        return outdated_dcs.describe(view)
     if retries.rewind_failures:
         return f"it failed: {_show_last_failure(view)}"
     if retries.rewinds >= MAX_REWINDS:
@@ -95,6 +97,8 @@ def _why_no_rewind(view: View) -> str | None:
 
 def _why_no_rebuild(view: View) -> str | None:
     retries = view.recall(Retries)
+    if outdated_dcs.leader_in_doubt(view):
+        return outdated_dcs.describe(view)
     if retries.rewind_failures and not view.server.replace_unrewound:
         return "remove_data_directory_on_rewind_failure is off"
     if not retries.rewind_failures and not view.server.replace_diverged:

@@ -11,11 +11,15 @@ members of `/sync`, and the winner is behind none of them; in priority mode the 
 acknowledged commit, so a member with still more WAL gets only a moment to go first. The leader that `/sync` names needs no
 votes. But its data directory may have been replaced, so it lets a voter with more WAL go first for two TTLs: a new agent may
 not acquire the lock in the first one. A position counts as a vote only if it was read after the leader was gone.
+
+In priority mode a member that `/sync` does not name may win like this too, but only if those that it names may not be
+promoted (`catch_up`).
 """
 
 from dataclasses import replace
 
 from pgctl.ha import vacancy
+from pgctl.ha.derived import derived
 from pgctl.ha.failover import crash_recovery, failsafe, serving
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
@@ -64,10 +68,16 @@ def _matters(view: View, member: Member) -> bool:
     if named and request is not None and request.restored_to:
         return True
     if not view.stored.synchronous:
-        return not member.tags.nofailover
+        return not member.tags.nofailover or _may_be_source(view)
     in_doubt = bool(view.server.to_recover) or own_data.stale(view) or own_data.unverified(view)
     possible = not member.tags.nofailover and (view.stored.leader is not None or named or in_doubt)
     return view.stored.sync.lists(member.name) or possible
+
+
+def _may_be_source(view: View) -> bool:
+    """Whether the WAL of a member that may not be promoted is of use (`catch_up`). A request does not wait for it."""
+    requested = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
+    return bool(view.settings.failover_catchup_timeout) and not requested and remote_primary.section(view) is None
 
 
 def unaware_members(view: View) -> tuple[str, ...]:
@@ -82,17 +92,22 @@ def unaware_members(view: View) -> tuple[str, ...]:
 
 def election_for(view: View, request: FailoverRequest | None = None) -> Election:
     """The election on that request, or the automatic one."""
+    return _automatic(view) if request is None else _automatic(view)._replace(request=request, sources=())
+
+
+@derived
+def _automatic(view: View) -> Election:
     stored, former = view.stored.failover_request, view.recall(Vacancy).former_leader
     switchover = stored is not None and stored.switchover and failover_requests.wait_for(view) == 0
     fresh = view.stored.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
-    return Election(
+    held = Election(
         view.stored,
-        request,
         leader=own_data.status(view) if view.leads else None,
         planned=switchover and fresh and remote_primary.section(view) is None,
         failsafe_void=failsafe.topology_void(view),
         former_leader=former if former != view.me and view.stored.leader is None else None,
     )
+    return election.with_sources(held, view.peers or ())
 
 
 def own_status(view: View) -> PeerStatus:

@@ -9,7 +9,9 @@ cannot be reached, the same promise is asked of every party that could take the 
   lock, and the key is taken on the revision of `/failsafe` and `/config` that this was judged by. So at any instant the
   members that may take the key are those that `/failsafe` names at that instant. The one exception (`topology_void`): there
   was no leader for a ttl, and all that it names answer, none of them a primary and none bound by a promise. A leader whose
-  leadership rests on promises is named itself and would say so; without the DCS no other member can become one.
+  leadership rests on promises is named itself and would say so; without the DCS no other member can become one. One such
+  answer is enough from a member that is sure of its promises (a pgctl agent, a ttl after a boot). Any other leader has asked
+  that member in every round, so its leadership has ended with that member's promise, and one that has ended is not extended.
 * Who is asked. The leader alone writes `/failsafe`, each time on the revision that it has read, and once in each term as the
   leader in any case, which voids what a former leader may still have on its way. `Topology` holds the value in the DCS after
   that, and every value written since whose answer is not known, until the key has moved past it: all of them are asked.
@@ -50,7 +52,7 @@ from pgctl.ha.types.effects import AskMembers, ExtendLease
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Revision
-from pgctl.model.failsafe import Ping
+from pgctl.model.failsafe import Ping, Promise
 from pgctl.primitives.units import Instant
 
 DUE = 2 / 3
@@ -145,13 +147,21 @@ def renewal_expected(view: View) -> bool:
 def topology_void(view: View) -> bool:
     """Whether no member can still be the leader without the DCS, so that one that `/failsafe` leaves out may take over.
 
-    None is if every member that `/failsafe` names answers that it is not, with the last holder of the lock. After a ttl
-    without a leader that is enough: else a member that came back when the leader had gone could never take over.
+    None is if every member that `/failsafe` names answers that it is not, or one of them is sure that it has promised
+    nothing. After a ttl without a leader that is enough: else a member that came back when the leader had gone could never
+    take over.
     """
     if vacancy.duration(view) <= view.settings.ttl:
         return False
-    harmless = {peer.name for peer in view.peers or () if peer.state and not peer.primary and not peer.failsafe}
-    return view.stored.failsafe_members.keys() <= harmless
+    named = view.stored.failsafe_members.keys()
+    harmless = {peer.name: peer for peer in view.peers or () if peer.state and not peer.primary and not peer.failsafe}
+    return named <= harmless.keys() or any(peer.unbound for name, peer in harmless.items() if name in named)
+
+
+def unbound(view: View, promise: Promise | None, now: Instant) -> bool:
+    """Whether this member has seen that there is no leader, and is sure that no promise of its own stands `now`."""
+    leaderless = view.cluster is not None and view.cluster.leader is None
+    return leaderless and view.settings.failsafe_mode and promise is not None and promise.end(view.settings) <= now
 
 
 def promised(view: View) -> bool:

@@ -43,7 +43,9 @@ def verdict(view: View) -> Verdict:
 
 def status(view: View) -> PeerStatus:
     """What this member reports of its server and its data."""
-    server = view.server
+    server, leaderless = view.server, view.cluster is not None and view.cluster.leader is None
+    # A server that has just started shows only what it has replayed. It asks for a stream when it has replayed all.
+    at_end = server.phase is Phase.STANDBY and not server.problem and (server.awaits_wal or server.receive_lsn is not None)
     return PeerStatus(
         view.me,
         reachable=server.lsn is not None,
@@ -54,6 +56,7 @@ def status(view: View) -> PeerStatus:
         timeline=server.timeline,
         tags=view.host.tags,
         watchdog_failed=bool(view.host.watchdog_error),
+        final=leaderless and at_end,
         live=False,
         identifier=server.system_identifier or "",
         restored_to=server.restored_to,

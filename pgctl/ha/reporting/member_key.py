@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 
 from pgctl.ha.failover import serving
-from pgctl.ha.replication import divergence, kept_settings, remote_primary
+from pgctl.ha.replication import divergence, kept_settings, outdated_dcs, remote_primary
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
@@ -11,6 +11,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import release as sync_release
+from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import View
@@ -62,6 +63,8 @@ def problems(view: View) -> tuple[str, ...]:
         view.server.start_error,
         _far_behind(view),
         _blocked(view),
+        slow.problem(view),
+        outdated_dcs.describe(view),
     )
     return (*filter(None, found), *lost_slots.problems(view), *logical_slots.problems(view), *rejected)
 

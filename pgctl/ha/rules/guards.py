@@ -9,6 +9,7 @@ A guard reports under the id of the present situation, if it has one for it, and
 
 from pgctl.ha.actions import lead, reconcile
 from pgctl.ha.facts import backup, cluster, jobs, server
+from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.retries import Retries
 from pgctl.ha.rules import serving
 from pgctl.ha.types.effects import HoldLease
@@ -48,6 +49,8 @@ def _why_useless(view: View) -> str | None:
         return cluster.show_identifiers(view)
     if cluster.paused(view):
         return None
+    if outdated_dcs.lock_outdated(view):
+        return outdated_dcs.describe(view)
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return view.recall(Retries).last_failure or server.show_phase(view)
     from_before = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)

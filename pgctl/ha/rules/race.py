@@ -55,6 +55,13 @@ RACE = (
         [leadership.asked_to_lead, server.standby, leadership.eligible_on_request],
         lead.take_over,
     ),
+    # Before eligibility, which may depend on that WAL.
+    rule(
+        "race.45",
+        "a member that may not be promoted has more WAL than any candidate: stream from it first",
+        [leadership.wal_to_fetch],
+        lead.fetch_wal,
+    ),
     # The acceptance suite looks for the words "may not take" in the log.
     rule(
         "race.50",

@@ -3,7 +3,7 @@
 Names compare without case here, and are spelt as their members spell them.
 """
 
-from pgctl.ha.sync import evidence, planner
+from pgctl.ha.sync import evidence, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import View
@@ -62,7 +62,7 @@ def never_empty(names: RequiredStandbys) -> RequiredStandbys:
 
 def chosen_names(view: View) -> tuple[str, ...]:
     """The desired names. Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those tagged nofailover
-    only to fill up.
+    only to fill up, or to stand in for slow ones.
     """
     wanted = view.settings.synchronous_node_count
     found = _near_enough(view, eligible(view))
@@ -70,7 +70,10 @@ def chosen_names(view: View) -> tuple[str, ...]:
         return tuple(member.name for member, _ in found[:wanted])
     first = [member for member, _ in found if not member.tags.nofailover]
     more = [member for member, _ in found if member.tags.nofailover]
-    return tuple(member.name for member in (*first, *more[: max(0, wanted - len(first))]))
+    slower = slow.standbys(view)
+    prompt = sum(member.name not in slower for member in first)
+    enough = max(wanted - len(first), min(wanted - prompt, sum(member.name not in slower for member in more)))
+    return tuple(member.name for member in (*first, *more[: max(0, enough)]))
 
 
 def eligible(view: View) -> list[tuple[Member, WalSender]]:
@@ -84,32 +87,23 @@ def eligible(view: View) -> list[tuple[Member, WalSender]]:
         and member.state == State.RUNNING
         and not member.tags.nosync
         and (not view.server.problem or member.replication_state == "streaming")  # else the walsender may be long gone
-        and (position := _position(view, sender)) is not None
+        and (position := evidence.position(view, sender)) is not None
         and not _hangs(view, member, position)
         and not _cascades(view, member)
     ]
+    slower = slow.standbys(view)
     found.sort(
         key=lambda one: (
+            one[0].name in slower,
             one[0].tags.nofailover,
             -one[0].tags.sync_priority,
             _RANK.get(one[1].sync_state, 2),
             not listed.is_standby(one[0].name),
-            -(_position(view, one[1]) or 0),
+            -(evidence.position(view, one[1]) or 0),
             one[0].name,
         )
     )
     return found
-
-
-def _position(view: View, sender: WalSender) -> Lsn | None:
-    """The position that commits wait for."""
-    match view.server.synchronous_commit:
-        case "remote_apply":
-            return sender.replay_lsn
-        case "remote_write":
-            return sender.write_lsn
-        case _:
-            return sender.flush_lsn
 
 
 def _hangs(view: View, member: Member, position: Lsn) -> bool:
@@ -126,9 +120,11 @@ def _near_enough(view: View, found: list[tuple[Member, WalSender]]) -> list[tupl
     most = view.settings.maximum_lag_on_syncnode
     if most <= 0 or not found:
         return found
-    best = max(_position(view, sender) or 0 for _, sender in found)
+    best = max(evidence.position(view, sender) or 0 for _, sender in found)
     best = (view.server.lsn or best) if len(found) == 1 else best
-    return [(member, sender) for member, sender in found if lag(Lsn(best), _position(view, sender) or Lsn(0)) <= most]
+    return [
+        (member, sender) for member, sender in found if lag(Lsn(best), evidence.position(view, sender) or Lsn(0)) <= most
+    ]
 
 
 def _cascades(view: View, member: Member) -> bool:

@@ -85,6 +85,17 @@ def streaming(view: View) -> dict[str, WalSender]:
     }
 
 
+def position(view: View, sender: WalSender) -> Lsn | None:
+    """The position that commits wait for."""
+    match view.server.synchronous_commit:
+        case "remote_apply":
+            return sender.replay_lsn
+        case "remote_write":
+            return sender.write_lsn
+        case _:
+            return sender.flush_lsn
+
+
 def member_spelling(view: View, name: str) -> str:
     """`name` as its member spells it, also if PostgreSQL has cut it; an unknown name stays as it is."""
     members = [member.name for member in view.stored.members]

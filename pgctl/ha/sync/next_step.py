@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import evidence as sync_evidence
-from pgctl.ha.sync import planner
+from pgctl.ha.sync import planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import CurrentSync, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.effects import Answer, EffectOutcome, NudgeStandbys, WriteSync
@@ -169,4 +169,6 @@ def _describe(view: View, now: CurrentSync) -> tuple[str, bool]:
         return f"commits wait until {', '.join(sorted(back))} has connected again", False
     if view.settings.synchronous_mode_strict and not sync_candidates.chosen_names(view):
         return "no synchronous standby: commits wait for one", True
+    if slower := ", ".join(sorted(slow.standbys(view))):
+        return f"synchronous with {listed or 'no standby'}; too slow to confirm: {slower}", True
     return f"synchronous with {listed}" if listed else "no synchronous standby", False

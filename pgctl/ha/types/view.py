@@ -177,6 +177,8 @@ class View:
     config_request: ConfigRequest | None = None
     forgotten: frozenset[str] = frozenset()
     """Members that an operator has asked this leader to forget: it keeps nothing for them."""
+    lost_promotion: str = ""
+    """The member whose promotion the DCS has lost. `cluster` is corrected for that: `replication.outdated_dcs`."""
     memory: Memory = Memory()
 
     @property

@@ -227,6 +227,7 @@ class Probe:
             slots=queries.slots(row["slots"]),
             sync_names=settings.get("synchronous_standby_names") or "",
             synchronous_commit=settings.get("synchronous_commit") or "on",
+            commits_wait=row["commits_wait"],
             checkpointer_idle=row["checkpointer"] in queries.IDLE_CHECKPOINTER,
             pending_restart=pending_restart.parameters(
                 self._instance, row["pending"] or (), row["limits"] or {}, standby=recovering

@@ -50,6 +50,7 @@ SELECT json_build_object({_POSITIONS},
   'checkpointer', (SELECT coalesce(wait_event, 'busy') FROM pg_stat_activity WHERE backend_type = 'checkpointer'),
   'replay_wait', (SELECT json_build_array(wait_event_type, wait_event) FROM pg_stat_activity
                   WHERE r.recovery AND backend_type = 'startup'),
+  'commits_wait', EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'),
   'apply_delay', extract(epoch FROM current_setting('recovery_min_apply_delay')::interval),
   'waits_for_disk', EXISTS (SELECT FROM pg_stat_get_activity(NULL)
                             WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')),

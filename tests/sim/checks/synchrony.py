@@ -34,11 +34,13 @@ def states(record: Record) -> Iterator[tuple[Event, Watch, State]]:
 
 
 def promoted_from_sync(record: Record) -> Seen:
-    """Who takes the key as a standby was leader or standby in `/sync` then; but by a manual failover that names it."""
+    """Who takes the key as a standby was leader or standby in `/sync` then; but by a manual failover that names it,
+    or with all WAL of a synchronous standby that may not be promoted.
+    """
     for event in record.events:
         if not isinstance(event, KeySet) or event.holder is None or event.phase != "standby" or not event.sync.active:
             continue
-        if event.sync.lists(event.holder):
+        if event.sync.lists(event.holder) or any(map(event.sync.is_standby, event.contains & record.nofailover)):
             yield HELD
         elif event.named != event.holder:
             yield f"at {event.at:.3f} {event.holder} takes the key, and is not in {event.sync}"

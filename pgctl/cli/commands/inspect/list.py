@@ -134,4 +134,4 @@ def read_clusters(context: CommandContext, names: Sequence[str], *, journal: boo
     clusters = tuple(context.read_cluster(name, journal=journal) for name in dict.fromkeys(names or (None,)))
     for cluster in clusters:
         context.warn(*(f"{cluster.scope}: {note}" for note in context.store(cluster.scope).notes))
-    return clusters
+    return tuple(map(context.with_alarms, clusters))

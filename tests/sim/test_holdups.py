@@ -1,0 +1,22 @@
+"""Histories about what could hold up a promotion or a commit. With seed 1 b is the first leader."""
+
+import pytest
+
+from tests.sim.generators import LEADER, Act, Plan
+from tests.sim.history import run
+from tests.sim.modes import Mode
+from tests.sim.record import WritesBegan
+from tests.sim.shrink import shorter
+
+pytestmark = pytest.mark.sim
+
+
+@pytest.mark.parametrize("mode", [Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.FAILSAFE])
+def test_a_member_that_was_away_fetches_every_commit_from_the_one_tagged_nofailover(mode: Mode) -> None:
+    acts = (Act(5.0, "lose host", "a", 17.0), Act(20.0, "lose host", LEADER, 25.0))
+    outcome = run(1, Plan(5.0, "c", acts, mode))
+    assert not outcome.violations, shorter(outcome)
+    first, second, *_ = (event for event in outcome.record.events if isinstance(event, WritesBegan))
+    acknowledged = [number for at, number, _ in outcome.record.acknowledged if at < second.at]
+    assert (first.member, second.member) == ("b", "a")
+    assert set(acknowledged[:-1]) <= set(second.log)  # without synchronous replication the last one may be on its way

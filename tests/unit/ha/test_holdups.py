@@ -1,0 +1,118 @@
+"""What members say of holdups: in their key, in their status, and beside their data. The decisions are scenarios."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pgctl.agent.api import status as api_status
+from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.ha import update_memory
+from pgctl.ha.actions import reconcile
+from pgctl.ha.replication import outdated_dcs
+from pgctl.ha.reporting import member_key
+from pgctl.ha.types.view import View
+from pgctl.model import health
+from pgctl.model.documents import member as member_document
+from pgctl.model.failsafe import Ping, Promise
+from pgctl.model.history import History, HistoryLine
+from pgctl.model.lsn import Lsn
+from pgctl.model.peer_status import PeerStatus
+from pgctl.postgresql.config import last_promotion
+from pgctl.rest import schema
+from tests.scenarios import reader
+
+LEADER = (
+    "host a; sync on published a,b; member b lsn 0/10; leader a leased; lease 27; server primary lsn 0/60; "
+    "walsender b lsn 0/10 sync; names '\"b\"'"
+)
+PROMOTION = History((HistoryLine(1, Lsn(0x1000000), "", leader="b"),), True)
+
+
+def seen(*lines: str) -> View:
+    view = reader.read([line for part in lines for line in part.split("; ")])
+    return replace(view, memory=update_memory.update(view))
+
+
+def answer(view: View, promise: Promise | None = None) -> PeerStatus:
+    body = api_status.status(AgentSnapshot("test", view, promise=promise), view.now)
+    return schema.read_status(view.me, json.dumps(body))
+
+
+def test_a_probe_between_cycles_notices_a_standby_that_commits_wait_for() -> None:
+    before = seen(LEADER)
+    assert not reconcile.unchanged(before, seen(LEADER, "commits wait").server)
+    assert reconcile.unchanged(before, seen(LEADER).server)
+    assert reconcile.unchanged(before, seen(LEADER.replace("0/60", "0/90").replace("0/10", "0/60"), "commits wait").server)
+
+
+def test_a_slow_standby_is_a_problem_only_while_commits_wait_for_it() -> None:
+    late = "unconfirmed b lsn 0/50 for 9"
+    assert "commits wait for b" in "".join(member_key.problems(seen(LEADER, late, "commits wait")))
+    assert member_key.problems(seen(LEADER, late)) == ()
+    quorum = LEADER.replace("'\"b\"'", '\'ANY 1 ("b","c")\'')
+    assert member_key.problems(seen(quorum, "member c; walsender c lsn 0/60 quorum", late, "commits wait")) == ()
+
+
+@pytest.mark.parametrize(
+    ("replay", "problems"),
+    [
+        ("replay delayed 3600", ()),
+        ("replay", ("b does not stream",)),
+        ("replay blocked", ("b does not stream: its replay waits for a query (pid 7)",)),
+    ],
+)
+def test_a_standby_that_does_not_stream_says_why(replay: str, problems: tuple[str, ...]) -> None:
+    view = seen("host b; cluster optime 0/9000000; member a primary; leader a; server standby lsn 0/60", replay)
+    key = member_document.read_member("b", member_document.write_member(member_key.member(view)))
+    assert health.problems(view.stored._replace(members=(*view.stored.members, key))) == problems
+
+
+def test_a_position_is_final_only_at_the_end_of_the_wal_and_without_a_leader() -> None:
+    view = seen("host d; server standby lsn 0/60")
+    restarted = replace(view.server, receive_lsn=None)
+    assert answer(view).final and answer(replace(view, server=replace(restarted, awaits_wal=True))).final
+    assert not answer(replace(view, server=restarted)).final
+    assert not answer(replace(view, cluster=None)).final
+    assert not answer(seen("host d; leader a; server standby lsn 0/60")).final
+
+
+def test_a_member_is_unbound_only_if_it_knows_that_no_promise_stands() -> None:
+    view, ping = seen("host d; cluster failsafe a,d; server standby lsn 0/60"), Ping("a", "", "")
+    assert answer(view, Promise(view.now - 1, ping)).unbound and answer(view, Promise(view.now - 31)).unbound
+    assert not answer(view, Promise(view.now + 1, ping)).unbound
+    assert not answer(view, Promise(view.now - 1)).unbound, "it has just booted"
+    assert not answer(replace(view, cluster=None), Promise(view.now - 1, ping)).unbound
+
+
+def test_a_promotion_is_kept_once_the_data_is_on_its_timeline_and_told_to_others() -> None:
+    cluster = "host c; cluster timeline 2 promoted b"
+    assert outdated_dcs.to_keep(seen(cluster, "server standby timeline 2")) == PROMOTION
+    assert outdated_dcs.to_keep(seen(cluster, "server standby timeline 1")) is None
+    assert outdated_dcs.to_keep(seen("cluster remote 10.9.9.9; server standby; promoted b timeline 2")) == History()
+    assert answer(seen(cluster, "server down; promoted b timeline 2")).last_promotion == PROMOTION
+
+
+def test_the_file_of_a_promotion_is_read_back_and_removed(tmp_path: Path) -> None:
+    last_promotion.write(tmp_path, PROMOTION)
+    text = '{"pgctl format 1": {}, "last_promotion": [1, 16777216, "", "", "b"]}'
+    assert (tmp_path / "pgctl.promotion.json").read_text() == text
+    assert last_promotion.read(tmp_path) == PROMOTION
+    last_promotion.write(tmp_path, History())
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("text", [b"", b"\xff\0", b"[]", b'{"last_promotion": [1, 2, ""]}', b'{"last_promotion": 7}'])
+def test_a_damaged_file_counts_as_none_and_is_replaced(tmp_path: Path, text: bytes) -> None:
+    (tmp_path / "pgctl.promotion.json").write_bytes(text)
+    assert last_promotion.read(tmp_path) == History()
+    last_promotion.write(tmp_path, PROMOTION)
+    assert last_promotion.read(tmp_path) == PROMOTION
+
+
+def test_a_file_of_a_later_release_is_left_alone(tmp_path: Path) -> None:
+    file, text = tmp_path / "pgctl.promotion.json", '{"pgctl format 2": {}, "last_promotion": [5, 9, "", "", "c"]}'
+    file.write_text(text)
+    last_promotion.write(tmp_path, PROMOTION)
+    assert file.read_text() == text and last_promotion.read(tmp_path) == History()
