@@ -5,7 +5,7 @@ import select
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -57,6 +57,7 @@ def archiving(archive: Path) -> dict[str, object]:
             "archive_mode": "on",
             "archive_command": f"{waits}; cp %p {archive}/%f.$$ && mv {archive}/%f.$$ {archive}/%f",
             "max_connections": 50,
+            "max_standby_streaming_delay": -1,
             "wal_level": "logical",
             "shared_buffers": "16MB",
             "wal_keep_size": "32MB",
@@ -80,6 +81,8 @@ class HostsCluster(ServedCluster):
         self.data_lost: list[tuple[str, float]] = []
         """Whose data somebody has taken away or replaced, and when."""
         self._owed: list[tuple[tuple[str, ...], subprocess.Popen[str]]] = []
+        self.after_faults: list[Callable[[], bool]] = []
+        """What `settle` tries until it succeeds."""
         self.logs = directory / "logs"
         self.logs.mkdir()
         self.settings = directory / "settings.yaml"
@@ -201,6 +204,8 @@ class HostsCluster(ServedCluster):
 
     def settle(self) -> None:
         """Now that all faults are over."""
+        while self.after_faults:
+            self.wait("a fault is taken back", self.after_faults.pop(), 120)
         while self._owed:
             words, running = self._owed.pop(0)
             running.communicate(timeout=120)

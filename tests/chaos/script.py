@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from random import Random
 
 from tests.chaos.faults import FAULTS, Fault
+from tests.chaos.holdups import HOLDUPS
 from tests.chaos.people import DEEDS
 
 MOST = 24
@@ -26,7 +27,7 @@ class Event:
 def round_of(seed: int, number: int) -> Sequence[Event]:
     """The faults between two moments of calm; by themselves, so that any round can be repeated alone."""
     random = Random(f"{seed}/{number}")
-    table = (*FAULTS, *DEEDS)
+    table = (*FAULTS, *HOLDUPS, *DEEDS)
 
     def events() -> Iterator[Event]:
         count = random.randint(1, MOST)

@@ -111,13 +111,14 @@ class Etcd:
         program = program or etcd_program()
         self.port = client
         self.url = f"{scheme}://127.0.0.1:{client}"
+        self.data_dir = directory / name
         self._log = directory / f"{name}.log"
         self._command = [
             program,
             "--name",
             name,
             "--data-dir",
-            str(directory / name),
+            str(self.data_dir),
             "--listen-client-urls",
             self.url,
             "--advertise-client-urls",
