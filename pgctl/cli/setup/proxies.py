@@ -85,10 +85,9 @@ def planned(wanted: Wanted, text: str) -> tuple[Step, ...]:
 def install(context: CommandContext, wanted: Wanted) -> None:
     """Makes this host one of those with proxies, if the options or the cluster ask for them. Raises PgctlError."""
     cluster = context.read_cluster(journal=False)
-    before = _stored(cluster)
-    if not wanted.given and not before.hosts:
+    if not wanted.given and not (cluster.settings.proxy and cluster.settings.proxy.hosts):
         return
-    text = host.required_text(hosts.LAYOUT.configuration)
+    before, text = _stored(cluster), host.required_text(hosts.LAYOUT.configuration)
     name, address = _identity(text)
     services.check(wanted.over(before))
     if wanted.virtual_address and wanted.virtual_address != before.virtual_address:
@@ -152,12 +151,12 @@ def _change(context: CommandContext, cluster: Cluster, change: Callable[[Proxy],
     while True:
         before, config = _stored(cluster), cluster.config or {}
         document = access.with_proxy(config, before, proxy_setting.read(change(before)._asdict()))
-        store, revision = context.store(cluster.scope), cluster.revision("config")
-        done = document == config or isinstance(
-            store.write_config(document, expect=revision, budget=context.budget()), Applied
-        )
+        if document == config:
+            return cluster
+        store = context.store(cluster.scope)
+        written = store.write_config(document, expect=cluster.revision("config"), budget=context.budget())
         cluster = context.read_cluster(cluster.scope, journal=False)
-        if done:
+        if isinstance(written, Applied):
             return cluster
         if context.clock.now() > deadline:
             raise OutcomeUnknown("the setting proxy could not be changed", hint="Run the same command again.")

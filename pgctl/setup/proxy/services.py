@@ -177,13 +177,12 @@ def stop(unwanted: Sequence[Program], layout: Layout) -> None:
             os.unlink(programs.users_file(layout))
 
 
-def is_installed() -> bool:
-    return os.path.isdir(DIRECTORY)
-
-
-def remove(layout: Layout) -> None:
-    """Removes all that `apply` has made, except the names in the certificate. Raises PgctlError."""
-    if is_installed():
-        _as_root([systemctl("disable", "--now", FOLLOWER)])
-        stop(programs.ALL, layout)
-        _as_root([Command(("rm", "-r", DIRECTORY))])
+def removal(layout: Layout) -> tuple[Step, ...]:
+    """The steps that remove all that `apply` has made, except the names in the certificate."""
+    steps = (
+        systemctl("disable", "--now", FOLLOWER),
+        systemctl("stop", *(program.unit for program in programs.ALL)),
+        Command(("rm", "-f", programs.users_file(layout))),
+        Command(("rm", "-r", DIRECTORY), root=True),
+    )
+    return steps if os.path.isdir(DIRECTORY) else ()

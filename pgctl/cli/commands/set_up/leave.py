@@ -25,6 +25,7 @@ from pgctl.setup.proxy import services
 from pgctl.setup.steps import File, Step
 
 _LEAVE_ETCD_WITHIN = Seconds(30.0)
+_NO_ADDRESS = " Applications then need the address and port of the server itself."
 _ALONE = "If the other hosts are gone, or have forgotten this one: pgctl leave --local."
 
 
@@ -63,10 +64,10 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     cleanup = leaving.remove_files(layout, watchdog=here.has_watchdog)
     leads = cluster is not None and bool(others) and cluster.leader_name == name
     context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {outcome}")
-    if services.is_installed():
-        context.print_message("Its proxies stop: applications need another host's, or the port of the server.")
+    if without_proxies := services.removal(layout):
+        context.print_message("Its proxies stop, and sessions through them end." + ("" if others or local else _NO_ADDRESS))
     if dry_run:
-        hosts.print_steps(context, (leaving.STOP_AGENT, *steps, *cleanup))
+        hosts.print_steps(context, (*without_proxies, leaving.STOP_AGENT, *steps, *cleanup))
         return
     if not yes:
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
@@ -75,8 +76,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
         _switch_over(context, cluster)
     if cluster:
         proxies.forget(context, cluster, [name])
-    services.remove(layout)
-    host.Worker(layout).run([leaving.STOP_AGENT])
+    host.Worker(layout).run([*without_proxies, leaving.STOP_AGENT])
     if member and _debian_server(member, here) is None and _runs(member):
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
     if cluster and others and name in forget.known_names(cluster, [name]):

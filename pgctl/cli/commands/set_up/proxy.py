@@ -8,7 +8,7 @@ from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts, proxies
 from pgctl.config import privileges
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import configuration
+from pgctl.setup import configuration, host
 from pgctl.setup.proxy import services
 
 
@@ -36,5 +36,5 @@ def proxy(context: CommandContext, what: str, yes: bool) -> None:
         question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
         prompt.confirm(question, hint="Use --yes to skip the question.")
     proxies.forget(context, cluster, [name])
-    services.remove(hosts.LAYOUT)
+    host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
     context.print_message(f"{name} runs no proxies")
