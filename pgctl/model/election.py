@@ -65,7 +65,7 @@ CATCHING_UP = frozenset({Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Re
 TEMPORARY = frozenset({Reason.UNREACHABLE, Reason.PROMISED, Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG})
 """What may end while there is no leader: a member with no other blocker is worth waiting for."""
 MAY_NOT_LEAD = frozenset({Reason.NOFAILOVER, Reason.WATCHDOG, Reason.NOT_IN_FAILSAFE})
-"""What keeps a member out for good, and says nothing against its WAL."""
+"""What keeps a member out permanently, and says nothing against its WAL."""
 
 
 class Blocker(NamedTuple):
