@@ -41,6 +41,8 @@ class HostReport:
     """On a primary: the databases whose row types have a mark that this version does not know."""
     refused: tuple[str, ...] = ()
     """On a primary: the DDL statements that this version rejects, each with the reason and its database."""
+    pgbackrest: str = ""
+    """The installed version of pgBackRest, if the server archives with it."""
 
     def can_copy(self, size: int) -> bool:
         """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""

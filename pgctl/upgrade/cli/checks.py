@@ -41,6 +41,7 @@ _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 CHECKS = (
     Check("host", _ERROR, Way.BOTH, "A member that cannot be upgraded is left behind.", hosts.unreachable),
     Check("programs", _ERROR, Way.BOTH, "A member without them cannot be upgraded.", hosts.binaries),
+    Check("pgbackrest", _ERROR, Way.BOTH, "No WAL would be archived, and no backup taken.", hosts.pgbackrest),
     Check("pg-upgrade", _ERROR, Way.BOTH, "It would refuse, or fail halfway.", hosts.pg_upgrade_errors),
     Check("definition", _ERROR, Way.BOTH, "pg_upgrade fails halfway.", hosts.refused),
     Check("pg-upgrade-not-run", _WARNING, Way.BOTH, "Obstacles that only pg_upgrade finds may remain.", hosts.not_tried),

@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
+from pgctl.model import backup
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
@@ -28,6 +29,17 @@ def binaries(reading: Reading) -> Iterator[Fact]:
                 f"{name} has no binaries of PostgreSQL {reading.to}",
                 f"looked in {', '.join(host.looked_in)}",
                 "install them on its host; if they are elsewhere, a link in one of these places will do",
+                name,
+            )
+
+
+def pgbackrest(reading: Reading) -> Iterator[Fact]:
+    for name, host in reading.equipped.items():
+        if host.pgbackrest and (needed := backup.pgbackrest_needed(host.pgbackrest, reading.to)):
+            yield Fact(
+                f"the pgBackRest of {name} does not know PostgreSQL {reading.to}",
+                f"it has version {host.pgbackrest}, and archive_command calls it",
+                f"install pgBackRest {needed} or later on every member, as from apt.postgresql.org",
                 name,
             )
 

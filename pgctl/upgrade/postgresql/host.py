@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -48,6 +49,7 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
         seen = replace(
             here, bin_dir=new.section.bin_dir, version=version, looked_in=looked_in, restart_changes=True,
             extensions=_extensions(new, until), rejected=rejected, marked=marked,
+            pgbackrest=_pgbackrest(old, settings, until),
         )  # fmt: skip
         return seen if standby else trial.objections(seen, old, new, wanted, preload, conn, until)
 
@@ -59,6 +61,15 @@ def _of_restart(instance: Instance, running: int, pid: int, here: HostReport, un
         return replace(here, looked_in=(bin_dir,) if bin_dir else ())
     changes = version != running or not programs.is_running(Path(instance.program("postgres")), pid)
     return replace(here, bin_dir=bin_dir, version=version, looked_in=(bin_dir,), restart_changes=changes)
+
+
+def _pgbackrest(instance: Instance, settings: Mapping[str, str], until: Instant) -> str:
+    """The version of the pgBackRest that archive_command calls; empty if it calls none, or that does not say."""
+    called = re.search(r"[\w./-]*\bpgbackrest(?=\s.*\barchive-push\b)", settings.get("archive_command", ""))
+    with suppress(ServerError):
+        said = " ".join(instance.run_script([called[0], "version"], until).lines) if called else ""
+        return said.removeprefix("pgBackRest ") if said.startswith("pgBackRest ") else ""
+    return ""
 
 
 def _rejected(new: Instance, settings: Mapping[str, str], until: Instant) -> tuple[RejectedParameter, ...]:
