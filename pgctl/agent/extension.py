@@ -7,7 +7,7 @@ from pgctl.agent.api.validation.request import Routes
 from pgctl.agent.commands.execute import Act
 from pgctl.agent.workers.job_kinds.table import JobFunctions
 from pgctl.agent.workers.long_commands import Answer, LongCommands
-from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.server.state import Completion
 
 
@@ -26,6 +26,8 @@ class Extension:
     """They repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
     periodic: tuple[Callable[[LongCommands, Callable[[], bool]], None], ...] = ()
     """Each starts its periodic work. The second argument says whether this member holds the leader lock."""
+    clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
+    """By their name in create_replica_methods."""
 
 
 def combined(extensions: Iterable[Extension]) -> Extension:
@@ -40,5 +42,6 @@ def combined(extensions: Iterable[Extension]) -> Extension:
             both.probes + each.probes,
             both.cleanups + each.cleanups,
             both.periodic + each.periodic,
+            {**both.clone_methods, **each.clone_methods},
         )
     return both

@@ -101,9 +101,7 @@ class Agent:
         self._notifier = Notifier(services)
         set_up = dict.fromkeys((schema.JOIN, schema.RESTART_ETCD), self._set_up)
         self._long_commands = LongCommands(
-            server,
-            {**set_up, schema.NOTIFY: self._notifier.test, schema.STOP: stop_server.stop, **FEATURES.long_commands},
-            clock,
+            services, {**set_up, schema.NOTIFY: self._notifier.test, schema.STOP: stop_server.stop, **FEATURES.long_commands}
         )
         self._executor = CommandExecutor(
             services,
@@ -130,6 +128,7 @@ class Agent:
             name=section.name,
             environment=self._environment,
             probes=FEATURES.probes,
+            clone_methods=FEATURES.clone_methods,
         )
         poolers = PoolerWorker(server, lambda leads: self._rest.handler.balancers.wait(BALANCERS_WITHIN, leads=leads))
         serves = postmasters.ServesLately(Path(data_dir) / "postmaster.pid", clock)

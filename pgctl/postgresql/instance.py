@@ -1,17 +1,21 @@
 """`Instance` holds the paths, binaries, clock and environment of the local server."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
 
 from pgctl.config.sections import PostgresSection
+from pgctl.model.server_config import Upstream
 from pgctl.postgresql import run
 from pgctl.postgresql.options import Options
 from pgctl.postgresql.run import Cancelled, Finished, Progress
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant
+
+CloneMethod = Callable[["Instance", Upstream | None], None]
+"""Fills the empty data directory for a standby of that server. Raises ServerError."""
 
 _OURS = ("PATRONI_", "PGCTL_")
 
@@ -49,6 +53,8 @@ class Instance:
     progress: Progress = run.ignore
     cancelled: Cancelled = run.never
     """`progress` receives the progress of the running operation, and `cancelled` can end it."""
+    clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
+    """Those that features bring."""
 
     @cached_property
     def data_dir(self) -> Path:

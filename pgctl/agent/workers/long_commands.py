@@ -5,9 +5,8 @@ import threading
 from collections.abc import Callable, Mapping
 
 from pgctl.agent.shared.command_queue import JSON, Command, Reply
+from pgctl.agent.shared.services import SharedServices
 from pgctl.model.values import json_values
-from pgctl.postgresql.server import Server
-from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 
@@ -24,10 +23,11 @@ _MOST = 5
 class LongCommands:
     """Used by the loop's thread. Each command has a thread; those of one kind run one after the other."""
 
-    def __init__(self, server: Server, answers: Mapping[str, Answer], clock: Clock) -> None:
+    def __init__(self, services: SharedServices, answers: Mapping[str, Answer]) -> None:
         """`answers` has the function for each path."""
-        self.server = server
-        self.clock = clock
+        self.services = services
+        self.server = services.server
+        self.clock = services.clock
         self._answers = answers
         self._turns = {answer: threading.Lock() for answer in self._answers.values()}
         self._threads: list[threading.Thread] = []

@@ -115,6 +115,8 @@ def _attempt(instance: Instance, method: str, section: object, source: Upstream 
     try:
         if method == "basebackup" and source is not None:
             _base_backup(instance, section, source, in_haste)
+        elif section is None and method in instance.clone_methods:
+            instance.clone_methods[method](instance, source)
         else:
             _custom(instance, method, section if isinstance(section, Mapping) else {}, source)
         if not (instance.data_dir / "global" / "pg_control").is_file():

@@ -20,7 +20,7 @@ from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import recovery_target
-from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.operations import bootstrap, clone, restored, restored_by_hand, rewind, set_aside
 from pgctl.postgresql.operations import promote as promotion
 from pgctl.postgresql.process import (
@@ -72,8 +72,11 @@ class Server:
         name: str,
         environment: Mapping[str, str],
         probes: tuple[Completion, ...] = (),
+        clone_methods: Mapping[str, CloneMethod] | None = None,
     ) -> None:
-        self._instance = Instance(section, scope, name, clock, environment, programs.of_data)
+        self._instance = Instance(
+            section, scope, name, clock, environment, programs.of_data, clone_methods=clone_methods or {}
+        )
         self._configuration = Configuration(self._instance)
         self._state = StateReader(self._configuration, probes)
         self._callbacks = Callbacks(self._instance)

@@ -2,11 +2,13 @@
 
 import queue
 import threading
+from types import SimpleNamespace
 
 import pytest
 
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.model.settings import Settings
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread
@@ -19,7 +21,8 @@ class Asked:
 
     def __init__(self, answers):
         self.clock = FakeClock()
-        self.commands = LongCommands(None, answers, self.clock)
+        published = SimpleNamespace(last_view=SimpleNamespace(settings=Settings()))
+        self.commands = LongCommands(SimpleNamespace(server=None, clock=self.clock, published_state=published), answers)
         self.replies: queue.Queue[Reply] = queue.Queue()
 
     def begin(self, path, body=None, method="POST", within=1e9):
