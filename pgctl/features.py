@@ -6,12 +6,20 @@ A feature is a package. Each of its parts is imported only by the program that n
 * `agent.extension` has `EXTENSION`, its jobs, routes, commands, probes and cleanups (`agent.extension.Extension`).
 * `verdict` has `EXTENSION`, its checks and lines in the verdict on a cluster (`verdict.checks.Extension`).
 * `cli.table` has `COMMANDS`, its rows for `cli.command_table`, and `cli.doctor` has `CHECKS`, its checks for `pgctl doctor`.
+
+`ORIGIN` is the module by which `pgctl setup` restores a cluster. It has `options`, and `take`, which returns a
+`cli.setup.origin.Origin`.
 """
 
 import importlib
 from typing import Any
 
 PACKAGES = ("pgctl.upgrade", "pgctl.backup")
+ORIGIN = "pgctl.backup.cli.from_backup"
+
+
+def load_origin() -> Any:
+    return importlib.import_module(ORIGIN)
 
 
 def load(part: str, name: str) -> tuple[Any, ...]:

@@ -48,7 +48,7 @@ Maintainer: The pgctl authors
 Section: database
 Priority: optional
 Depends: ${python##*/}, postgresql
-Recommends: etcd-server
+Recommends: pgbackrest, etcd-server
 Description: keeps a PostgreSQL cluster available
  A daemon beside each server, pgctl-agent, and a command line, pgctl, by which
  hosts become a cluster: pgctl setup on the first one, pgctl join on the next.

@@ -183,6 +183,11 @@ need_balancers() { PATH=$PATH:/usr/sbin; { command -v haproxy && command -v pgbo
 
 # What people restore from. Neither package starts a server.
 need_backups() { { command -v pgbackrest && command -v barman; } >/dev/null || install_packages pgbackrest barman; }
+# An S3 server for the tests of backups. Debian's rclone is too old to be one.
+need_s3() (
+    prefix=$(conda_environment s3 rclone) || exit
+    ln -sfn "$prefix/bin/rclone" "$(cache_directory)/rclone"
+)
 
 # For the tests of a server whose messages are not in English.
 need_german() {

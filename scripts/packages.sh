@@ -20,6 +20,7 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_zookeeper) || failed=1
 (need_balancers) || failed=1
 (need_backups) || failed=1
+(need_s3) || say "going on without an S3 server"
 (need_prometheus >/dev/null) || say "going on without Prometheus"
 patroni=$(scripts/peer.sh) || say "going on without Patroni"
 (need_german) || say "going on without a German locale"
@@ -51,6 +52,7 @@ tell ZooKeeper "$zookeeper" 'apt-get install zookeeper'
 tell HAProxy "$(command -v haproxy || true)" 'apt-get install haproxy'
 tell PgBouncer "$(command -v pgbouncer || true)" 'apt-get install pgbouncer'
 tell pgBackRest "$(command -v pgbackrest || true)" 'apt-get install pgbackrest'
+tell 'an S3 server' "$(command -v rclone || true)" 'make services, with micromamba in PATH'
 tell Barman "$(command -v barman || true)" 'apt-get install barman'
 tell promtool "$(command -v promtool || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/promtool'
 tell Prometheus "$(command -v prometheus || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/prometheus'

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
+from pgctl.backup import checks
 from pgctl.model.backup import BackupState
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_span
@@ -40,4 +41,4 @@ def _own(reading: Reading) -> str:
     return f"taken by another program; the last ended {show_span(reading.now.timestamp() - ended)} ago"
 
 
-EXTENSION = Extension(lines=_lines)
+EXTENSION = Extension(checks.CHECKS, _lines)

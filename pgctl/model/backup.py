@@ -64,6 +64,8 @@ class BackupState(NamedTuple):
     """Earlier holes, which a later backup has passed."""
     repository_error: str = ""
     archiving_error: str = ""
+    member_errors: tuple[str, ...] = ()
+    """`NAME: why` for each standby that could not use the repository if it became the leader."""
     running: Run | None = None
     """The backup under way. One that a failover has cut short stays here until the next leader repeats it."""
     last_attempt: Run | None = None

@@ -40,6 +40,11 @@ class Settings(NamedTuple):
     member_slots_ttl: float = 1800
     maximum_backup_age: float = 8 * 86400
     notify: Notify | None = None
+    backup_full_interval: float = 7 * 86400
+    backup_incremental_interval: float = 86400
+    backup_offset: float = 3600
+    backup_retention: float = 14 * 86400
+    restore_test_interval: float = 7 * 86400
     slots: Mapping[str, object] = nothing()
     ignore_slots: tuple[Mapping[str, object], ...] = ()
     postgresql: Mapping[str, object] = nothing()
@@ -148,6 +153,11 @@ TABLE: tuple[Setting, ...] = (
         0,
     ),
     Setting("notify", Kind.NOTIFY, "where alerts go: `url`, a webhook, or `command`, a program"),
+    Setting("backup_full_interval", Kind.SECONDS, "time between two full backups; 0: only on request", 0),
+    Setting("backup_incremental_interval", Kind.SECONDS, "time between two incremental backups; 0: only on request", 0),
+    Setting("backup_offset", Kind.SECONDS, "backups and restore tests are timed from so long after Sunday 00:00 UTC", 0),
+    Setting("backup_retention", Kind.SECONDS, "how far back a restore stays possible, rounded up to days", 86400),
+    Setting("restore_test_interval", Kind.SECONDS, "time between two restore tests; 0: only on request", 0),
     Setting(
         "slots", Kind.SLOTS, "permanent replication slots", None, ("permanent_replication_slots", "permanent_slots"), True
     ),

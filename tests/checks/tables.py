@@ -75,7 +75,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("secrets", "uuid.uuid1", "uuid.uuid4"),
-        ("cli/demo/*", "cli/setup/*", "cli/commands/set_up/setup.py", "agent/main.py"),
+        ("cli/demo/*", "cli/setup/*", "cli/commands/set_up/setup.py", "agent/main.py", "backup/cli/*"),
         "what is set up gets passwords and tokens of its own; nothing that decides is random",
     ),
     Restricted(

@@ -27,13 +27,21 @@ def page() -> str:
         *_options(root),
         ".SH COMMANDS",
     ]
-    for name in cli.list_commands(root):
-        command = cli.get_command(root, name)
-        assert command is not None
-        context = click.Context(command, parent=root, info_name=name)
-        lines += [f".SS {name}", *_synopsis(context), ".PP", *_paragraphs(command), *_options(context)]
+    lines += _commands(cli, root)
     lines += [".SH FILES", FILES, *(f".br\n{_text(name)}" for name in load.CTL_DEFAULTS)]
     return "\n".join(lines) + "\n"
+
+
+def _commands(group: click.Group, parent: click.Context) -> list[str]:
+    lines = []
+    for name in group.list_commands(parent):
+        command = group.get_command(parent, name)
+        assert command is not None
+        context = click.Context(command, parent=parent, info_name=name)
+        title = context.command_path.removeprefix("pgctl ")
+        lines += [f".SS {title}", *_synopsis(context), ".PP", *_paragraphs(command), *_options(context)]
+        lines += _commands(command, context) if isinstance(command, click.Group) else []
+    return lines
 
 
 def _synopsis(context: click.Context) -> list[str]:

@@ -5,8 +5,9 @@ import logging
 from pgctl.agent.api.access import Level
 from pgctl.agent.api.validation.request import Route
 from pgctl.agent.extension import Extension
-from pgctl.backup.agent import archive_watch, commands, jobs, listing, validation
-from pgctl.backup.postgresql import recover_beside
+from pgctl.backup import repository
+from pgctl.backup.agent import archive_watch, commands, jobs, listing, requests, scheduler, validation
+from pgctl.backup.postgresql import recover_beside, replay
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError
@@ -28,13 +29,23 @@ EXTENSION = Extension(
     routes={
         ("POST", schema.RECOVER): Route(Level.ADMINISTER, validation.recover, "recover"),
         ("POST", schema.BACKUPS): Route(Level.OPERATE, validation.backups, "begin_long"),
+        ("POST", schema.BACKUP): Route(Level.OPERATE, requests.validate_run, "begin_long"),
+        ("POST", schema.BACKUP_CHECK): Route(Level.OPERATE, requests.validate_check, "begin_long"),
+        ("POST", schema.BACKUP_REPOSITORY): Route(Level.ADMINISTER, requests.validate_step, "begin_long"),
     },
     commands={"recover": commands.recover},
-    long_commands={schema.BACKUPS: listing.answer},
+    long_commands={
+        schema.BACKUPS: listing.answer,
+        schema.BACKUP: requests.request_run,
+        schema.BACKUP_CHECK: requests.check_now,
+        schema.BACKUP_REPOSITORY: requests.take_step,
+    },
+    clone_methods={repository.CLONE_METHOD: replay.clone},
     probes=(archive_watch.with_hole,),
     cleanups=(_clean_up,),
     periodic=(
         listing.watch,
+        scheduler.start,
         archive_watch.watch,
     ),
 )

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.backup import repository
 from pgctl.backup.agent import dry_run
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.rules.catalog import BackupList, write_backups
@@ -38,7 +39,9 @@ def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:
 
     def poll() -> None:
         nonlocal due
-        if is_leader() and runner.clock.now() >= due:
+        if repository.in_use(runner.services.published_state.last_view.settings):  # `scheduler` reports those
+            due = 0.0
+        elif is_leader() and runner.clock.now() >= due:
             due = runner.clock.now() + _EVERY
             with suppress(ServerError):  # the server's state reports the failure
                 read(runner.server, runner.stopped)

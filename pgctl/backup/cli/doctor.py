@@ -1,39 +1,34 @@
-"""The checks that this feature adds to `pgctl doctor`. Pure."""
+"""The check that this feature adds to `pgctl doctor` alone: it also reads this host's configuration. Pure."""
 
-import shlex
 from collections.abc import Iterator
 
-from pgctl.model import addresses, health
+from pgctl.backup import repository
 from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
 from pgctl.verdict.checks import Check, stored
-from pgctl.verdict.reading import Fact, Reading, Severity
+from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
 
 
-def backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
-    """Reports the archive's problems, as `list --check` does."""
-    for problem in health.archive_problems(cluster):
-        if "archive_command" in problem:
-            remedy = f"fix the command. To show it: {reading.command('query', '-r', 'leader', '-c', 'SHOW archive_command')}"
-        else:
-            remedy = f"make a base backup: {_base_backup(cluster, reading)}"
-        yield Fact(problem, f"{cluster.leader_name} says so", remedy)
-
-
-def _base_backup(cluster: Cluster, reading: Reading) -> str:
-    """Returns the command for a base backup: pg_basebackup if the archive is a directory, else the archive's own tool."""
-    postgres, leader = reading.host and reading.host.postgres, cluster.leader_member
-    own = postgres.local if postgres else {}
-    directory = own.get("backup_directory") or cluster.settings.postgresql.get("backup_directory")
-    place = addresses.host_port(leader.conn_url or "") if leader else None
-    if not directory or place is None:
-        return "`pgbackrest --stanza=NAME backup`, or `barman backup SERVER`"
-    role = (postgres.replication.username if postgres else "") or "ROLE"
-    words = ["pg_basebackup", "-h", place[0], "-p", str(place[1]), "-U", role, "-c", "fast", "-D", f"{directory}/"]
-    return f"{shlex.join(words)}$(date +%F)"
+def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+    """Reports a cluster with neither a repository nor a sign of an archive of its own."""
+    postgres = reading.host and reading.host.postgres
+    sections = (cluster.settings.postgresql, postgres.local if postgres else {})
+    parameters = [json_values.fields(each.get(key)) for each in sections for key in ("parameters", "parameters_primary")]
+    archives = any(
+        each.get("archive_library") or repository.is_foreign(str(each.get("archive_command") or "")) for each in parameters
+    )
+    known = any(own_fields(answer).keys() & {"last_backup", "archive_failure"} for answer in reading.answers)
+    if not (archives or known or repository.in_use(cluster.settings) or cluster.settings.standby_cluster):
+        remedy = "pgctl backup enable s3://BUCKET/PATH, or with a directory that all members mount"
+        yield Fact(f"{cluster.scope} has no backups", "its settings archive no WAL", remedy)
 
 
 CHECKS = (
     Check(
-        "backup", Severity.WARNING, "The rows of a dropped table could not be restored.", stored(backups), after="archive"
+        "no-backups",
+        Severity.WARNING,
+        "Replication does not bring back a dropped table.",
+        stored(no_backups),
+        after="archive",
     ),
 )

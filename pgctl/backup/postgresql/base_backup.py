@@ -70,11 +70,12 @@ def has_archive(options: Options) -> bool:
 
 def read_backups(instance: Instance) -> tuple[Source, tuple[Backup, ...]]:
     """The archive and its backups, of any cluster. Raises ServerError, also without an archive."""
-    source = sources.configured(instance.options, instance.program)
+    source = sources.configured(instance.options, instance.program, instance.data_dir)
     if source is None:
         raise ServerError(
             "no archive of base backups is configured on this member",
-            hint="Set postgresql.backup_directory, or give a replica method a command that calls pgBackRest or Barman.",
+            hint="Run `pgctl backup enable`. For backups of your own, set postgresql.backup_directory, or give a replica "
+            "method a command that calls pgBackRest or Barman.",
         )
 
     def ask(command: Sequence[str]) -> tuple[str, ...]:

@@ -77,6 +77,7 @@ TABLE: tuple[PostgresqlKey, ...] = (
     PostgresqlKey("create_replica_method", "B", "names", "old name of create_replica_methods"),
     PostgresqlKey("basebackup", "B", "options", "options for pg_basebackup"),
     PostgresqlKey("backup_directory", "B", "text", "where results of pg_basebackup lie, each in a directory of its own"),
+    PostgresqlKey("backup_repository", "D", "text", "where the cluster keeps its backups; `pgctl backup enable` sets it"),
     PostgresqlKey("callbacks", "B", "mapping", "commands to run when the server's state or role changes"),
     PostgresqlKey("pre_promote", "B", "text", "a command that must succeed before a promotion"),
     PostgresqlKey("before_stop", "B", "text", "a command to run before the server is stopped"),

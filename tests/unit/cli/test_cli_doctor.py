@@ -16,16 +16,17 @@ from pgctl.verdict.reading import Certificate, Host, Login, Reading
 from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
 
 GB = 1024**3
+BACKED_UP = {"postgresql": {"backup_repository": "/backups"}}
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
 
 def found(cluster: FakeCluster, *arguments: str) -> dict[str, dict[str, str]]:
-    """The findings by check and member."""
+    """The findings by check and member, without the one that each cluster here has: it takes no backups."""
     result = cluster.run("doctor", *arguments, "--json")
     assert "bug in pgctl" not in result.stderr
     rows = json.loads(result.stdout)
     assert result.exit_code in (int(any(row["severity"] == "error" for row in rows)), 4)
-    return {f"{row['check']} {row['member']}".strip(): row for row in rows}
+    return {f"{row['check']} {row['member']}".strip(): row for row in rows if row["check"] != "no-backups"}
 
 
 def answers(cluster: FakeCluster, name: str, **fields: object) -> None:
@@ -35,6 +36,7 @@ def answers(cluster: FakeCluster, name: str, **fields: object) -> None:
 
 
 def test_a_healthy_cluster_has_no_findings(prod: FakeCluster) -> None:
+    prod.create(BACKED_UP)
     result = prod.run("doctor")
     assert (result.exit_code, result.stdout) == (0, "prod: no errors, no warnings\n")
     assert "no agent's configuration was checked" in result.stderr
@@ -43,7 +45,7 @@ def test_a_healthy_cluster_has_no_findings(prod: FakeCluster) -> None:
 
 
 def test_a_finding_says_what_is_seen_what_is_at_stake_and_what_to_do(prod: FakeCluster) -> None:
-    prod.create({"pause": True})
+    prod.create({"pause": True, **BACKED_UP})
     prod.put("events", {"events": [{"at": "2030-01-01T10:00:00+00:00", "what": "pause", "by": "alice@db1"}], "seen": {}})
     result = prod.run("doctor")
     assert result.exit_code == 0

@@ -22,7 +22,7 @@ _FETCH_WITHIN = 120.0
 
 def restore_command(instance: Instance) -> str:
     """The command of the archive of base backups, or else the configured one; empty without both. Raises ServerError."""
-    source = sources.configured(instance.options, instance.program)
+    source = sources.configured(instance.options, instance.program, instance.data_dir)
     return (source.fetch_command if source is not None else "") or config_files.restore_command(instance)
 
 

@@ -1,19 +1,24 @@
 """`pgctl setup`: create a cluster of one member, and its DCS, on this host. Other hosts join it later."""
 
 import secrets
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 import click
 
+from pgctl import features
 from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.setup import applications, first_host, hosts, proxies
+from pgctl.cli.setup.origin import Origin
 from pgctl.setup import configuration, defaults, host, plan
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
+_ORIGINS = features.load_origin()
+_origin_options: Callable[[Callable[..., None]], Callable[..., None]] = _ORIGINS.options
 _DATA = "/var/lib/postgresql/data"
 
 
@@ -42,6 +47,7 @@ _DATA = "/var/lib/postgresql/data"
 @proxies.proxy_option
 @proxies.address_option
 @proxies.pooler_option
+@_origin_options
 @hosts.etcd
 @hosts.yes
 @hosts.dry_run
@@ -63,6 +69,7 @@ def setup(
     hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
     --network.
     """
+    origin: Origin = _ORIGINS.take(context, wanted)
     hosts.act_as_owner()
     here = hosts.read_host(context, etcd)
     if not dry_run:
@@ -73,15 +80,17 @@ def setup(
         proxies.check(front, new_cluster=text is None)
     if text and (wanted["version"] or wanted["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
+    origin.choose(wanted, text)
     if text:
         member = first_host.read_member(text)
     else:
         ask = not (yes or dry_run)
         member = first_host.choose(context, here, first_host.Wanted(**wanted), ask=ask, read_only=dry_run)
-        member = member._replace(pg_hba=defaults.admitting(member.pg_hba, database, networks))
+        member = origin.member(member._replace(pg_hba=defaults.admitting(member.pg_hba, database, networks)))
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
-    steps = plan.first_host(member, here, hosts.LAYOUT, text)
+    text = origin.configure(member, text)
+    steps = origin.steps(plan.first_host(member, here, hosts.LAYOUT, text), shown=dry_run)
     if dry_run:
         hosts.print_steps(context, (*steps, *proxies.planned(front, text)))
         return
@@ -92,6 +101,7 @@ def setup(
     if member.store is None:
         hosts.etcd_answers(context, configuration.section(text, "etcd3")).run()
     hosts.use_file_of_agent(context)
+    origin.finish()
     hosts.wait_until_up(context, member.name)
     proxies.install(context, front)
     hosts.act_as_owner(keep_root=False)

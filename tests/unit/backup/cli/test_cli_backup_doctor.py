@@ -21,4 +21,17 @@ def test_a_base_backup_that_is_missing_is_a_command(prod: FakeCluster) -> None:
 
 
 def test_the_check_has_its_place_among_those_of_the_core() -> None:
-    assert "archive backup login" in " ".join(check.id for check in checks.all_checks())
+    assert "archive backup backup-risk no-backups login" in " ".join(check.id for check in checks.all_checks())
+
+
+def problems(cluster: FakeCluster, check: str) -> list[str]:
+    return [row["problem"] for row in json.loads(cluster.run("doctor", "--json").stdout) if row["check"] == check]
+
+
+def test_a_cluster_without_backups_is_a_warning_of_doctor_alone(prod: FakeCluster) -> None:
+    prod.create({"postgresql": {"parameters": {"archive_command": "/bin/true"}}})
+    assert problems(prod, "no-backups") == ["prod has no backups"]
+    assert prod.run("list", "--check").exit_code == 0
+    for section in ({"parameters": {"archive_command": "wal-g wal-push %p"}}, {"backup_repository": "/r"}):
+        prod.create({"postgresql": section})
+        assert not problems(prod, "no-backups")

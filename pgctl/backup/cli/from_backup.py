@@ -1,0 +1,227 @@
+"""What `--from-backup` adds to `pgctl setup`. The first agent restores the data, so an interrupted command loses nothing."""
+
+import os
+import re
+import secrets
+import shutil
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from pgctl.backup import contents, origin, repository
+from pgctl.backup.cli import enable, questions
+from pgctl.backup.repository import Repository
+from pgctl.cli.context import CommandContext, NoSuchCluster
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations import settings as settings_operations
+from pgctl.cli.output import times
+from pgctl.cli.setup import hosts
+from pgctl.cli.setup.origin import Origin
+from pgctl.model import health
+from pgctl.model.backup import INCREMENTAL
+from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError, explained
+from pgctl.primitives.units import Seconds, Wall, show_bytes
+from pgctl.rest import schema
+from pgctl.setup import configuration, defaults, host, yaml_edit
+from pgctl.setup.configuration import Member
+from pgctl.setup.steps import Command, File, Step, systemctl
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_METHOD = ("bootstrap", "from_backup")
+_OF_THIS_HOST = (
+    r"ssl.*|archive_(mode|command|library)|log_(directory|filename)|shared_buffers|effective_cache_size|huge_pages"
+)
+_SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
+_SILENT_FOR = 120.0
+
+
+def options(command: F) -> F:
+    """Adds the options that `take` reads."""
+    command = questions.repository_options(command)
+    for option in (
+        click.option("--copy", is_flag=True, help="The backed-up cluster still runs: write nothing to its repository."),
+        click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]"),
+        click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]"),
+        click.option("--from-backup", metavar="REPOSITORY", help="Restore a lost cluster from its backups."),
+    ):
+        command = option(command)
+    return command
+
+
+def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
+    """Removes its options from those of the command, and asks for what is missing. Raises UsageError."""
+    given = questions.Given(*(wanted.pop(name) for name in questions.Given._fields))
+    location, to, label, copy = (wanted.pop(name) for name in ("from_backup", "to", "label", "copy"))
+    if location is None:
+        if any((*given, to, label, copy)):
+            raise UsageError("options of a restore were given without a repository", hint="Add --from-backup REPOSITORY.")
+        return Origin()
+    if wanted["adopt"]:
+        raise UsageError("--adopt and --from-backup exclude each other")
+    target, found = times.parse_past(to, context.local_time()), questions.read(location, given, secrets.token_hex(16))
+    passphrase = found.passphrase or questions.ask_secret("The passphrase of the backups", "--passphrase-file")
+    return FromBackup(context, found._replace(passphrase=passphrase), target, label, copy=copy)
+
+
+class FromBackup(Origin):
+    def __init__(
+        self, context: CommandContext, source: Repository, to: datetime | None, label: str | None, *, copy: bool
+    ) -> None:
+        self._context, self._repository, self._to, self._label, self._copy = context, source, to, label, copy
+        self._chosen: origin.Origin
+        self._member: Member
+
+    def choose(self, wanted: dict[str, Any], text: str | None) -> None:
+        """Reads the repository. The cluster's name and the version of PostgreSQL follow from it."""
+        context, location = self._context, self._repository.location
+        if text and not configuration.section(text, "bootstrap").get(_METHOD[1]):
+            raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
+        if shutil.which("pgbackrest") is None:
+            raise ConfigError("this host lacks pgBackRest", hint="apt install pgbackrest")
+        context.print_status(f"reading {location}")
+        with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
+            for name, content in repository.files(self._repository, Path(directory), {}).items():
+                Path(directory, name).write_text(content, encoding="utf-8")
+            self._chosen = chosen = origin.choose(lambda *asked: self._ask(Path(directory), *asked), self._to, self._label)
+        backup, major = chosen.stored.backup, chosen.found.archive.major
+        if wanted["version"] not in (None, major):
+            raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
+        if not text:
+            wanted["version"] = major
+        if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
+            wanted["scope"] = chosen.stored.notes.get("cluster") or wanted["scope"]
+        until = times.to_text(times.local_time(Wall(chosen.until)))
+        context.print_message(
+            f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}."
+        )
+        if chosen.period.hole is not None and chosen.to is None:
+            context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
+        if not self._copy:
+            context.print_message("The new cluster continues in this repository. If the old one still runs, use --copy.")
+        if not text and host.free_space(wanted["data_dir"]) < backup.size:
+            raise ConfigError(
+                f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."
+            )
+
+    def _ask(self, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
+        command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *repository.program(directory, stanza=False), *words)
+        try:
+            lines = host.run(command, timeout=seconds).splitlines()
+        except PgctlError as error:
+            raise PgctlError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
+        if lines[-1:] == ["failed"]:
+            raise contents.failure([self._repository.scrubbed(line) for line in lines[:-1]])
+        return lines
+
+    def member(self, member: Member) -> Member:
+        """The agent logs in by the superuser that the backup has."""
+        name = str(self._chosen.stored.notes.get("superuser") or member.superuser)
+        rules = () if name == member.superuser else defaults.agent_rules(name)
+        return member._replace(superuser=name, pg_hba=(*rules, *member.pg_hba))
+
+    @property
+    def _directory(self) -> Path:
+        return Path(f"{os.path.realpath(self._member.data_dir)}.{repository.SUFFIX}")
+
+    def configure(self, member: Member, text: str) -> str:
+        self._member = member
+        method = origin.bootstrap_method(self._chosen, self._directory, Path(member.data_dir))
+        text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), _METHOD[1]), _METHOD, method)
+        section = ("bootstrap", "dcs", "postgresql")
+        patch = {} if self._copy else repository.enabling(self._repository.location, {})
+        for name, value in json_values.fields(patch.pop("parameters", {})).items():
+            text = yaml_edit.put(text, (*section, "parameters", name), value)
+        for name, value in patch.items():
+            text = yaml_edit.put(text, (*section, name), value)
+        return text
+
+    def steps(self, steps: Sequence[Step], *, shown: bool) -> tuple[Step, ...]:
+        """An agent that runs already has failed with other choices."""
+        server = {"pg1-path": self._member.data_dir, "pg1-port": self._member.port}
+        texts = repository.files(self._repository, self._directory, server)
+        own = (File(str(self._directory / name), "(secret)" if shown else text) for name, text in texts.items())
+        make = Command(("mkdir", "-p", "-m", "700", str(self._directory)))
+        return (make, *own, *steps[:-1], systemctl("try-reload-or-restart", "pgctl-agent"), steps[-1])
+
+    def finish(self) -> None:
+        context, chosen = self._context, self._chosen
+        cluster = self._wait()
+        self._take_former_settings(cluster)
+        if self._copy:
+            shutil.rmtree(self._directory, ignore_errors=True)
+        else:
+            changed = {"configuration": self._repository.digest, "identifier": chosen.current, "requested": INCREMENTAL}
+            enable.update(context, cluster.scope, lambda state: state._replace(**changed))  # type: ignore[arg-type]
+        # Were the data and the DCS lost again, the agent would go back to this same backup.
+        text = host.required_text(hosts.LAYOUT.configuration)
+        text = yaml_edit.put(yaml_edit.put(text, _METHOD, None), ("bootstrap", "method"), None)
+        host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
+        member_operations.send(context, cluster.members, "POST", schema.RELOAD)
+        context.print_message(
+            f"The data are restored. Roles have their passwords, but for {self._member.superuser} and replicator: their new "
+            f"ones are in {hosts.LAYOUT.configuration}."
+        )
+
+    def _wait(self) -> Cluster:
+        """Waits for as long as the agent restores. Raises PgctlError when that fails."""
+        context, heard, size = self._context, self._context.clock.now(), self._chosen.stored.backup.size
+        while context.clock.now() - heard < _SILENT_FOR:
+            with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
+                cluster = context.read_cluster(journal=False)
+                if health.is_leading(cluster.leader_member):
+                    return cluster
+                for explanation in member_operations.explain(context, *cluster.members):
+                    job = json_values.fields(explanation.get("job"))
+                    if job.get("ended") and not job.get("ok"):
+                        raise _failed(str(job.get("progress")))
+                    if job:
+                        heard, doing = context.clock.now(), str(job.get("progress") or "")
+                        context.print_status(doing if "WAL" in doing else f"restoring {show_bytes(size)}")
+            context.clock.sleep(Seconds(0.5))
+        raise _failed("the agent does not answer")
+
+    def _take_former_settings(self, cluster: Cluster) -> None:
+        context = self._context
+        settings, rules = (host.text_of(str(self._directory / f"former-{name}")) or "" for name in origin.FORMER)
+        patch = former_settings(json_values.fields(json_values.load(settings)), rules, cluster.settings.postgresql)
+        try:
+            settings_operations.change(context, cluster, patch, "the former settings")
+        except PgctlError as error:
+            context.warn(f"the lost cluster's parameters and pg_hba were not taken over: {error}")
+        if not self._copy:
+            context.print_message(
+                f"Its parameters, pg_hba and schedule are taken over; all settings: {self._directory}/former-*"
+            )
+
+
+def _failed(why: str) -> PgctlError:
+    hint = (
+        "`journalctl -u pgctl-agent` has more. Run the command again, if need be with an earlier --backup or another --to."
+    )
+    return PgctlError("the restore failed", detail=why, hint=hint)
+
+
+def former_settings(former: Mapping[str, object], pg_hba: str, own: Mapping[str, object]) -> dict[str, object]:
+    """The patch with what applications rely on, and the schedule. Other settings name hosts and programs that are gone."""
+    section = json_values.fields(former.get("postgresql"))
+    parameters = json_values.fields(section.get("parameters")).items()
+    lines = (" ".join(line.partition("#")[0].split()) for line in pg_hba.splitlines())
+    rules = (
+        *json_values.texts(own.get("pg_hba")),
+        *(tuple(filter(None, lines)) or json_values.texts(section.get("pg_hba"))),
+    )
+    return {
+        **{name: value for name, value in former.items() if re.fullmatch(_SCHEDULE, name)},
+        "postgresql": {
+            "parameters": {name: value for name, value in parameters if not re.fullmatch(_OF_THIS_HOST, name)},
+            "pg_hba": list(dict.fromkeys(rules)),
+        },
+    }

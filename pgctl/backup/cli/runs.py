@@ -1,0 +1,81 @@
+"""Requests a backup or a restore test, and follows it in the DCS: it may move to another member."""
+
+import re
+
+from pgctl.backup import repository
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import members as member_operations
+from pgctl.cli.operations.members import RequestOutcome
+from pgctl.model.backup import RESTORE_TEST, Run
+from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
+from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.rest import schema
+
+_BEGINS_WITHIN = 60.0
+_BAR = 30
+
+
+def request(context: CommandContext, cluster: Cluster, kind: str) -> int:
+    """Returns the number of runs before the requested one. Raises PgctlError."""
+    if not repository.in_use(cluster.settings):
+        raise RequestRefused(f"{cluster.scope} takes no backups", hint="Run `pgctl backup enable REPOSITORY`.")
+    result = member_operations.send_to_any(context, cluster, "POST", schema.BACKUP, {"kind": kind})
+    if result is None:
+        raise PgctlError("no agent answered", hint="`pgctl list` shows the members.")
+    if result.outcome is not RequestOutcome.DONE:
+        raise RequestRefused(f"{result.member} refused", detail=result.text)
+    context.sent_requests[:] = [f"the {_name(kind)}: see `pgctl backup list`"]
+    return json_values.number(json_values.fields(json_values.load(result.body)).get("runs"))
+
+
+def follow(context: CommandContext, scope: str, kind: str, after: int) -> Run:
+    """Waits for the end of a run with a number after `after`, and returns it. Raises PgctlError if it has failed."""
+    deadline, active = context.deadline(member_operations.LONGEST), context.clock.now()
+    while True:
+        cluster = context.read_cluster(scope, journal=False)
+        state, now = cluster.backup, context.clock.now()
+        last, current = (state.last_test, state.testing) if kind == RESTORE_TEST else (state.last_attempt, state.running)
+        if last is not None and last.number > after:
+            if last.error:
+                raise PgctlError(f"the {_name(kind)} failed on {last.member}", detail=last.error, hint=_hint(kind))
+            made = state.last_backup
+            return last if last.label or made is None else last._replace(kind=made.kind, label=made.label, size=made.size)
+        shown = current or state.running or state.testing
+        if shown is not None and cluster.member(shown.member) is not None:
+            active = now
+            _show(context, shown)
+        if now >= deadline or now - active > _BEGINS_WITHIN + cluster.settings.ttl:
+            why = "; ".join(each.text for each in state.problems)
+            hint = "It stays requested. `pgctl backup list` shows how it goes on."
+            raise OutcomeUnknown(f"the {_name(kind)} has not {'ended' if current else 'begun'}", detail=why, hint=hint)
+        context.wait_for_change(cluster, context.time_left(deadline, 1.0))
+
+
+def _name(kind: str) -> str:
+    return kind if kind == RESTORE_TEST else "backup"
+
+
+def _hint(kind: str) -> str:
+    then = "tests its next backup" if kind == RESTORE_TEST else "tries again by itself"
+    return f"The cluster {then}; `pgctl backup list` shows what can be restored."
+
+
+def title(run: Run) -> str:
+    return run.kind if run.kind == RESTORE_TEST else f"{run.kind} backup"
+
+
+def _show(context: CommandContext, run: Run) -> None:
+    context.print_progress(run.member, title(run))
+    percent = re.search(r"(\d+)%$", run.progress)
+    bar = f"[{'#' * (int(percent[1]) * _BAR // 100):<{_BAR}}] " if percent else ""
+    context.print_status(bar + (run.progress or "starting"))
+
+
+def describe(run: Run) -> str:
+    """The line for a run that has succeeded."""
+    size, took = show_bytes(run.size), show_seconds(run.duration)
+    if run.kind == RESTORE_TEST:
+        return f"The backup {run.label} ({size}) was restored, recovered and checked on {run.member} in {took}."
+    return f"The {title(run)} {run.label} of {size} took {took}."

@@ -1,0 +1,169 @@
+"""Reads what the repository holds by asking pgBackRest, and explains its errors. The caller runs the program.
+
+Its exit status proves nothing: `info` exits with 0 without a server, and with a wrong passphrase.
+"""
+
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from pgctl.backup import continuity
+from pgctl.backup.continuity import Continuity, Range, Wal
+from pgctl.backup.repository import STANZA
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model import lsn as lsns
+from pgctl.model import timeline as timelines
+from pgctl.model.backup import FULL, INCREMENTAL, Run
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import ServerError
+
+Ask = Callable[[Sequence[str], float], Sequence[str]]
+"""Runs pgBackRest without a stanza, for at most so many seconds, and returns its lines. Raises PgctlError."""
+
+QUICKLY = "--io-timeout=3"
+"""By default pgBackRest takes four minutes to give up on a server."""
+ANSWER_WITHIN = 20.0
+_LISTED_WITHIN = 300.0
+_DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
+_CAUSES = (
+    ("unable to load info file.*(Format|Crypto)Error", "the passphrase is wrong", ""),
+    (r"with 40[13] \(", "the S3 server refuses the key", "Check the key, its secret, its rights, and this host's clock."),
+    (r"with 404 \(", "there is no such bucket", "Create the bucket, or correct its name."),
+    (r"with (301|400) \(", "the S3 server refuses the request", "Check --region and --endpoint."),
+    ("No space left|quota exceeded|with 507", "the repository or this host's disk is full", "Free disk space."),
+    ("verify certificate|find hostname", "the S3 server's certificate is not trusted", "Name its CA with --ca-file."),
+    ("timeout after|unable to connect|unable to get address", "the repository does not answer", "Check its address."),
+    (_DAMAGED, "the backup is damaged", "Use another one."),
+    ("Permission denied", "the repository may not be written", "Give it to the user who runs PostgreSQL, on every host."),
+)
+
+
+class WrongPassphrase(ServerError):
+    """The repository has backups, and they cannot be decrypted."""
+
+
+def failure(lines: Sequence[str]) -> ServerError:
+    """The error in pgBackRest's output. Only its first line is quoted: the others have HTTP headers or undecrypted bytes."""
+    first = next((at for at, line in enumerate(lines) if "ERROR: [" in line), max(0, len(lines) - 1))
+    text = "\n".join(lines[first:])
+    said = re.sub(r"^.*?ERROR: \[\d+\]: |^\[\w+\] ", "", text.partition("\n")[0]).strip(": ")[:300]
+    for pattern, message, hint in _CAUSES:
+        if re.search(pattern, text, re.DOTALL):
+            return ServerError(message, detail=said, hint=hint) if hint else WrongPassphrase(message)
+    return ServerError("pgBackRest failed", detail=said or "it was ended, and gave no reason")
+
+
+class Stored(NamedTuple):
+    """A backup as recovery sees it, and as people do. `notes` are its annotations."""
+
+    backup: Backup
+    run: Run
+    notes: Mapping[str, object]
+    bad_pages: bool = False
+
+
+class Archive(NamedTuple):
+    """The backups of one major version's data, oldest first. `name` is its directory, such as 15-1."""
+
+    name: str
+    identifier: str
+    stored: tuple[Stored, ...]
+    segment_size: int = continuity.SEGMENT_SIZE
+
+    @property
+    def major(self) -> int:
+        return json_values.number(self.name.partition("-")[0])
+
+    @property
+    def path(self) -> str:
+        return f"archive/{STANZA}/{self.name}"
+
+    def of(self, backup: Backup) -> Stored:
+        return next(each for each in self.stored if each.backup == backup)
+
+
+def read_archives(ask: Ask) -> tuple[Archive, ...]:
+    """The archives, the current one last; none in a new repository. Raises ServerError."""
+    lines = ask([QUICKLY, "--output=json", "info"], ANSWER_WITHIN)
+    found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
+    if found is None:
+        raise failure(lines)
+    archives: list[Archive] = []
+    for stanza in json_values.rows(found):
+        for status in (json_values.fields(repo.get("status")) for repo in json_values.rows(stanza.get("repo"))):
+            if status.get("code") == 99:
+                raise failure([f"ERROR: [099]: {re.sub(r'^[^ ]* ', '', str(status.get('message')))}"])
+        if stanza.get("name") != STANZA:
+            raise foreign(f"it has the stanza {stanza.get('name')}")
+        archives = [_archive(db, json_values.rows(stanza.get("backup"))) for db in json_values.rows(stanza.get("db"))]
+    return tuple(archives)
+
+
+def foreign(evidence: str) -> ServerError:
+    hint = "Name a path of its own for each cluster. To restore that one on a new host: `pgctl setup --from-backup`."
+    return ServerError("the repository belongs to another cluster", detail=evidence, hint=hint)
+
+
+def _archive(db: Mapping[str, object], backups: Sequence[Mapping[str, object]]) -> Archive:
+    identifier, stored, size = str(db.get("system-id")), [], continuity.SEGMENT_SIZE
+    for row in backups:
+        wal, of, info, lsn, time = (
+            json_values.fields(row.get(key)) for key in ("archive", "database", "info", "lsn", "timestamp")
+        )
+        if of.get("id") != db.get("id") or not wal.get("stop"):
+            continue
+        label, segment, bytes_ = str(row.get("label")), str(wal["stop"]), json_values.number(info.get("size"))
+        start, end = (lsns.parse(str(lsn.get(key))) for key in ("start", "stop"))
+        began, ended = (json_values.number(time.get(key)) for key in ("start", "stop"))
+        backup = Backup(label, ended + 1, int(segment[:8], 16), end, bytes_, identifier, start)  # whole seconds
+        run = Run(FULL if row.get("type") == "full" else INCREMENTAL, "", began, ended, label, bytes_)
+        stored.append(Stored(backup, run, json_values.fields(row.get("annotation")), json_values.flag(row.get("error"))))
+        sizes = (size, *(1 << bits for bits in range(20, 31)))  # only the names tell it
+        size = next((each for each in sizes if Wal(TimelineHistory(1), each).number(segment) == (end - 1) // each), size)
+    return Archive(f"{db.get('version')}-{db.get('id')}", identifier, tuple(stored), size)
+
+
+def read_names(ask: Ask, archive: Archive) -> frozenset[str]:
+    """The names of its segments and history files. There may be a million, so not as JSON. Raises ServerError."""
+    paths = ask(["--recurse", "--sort=none", "repo-ls", archive.path], _LISTED_WITHIN)
+    names = (path.rpartition("/")[2] for path in paths)
+    return frozenset(name for name in names if re.match(r"[0-9A-F]{24}|[0-9A-F]{8}\.history", name))
+
+
+def read_time(ask: Ask, archive: Archive, name: str) -> float:
+    """When a segment or a history file was archived; 0 if it is gone. Raises ServerError."""
+    path = archive.path if name.endswith(".history") else f"{archive.path}/{name[:16]}"
+    lines = ask([QUICKLY, "--output=json", f"--filter=^{name}", "repo-ls", path], ANSWER_WITHIN)
+    listed = (about for line in lines for about in json_values.fields(json_values.load(line)).values())
+    return max((json_values.number(json_values.fields(about).get("time")) for about in listed), default=0)
+
+
+def read_history(ask: Ask, archive: Archive, name: str) -> TimelineHistory:
+    """Reads a history file, such as 00000002.history. Raises ServerError."""
+    lines = ask([QUICKLY, "repo-get", f"{archive.path}/{name}"], ANSWER_WITHIN)
+    return timelines.parse(int(name[:8], 16), "\n".join(lines))
+
+
+class Contents(NamedTuple):
+    """An archive with its files, and what can be restored from it on the way to the timeline of `line`."""
+
+    archive: Archive
+    names: Collection[str]
+    line: TimelineHistory
+    restorable: Continuity
+    times: Mapping[str, float]
+    """When the last segment of each restorable period was archived."""
+
+    def until(self, period: Range) -> float:
+        return max(period.backups[-1].ended, self.times[period.last])
+
+    def start_of(self, segment: str) -> int:
+        """The LSN at which a segment begins."""
+        return Wal(self.line, self.archive.segment_size).number(segment) * self.archive.segment_size
+
+
+def judge(ask: Ask, archive: Archive, names: Collection[str], line: TimelineHistory, archived: str = "") -> Contents:
+    """`archived`: see `continuity.check`. Raises ServerError."""
+    found = continuity.check((each.backup for each in archive.stored), line, names, archive.segment_size, archived)
+    return Contents(archive, names, line, found, {each.last: read_time(ask, archive, each.last) for each in found.ranges})

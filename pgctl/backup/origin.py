@@ -1,0 +1,103 @@
+"""Chooses what a new cluster is restored from when only the repository is left, and how its first agent does that."""
+
+import shlex
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+from pathlib import PurePath
+from typing import NamedTuple
+
+from pgctl.backup import contents, continuity, repository
+from pgctl.backup.contents import Archive, Ask, Contents, Stored
+from pgctl.backup.continuity import Range
+from pgctl.model.timeline import TimelineHistory
+from pgctl.primitives.errors import PgctlError
+
+FORMER = ("patroni.dynamic.json", "pg_hba.conf")
+"""The backup's files with the lost cluster's settings. The agent replaces them, so they are copied first."""
+_PROMOTED = "no recovery target specified"
+"""PostgreSQL's reason for a timeline that no point-in-time recovery began."""
+
+
+class Origin(NamedTuple):
+    """A backup, and the WAL to replay. `to` None: all of it. `current`: the repository's last system identifier."""
+
+    found: Contents
+    period: Range
+    stored: Stored
+    to: datetime | None
+    current: str
+
+    @property
+    def until(self) -> float:
+        return self.to.timestamp() if self.to else self.found.until(self.period)
+
+
+def choose(ask: Ask, to: datetime | None, label: str | None) -> Origin:
+    """The newest backup from before `to`, or the one called `label`. Raises PgctlError."""
+    archives, periods = contents.read_archives(ask), []
+    for archive in reversed(archives):
+        found = _read(ask, archive, to) if archive.stored else None
+        for period in reversed(found.restorable.ranges) if found else ():
+            assert found is not None
+            periods.append(f"from {_text(period.since)} to {_text(found.until(period))}")
+            backups = [
+                each
+                for each in period.backups
+                if label in (None, each.label) and (to is None or each.ended <= to.timestamp())
+            ]
+            if backups and (to is None or to.timestamp() <= found.until(period)):
+                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier)
+    if not periods:
+        raise PgctlError("the repository has no backup that can be restored", hint="Check its bucket and its path.")
+    what = " ".join((*([f"from {label}"] if label else []), *([f"to {_text(to.timestamp())}"] if to else [])))
+    raise PgctlError(
+        f"the cluster cannot be restored {what}",
+        detail=f"it can be {', and '.join(reversed(periods))}",
+        hint="Without --to and --backup it is restored as far as possible.",
+    )
+
+
+def _text(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).astimezone().isoformat(timespec="seconds")
+
+
+def _read(ask: Ask, archive: Archive, to: datetime | None) -> Contents:
+    names = contents.read_names(ask, archive)
+    histories = {name: contents.read_history(ask, archive, name) for name in sorted(names) if name.endswith(".history")}
+    later = {
+        each.timeline for name, each in histories.items() if to and contents.read_time(ask, archive, name) > to.timestamp()
+    }
+    return contents.judge(ask, archive, names, _serving_line(list(histories.values()), names, later))
+
+
+def _serving_line(histories: Sequence[TimelineHistory], names: Collection[str], begun: Collection[int]) -> TimelineHistory:
+    """The timeline that served before those in `begun` did, continued through failovers.
+
+    Recovery needs a commit after its target, which may be on the next timeline.
+    """
+    line = continuity.newest_line(histories, [name for name in names if int(name[:8], 16) not in begun])
+    for later in histories:
+        last = later.switches[-1] if later.switches else None
+        if later.timeline in begun and last is not None and (last.timeline, last.reason) == (line.timeline, _PROMOTED):
+            line = later
+    return line
+
+
+def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath) -> dict[str, object]:
+    """The section of the agent's bootstrap method.
+
+    The new timeline must come after all in the archive, or a later promotion would collide with one. PostgreSQL takes the
+    first number without a history file, so the numbers that the archive skips get an empty one.
+    """
+    line, wal = origin.found.line, origin.found.names
+    highest = max(int(name[:8], 16) for name in wal)
+    skipped = [name for name in map(continuity.history_name, range(line.timeline + 1, highest + 1)) if name not in wal]
+    restore = [*repository.program(directory), f"--set={origin.stored.backup.label}", "--type=none", "restore"]
+    copy = f"for f in {' '.join(FORMER)}; do [ ! -e $f ] || cp $f {shlex.quote(str(directory))}/former-$f; done"
+    steps = (shlex.join(restore), shlex.join(["cd", str(data_dir)]), copy, *(f"touch pg_wal/{name}" for name in skipped))
+    recovery = {
+        "restore_command": repository.restore_command(directory),
+        "recovery_target_timeline": "current" if line.timeline == origin.stored.backup.timeline else str(line.timeline),
+        **({"recovery_target_time": origin.to.isoformat(sep=" ")} if origin.to else {}),
+    }
+    return {"command": shlex.join(["sh", "-c", " && ".join(steps)]), "no_params": True, "recovery_conf": recovery}

@@ -1,0 +1,218 @@
+"""This member's pgBackRest: its files beside the data directory, its commands, and the state of the server's archiver."""
+
+import math
+import os
+import re
+import shutil
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from pgctl.backup import contents, repository
+from pgctl.backup.contents import Archive, Contents
+from pgctl.backup.repository import Repository
+from pgctl.model import backup as backups
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.values import json_values
+from pgctl.postgresql import files, listening, run
+from pgctl.postgresql.instance import Instance, script_environment
+from pgctl.postgresql.operations import login
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.sql import connection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import show_bytes, show_count, show_seconds
+
+_SQL_WITHIN = 10.0
+_STALLED_AFTER = 90.0
+"""Seconds. PostgreSQL itself pauses for 60 after three failures."""
+_PERCENT = re.compile(r" (?:backup|restore) file .* (\d+)(?:\.\d+)?%\)")
+_ARCHIVER = """
+SELECT current_setting('archive_mode'), reset_val, coalesce(current_setting('archive_library', true), ''),
+  coalesce((SELECT left(last_archived_wal, 24) FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$'), '')
+FROM pg_settings WHERE name = 'archive_command'
+"""
+
+
+def directory_of(instance: Instance) -> Path:
+    return files.beside(instance.data_dir, repository.SUFFIX)
+
+
+def read_own(instance: Instance) -> Repository | None:
+    """The repository that this member was given. Raises ServerError."""
+    found = repository.read(json_values.load(files.read_own(directory_of(instance) / repository.OWN_FILE) or ""))
+    return found if found.location else None
+
+
+@dataclass(frozen=True)
+class PgBackRest:
+    """pgBackRest with the files in `directory`. Each method raises ServerError."""
+
+    instance: Instance
+    repository: Repository
+    directory: Path
+    scratch_name: str = "scratch"
+    """A clone has a name of its own, as it runs in another thread than backups and tests."""
+
+    @classmethod
+    def of(cls, instance: Instance) -> "PgBackRest":
+        if (own := read_own(instance)) is None:
+            hint = "It gets them from another member. If none has them, run `pgctl backup enable` again."
+            raise ServerError("this member does not have the repository's keys", hint=hint)
+        return cls(instance, own, directory_of(instance))
+
+    @property
+    def scratch(self) -> Path:
+        """Where long commands work, so that the next agent finds what a crash has left of them."""
+        return self.directory / self.scratch_name
+
+    def write_files(self) -> None:
+        section = self.instance.section
+        try:
+            self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            hint = "Create it, for the user who runs PostgreSQL. It may be a link to another disk."
+            raise ServerError(f'could not create "{self.directory}"', detail=error.strerror or "", hint=hint) from error
+        server = {"pg1-path": self.instance.data_dir.absolute(), "pg1-port": section.port}
+        for name, text in repository.files(self.repository, self.directory, server).items():
+            files.write_if_changed(self.directory / name, text, 0o600)
+
+    def clear_scratch(self) -> None:
+        if self.scratch.exists():
+            postmasters.end_all_in(self.instance, self.scratch)
+            with files.writing(self.scratch):
+                shutil.rmtree(self.scratch)
+
+    def make_scratch(self) -> None:
+        self.clear_scratch()
+        with files.writing(self.scratch):
+            self.scratch.mkdir(mode=0o700)
+
+    def check_program(self, major: int) -> None:
+        """Raises unless pgBackRest is installed, and knows this major version of PostgreSQL."""
+        installed = self._run(["pgbackrest", "version"], contents.ANSWER_WITHIN)[-1].rpartition(" ")[2]
+        if needed := backups.pgbackrest_needed(installed, major):
+            hint = f"Install pgBackRest {needed} or later, as from apt.postgresql.org."
+            raise ServerError(f"pgBackRest {installed} does not know PostgreSQL {major}", hint=hint)
+
+    def ask(self, words: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
+        """See `contents.Ask`."""
+        return self._run([*repository.program(self.directory, stanza=False), *words], seconds)
+
+    def read_current(self) -> Archive:
+        """The archive that takes WAL now."""
+        if not (archives := contents.read_archives(self.ask)):
+            hint = "Mount it. If it was deleted, `pgctl backup enable` begins a new one."
+            raise ServerError(f"{self.repository.location} is empty", hint=hint)
+        return archives[-1]
+
+    def read_contents(self, archive: Archive, line: TimelineHistory, archived: str = "") -> Contents:
+        return contents.judge(self.ask, archive, contents.read_names(self.ask, archive), line, archived)
+
+    def change_stanza(self, verb: str) -> None:
+        """Runs stanza-create or stanza-upgrade, on the primary."""
+        self._on_server([verb], 2 * contents.ANSWER_WITHIN, None)
+
+    def back_up(self, kind: str, retention: float) -> None:
+        """Takes a backup of the primary. Then removes those that a restore to `retention` seconds ago does not need."""
+        notes = {"cluster": self.instance.scope, "superuser": self.instance.section.superuser.username}
+        words = [
+            f"--type={'full' if kind == backups.FULL else 'incr'}",
+            "--repo1-retention-full-type=time",
+            f"--repo1-retention-full={math.ceil(retention / 86400)}",
+            *(f"--annotation={name}={value}" for name, value in notes.items() if value),
+        ]
+        self._on_server([*words, "--log-level-console=detail", "backup"], None, self.scratch)
+
+    def restore(self, label: str, place: Path, *options: str, prefix: Sequence[str] = ()) -> None:
+        """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
+        words = [f"--set={label}", "--type=none", f"--pg1-path={place}", *options, "--log-level-console=detail", "restore"]
+        self._run([*prefix, *repository.program(self.directory), *words], None, self.scratch)
+
+    def _on_server(self, words: Sequence[str], seconds: float | None, cwd: Path | None) -> None:
+        """Runs a command that logs in to the server, as the agent does."""
+        instance, role = self.instance, self.instance.section.superuser
+        host, port = connection.local_host(instance, socket=instance.options.use_unix_socket), listening.read(instance).port
+        more = {f"PG{name.replace('_', '').upper()}": value for name, value in role.options.items() if name != "sslpassword"}
+        more |= {name: value for name, value in (("PGHOST", host), ("PGUSER", role.username)) if value}
+        server = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
+        with login.files_for([(host or "localhost", port), ("localhost", port)], role) as passwords:
+            self._run([*repository.program(self.directory), *server, *words], seconds, cwd, more | passwords)
+
+    def _run(
+        self, words: Sequence[str], seconds: float | None, cwd: Path | None = None, more: Mapping[str, str] | None = None
+    ) -> Sequence[str]:
+        instance = self.instance
+        if shutil.which("pgbackrest", path=instance.environment.get("PATH")) is None:
+            raise ServerError("pgBackRest is not installed", hint="Install it on every member: apt install pgbackrest.")
+
+        lines: list[str] = []
+
+        def report(line: str) -> None:
+            if cwd is None:  # a question, whose whole answer counts
+                lines.append(line)
+            elif found := _PERCENT.search(line):
+                instance.progress(f"copying: {found[1]}%")
+
+        inherited = script_environment(instance.environment)  # pgBackRest would prefer its variables to the file
+        environment = {name: value for name, value in inherited.items() if not name.startswith("PGBACKREST_")}
+        until = None if seconds is None else instance.after(seconds)
+        try:
+            done = run.run(words, clock=instance.clock, environment={**environment, **(more or {})}, deadline=until,
+                           on_line=report, cancelled=instance.cancelled, cwd=cwd)  # fmt: skip
+        except ServerError as error:
+            if until is not None and instance.clock.now() >= until:
+                raise ServerError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
+            raise
+        if not done.ok:
+            raise contents.failure([self.repository.scrubbed(line) for line in done.lines])
+        return lines
+
+
+class Archiver(NamedTuple):
+    """The server's parameters in effect, and the last segment that it has archived."""
+
+    mode: str
+    command: str
+    library: str
+    archived: str
+
+    @property
+    def error(self) -> str:
+        """Why WAL does not go to the repository; empty if it does."""
+        if self.mode != "on":
+            return f"no WAL is archived: archive_mode is {self.mode} until the server restarts"
+        ours = self.command == repository.ARCHIVE_COMMAND and not self.library
+        return "" if ours else "no WAL goes to the repository: archive_command is not that of `pgctl backup enable`"
+
+
+def read_archiver(instance: Instance) -> Archiver:
+    """Raises ServerError."""
+    until = instance.after(_SQL_WITHIN)
+    with connection.local(instance, "backup", until) as conn:
+        return Archiver(*conn.row(_ARCHIVER, None, until))
+
+
+def read_waiting(instance: Instance) -> dict[str, float]:
+    """The files that the server has yet to archive, and since when."""
+    found = {}
+    with suppress(OSError), os.scandir(instance.wal_dir / "archive_status") as entries:
+        for entry in entries:
+            with suppress(FileNotFoundError):
+                if entry.name.endswith(".ready"):
+                    found[entry.name.removesuffix(".ready")] = entry.stat().st_ctime
+    return found
+
+
+def backlog_error(instance: Instance, waiting: Mapping[str, float]) -> str:
+    """Says for how long the disk lasts if archiving is stuck, whether its command fails or hangs; else empty."""
+    age = instance.clock.wall() - min(waiting.values(), default=math.inf)
+    if age < _STALLED_AFTER:
+        return ""
+    text = f"WAL has not been archived for {show_seconds(age)}: {show_count(len(waiting), 'file')} waiting"
+    with suppress(OSError):
+        size = len(waiting) * (instance.wal_dir / max(waiting)).stat().st_size
+        free = shutil.disk_usage(instance.wal_dir).free
+        text += f" ({show_bytes(size)}). At this rate the disk is full in {show_seconds(free / max(size, 1) * age)}"
+    return text

@@ -1,0 +1,246 @@
+"""Restores the last backup and replays the archived WAL: as a test in a scratch directory, or to make a new standby.
+
+That server runs with none of the cluster's configuration. It archives nothing, starts no background worker and no
+subscription, and has only a socket inside its data directory. A standby gets no restore_command for later: PostgreSQL asks
+that first and waits for it, so a repository that hangs would hold up a promotion.
+"""
+
+import math
+import os
+import shutil
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from pgctl.backup import repository
+from pgctl.backup.contents import Contents
+from pgctl.backup.postgresql import pgbackrest
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model import lsn as lsns
+from pgctl.model.lsn import Lsn
+from pgctl.model.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.timeline import TimelineHistory
+from pgctl.postgresql import files, run
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import staging
+from pgctl.postgresql.process import controldata, start
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.slots import physical as physical_slots
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.wal import timeline_history
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds, show_bytes
+
+_WITHIN = 60.0
+_KEYS_WITHIN = 15.0
+"""Seconds that a new member waits for the repository's keys, which its agent has asked for."""
+_AGAIN = Seconds(0.2)
+_GB = 1024**3
+_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+_TABLES = "SELECT count(*), sum(pg_relation_size(oid)) FROM pg_class"
+
+
+class Declined(ServerError):
+    """This member cannot run the test now; another may."""
+
+
+class NewTablespace(ServerError):
+    """The cluster has a tablespace that the backup lacks. Its WAL would make the test write into the real one."""
+
+
+def _newest(found: Contents) -> tuple[Backup, str]:
+    """The last backup, and the last segment. Raises ServerError unless the WAL between them is complete."""
+    current = found.restorable.current
+    if current is None:
+        holes = found.restorable.holes
+        raise ServerError(f"the archive lacks WAL {holes[-1]}" if holes else "the repository has no backup of these data")
+    return current.backups[-1], current.last
+
+
+def _replay(
+    tool: PgBackRest, place: Instance, found: Contents, settings: Mapping[str, str], prefix: Sequence[str] = ()
+) -> bool:
+    """Recovers the data in `place` into the last archived segment. Returns whether the server runs afterwards."""
+    (backup, last), scratch = _newest(found), tool.scratch
+    target, timeline = found.start_of(last), int(last[:8], 16)
+    own = {
+        **start.managed_parameters(place, ServerConfig(standby=True)),
+        "config_file": str(scratch / "postgresql.conf"),
+        "hba_file": str(scratch / "pg_hba.conf"),
+        "listen_addresses": "",
+        "unix_socket_directories": ".",
+        "archive_mode": "off",
+        "hot_standby": "off",
+        "autovacuum": "off",
+        "ssl": "off",
+        "logging_collector": "off",
+        "log_destination": "stderr",
+        "lc_messages": "C",
+        "max_worker_processes": "0",
+        "max_logical_replication_workers": "0",
+        "restore_command": repository.restore_command(tool.directory),
+        "recovery_target_timeline": "current" if timeline == backup.timeline else str(timeline),
+        **({"recovery_target_lsn": lsns.show(Lsn(target))} if target > backup.end_lsn else {"recovery_target": "immediate"}),
+        **settings,
+    }
+    if libraries := place.options.parameters.get("shared_preload_libraries"):  # they may have WAL records of their own
+        own["shared_preload_libraries"] = str(libraries)
+    files.write(scratch / "postgresql.conf", "")
+    files.write(scratch / "pg_hba.conf", "local all all trust\n")
+    files.write(place.data_dir / "recovery.signal", "")
+    words = [*prefix, place.program("postgres"), "-D", str(place.data_dir), *(f"--{k}={v}" for k, v in own.items())]
+    place.progress("replaying WAL")
+    environment = run.with_c_locale(start.server_environment(place))
+    pid = run.detach(words, scratch / "server.log", clock=place.clock, environment=environment, until=place.after(_WITHIN))
+    return start.ready(place, pid, None, Instant(math.inf), run.ignore)
+
+
+def _failure(tool: PgBackRest) -> ServerError:
+    lines = (files.read_text(tool.scratch / "server.log") or "").splitlines()
+    told = [line.partition(word)[2].strip() for line in lines for word in ("ERROR:", "FATAL:", "PANIC:") if word in line]
+    return ServerError("the restored server did not recover", detail=tool.repository.scrubbed("; ".join(told[:2])[:400]))
+
+
+def _stop(place: Instance) -> None:
+    """Stops at once, also after a cancellation. Unlike a kill, that leaves no shared memory behind."""
+    postmasters.stop(replace(place, cancelled=run.never), StopMode.IMMEDIATE, place.after(_WITHIN))
+
+
+def clear(tool: PgBackRest) -> None:
+    """Ends and removes what a backup or a test has left, also before a crash. Raises ServerError."""
+    _stop(tool.instance.at(tool.scratch / "data"))
+    tool.clear_scratch()
+
+
+# --- the restore test ----------------------------------------------------------------------------------------------------
+
+
+def test(tool: PgBackRest, line: TimelineHistory) -> Backup:
+    """Restores the last backup until it accepts writes, and opens each database. The caller calls `clear` afterwards.
+
+    Raises ServerError.
+    """
+    instance, data = tool.instance, tool.scratch / "data"
+    found = tool.read_contents(tool.read_current(), line)
+    backup, last = _newest(found)
+    if found.archive.of(backup).bad_pages:
+        raise ServerError(
+            f"the backup {backup.label} has pages with wrong checksums", detail="the primary's data is damaged"
+        )
+    tool.make_scratch()
+    total, _, free = shutil.disk_usage(tool.scratch)
+    reserve = min(total // 10, 5 * _GB)
+    if free < (needed := backup.size + min(backup.size, _GB) + reserve):
+        raise Declined(f"it needs {show_bytes(needed)} of disk space, and {show_bytes(free)} are free")
+    _await_position(instance, max(found.start_of(last), backup.end_lsn))
+    tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
+
+    def cancelled() -> bool:
+        if shutil.disk_usage(tool.directory).free < reserve // 2:
+            raise Declined("the disk was about to fill")
+        return instance.cancelled()
+
+    tool, low = replace(tool, instance=replace(instance, cancelled=cancelled)), _low_priority(instance)
+    tool.restore(backup.label, data, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low)
+    if tablespaces - set(os.listdir(data / "pg_tblspc")):
+        raise NewTablespace("a tablespace is newer than the last backup")
+    files.write(data / "postgresql.auto.conf", "")
+    place = tool.instance.at(data)
+    if not _replay(tool, place, found, {"recovery_target_action": "promote"}, low):
+        raise _failure(tool)
+    instance.progress("checking the databases")
+    _check(place)
+    return backup
+
+
+def _low_priority(instance: Instance) -> list[str]:
+    words = (["nice", "-n", "10"], ["ionice", "-t", "-c", "2", "-n", "7"])
+    return [word for each in words if shutil.which(each[0], path=instance.environment.get("PATH")) for word in each]
+
+
+def _await_position(instance: Instance, lsn: int) -> None:
+    """Waits until this member's own server has come as far as the test will, and so knows its tablespaces."""
+    sql = "SELECT NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= %s::pg_lsn"
+    until = instance.after(_WITHIN)
+    with suppress(ServerError), connection.local(instance, "backup", until) as conn:
+        while not instance.cancelled():
+            if conn.row(sql, [lsns.show(Lsn(lsn))], until)[0]:
+                return
+            instance.clock.sleep(_AGAIN)
+    raise Declined("its own server is behind the archive")
+
+
+def _check(place: Instance) -> None:
+    """Commits a transaction, and reads the catalog of each database."""
+    if (postmaster := postmasters.find(place)) is None:
+        raise ServerError("the restored server ended after its recovery")
+    role = place.section.superuser.username
+    keywords = {"host": f"/proc/{postmaster.pid}/cwd", "port": str(place.section.port), "user": role}  # a short path
+    keywords["options"] = "-c search_path=pg_catalog -c default_transaction_read_only=off"
+
+    def ask(database: str, sql: str) -> list[connection.Row]:
+        until = place.after(10 * _WITHIN)
+        with Connection({**keywords, "dbname": database}, place.clock, until) as conn:
+            return conn.rows(sql, None, until)
+
+    ask(place.section.database, "SELECT txid_current()")
+    for (name,) in ask(place.section.database, _DATABASES):
+        try:
+            ask(name, _TABLES)
+        except ServerError as error:
+            raise ServerError(f'the restored database "{name}" cannot be read', detail=str(error)) from error
+
+
+# --- a new standby -------------------------------------------------------------------------------------------------------
+
+
+def clone(instance: Instance, source: Upstream | None) -> None:
+    """The clone method `from_backup`. It leaves data that need only the WAL which the source has not archived yet.
+
+    Raises ServerError; the next method is then tried.
+    """
+    if source is None or source.remote or "tablespace-mapping" in str(instance.options.section.get("basebackup")):
+        raise ServerError("only a member of this cluster, with tablespaces where the leader has them, is restored")
+    until = instance.after(_KEYS_WITHIN)
+    while pgbackrest.read_own(instance) is None and instance.clock.now() < until and not instance.cancelled():
+        instance.clock.sleep(_AGAIN)
+    tool = replace(PgBackRest.of(instance), scratch_name="clone")
+    archive = tool.read_current()
+    line = timeline_history.remote(instance, source, archive.identifier, instance.after(_WITHIN))
+    backup, _ = _newest(tool.read_contents(archive, line))
+    if source.slot:
+        physical_slots.create_on_upstream(instance, source, instance.after(_WITHIN))
+    tool.make_scratch()
+    with files.writing(instance.data_dir):
+        for left in instance.data_dir.glob(f"{staging.NAME}*"):  # the server of an interrupted clone
+            postmasters.end_all_in(instance, left)
+        staged = staging.prepare(instance.data_dir, [], 0)
+        place = instance.at(staged)
+        try:
+            tool.restore(backup.label, staged)
+            found = tool.read_contents(archive, line)  # hours may have passed
+            _require_recent(instance, source, found)
+            _replay(tool, place, found, {"recovery_target_action": "shutdown"})
+            if (control := controldata.read(place)) is None or control.state != "shut down in recovery":
+                raise _failure(tool)
+            files.remove_if_there(staged / "recovery.signal")
+            staging.finish(staged)
+        finally:
+            _stop(place)
+            staging.discard(instance.data_dir, [])
+            tool.clear_scratch()
+
+
+def _require_recent(instance: Instance, source: Upstream, found: Contents) -> None:
+    """Raises ServerError unless the source still has the WAL that follows the archive's."""
+    last = _newest(found)[1]
+    if int(last[:8], 16) != found.line.timeline:
+        raise ServerError(f"the archive has no WAL of timeline {found.line.timeline} yet")
+    sql = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
+    until = instance.after(_WITHIN)
+    with connection.remote(instance, source, instance.section.superuser, until) as conn:
+        oldest = conn.row(sql, None, until)[0]
+    if found.start_of(last[:8] + oldest) > found.start_of(last) + found.archive.segment_size:
+        raise ServerError(f"the archive ends at {last}, and {source.name} no longer has the WAL after it")

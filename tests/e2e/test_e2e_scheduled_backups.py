@@ -1,0 +1,209 @@
+"""Backups that the cluster takes by itself, and proves by restoring them."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+import psycopg2
+import pytest
+
+from tests.e2e import s3
+from tests.e2e.cluster import STEADY, Cluster
+
+pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
+
+LONG = 240
+
+
+def settings(**parameters):
+    """As `pgctl setup` leaves it. Restores are tested on request only."""
+    own = {"archive_mode": "on", "archive_command": "/bin/true", "max_connections": 50, "shared_buffers": "16MB"}
+    return {"restore_test_interval": 0, "postgresql": {"use_pg_rewind": True, "parameters": own | parameters}}
+
+
+def backup(cluster, *words, code=0):
+    done = cluster.pgctl("backup", *map(str, words), timeout=LONG)
+    assert done.returncode == code, f"{done}\n{cluster.last_words()}"
+    return done.stdout + done.stderr
+
+
+def listing(cluster, code=0):
+    done = cluster.pgctl("backup", "list", "-f", "json", timeout=LONG)
+    assert done.returncode == code, done
+    return json.loads(done.stdout)
+
+
+def state(cluster):
+    return cluster.read().backup
+
+
+def data_dir(cluster, name):
+    return Path(cluster.plan.data_dir(cluster.plan.node(name)))
+
+
+def own_directory(cluster, name):
+    return Path(f"{data_dir(cluster, name)}.pgbackrest")
+
+
+def archive_all(cluster):
+    """Writes, and returns the segment once it is archived."""
+    leader = cluster.leader()
+    cluster.query(leader, "CREATE TABLE IF NOT EXISTS t (id int); INSERT INTO t VALUES (1)")
+    ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_switch_wal())")
+    done = data_dir(cluster, leader) / f"pg_wal/archive_status/{segment}.done"
+    cluster.wait("the segment is archived", done.exists, LONG)
+    return segment
+
+
+def rows(cluster, name):
+    with suppress(psycopg2.Error):
+        return cluster.query(name, "SELECT count(*) FROM t")[0][0]
+    return None
+
+
+@pytest.fixture
+def repository(tmp_path):
+    (tmp_path / "repository").mkdir()
+    return tmp_path / "repository"
+
+
+def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, repository):
+    cluster = build(nodes=2, settings=settings()).start()
+    leader, (standby,) = cluster.leader(), cluster.replicas()
+    told = backup(cluster, "enable", repository)
+    passphrase = re.search(r"\n    (\S{43})\n", told)[1]
+    assert "The full backup" in told
+    archive_all(cluster), archive_all(cluster)
+    assert f"checked on {standby}" in backup(cluster, "verify")
+    assert not (own_directory(cluster, standby) / "scratch").exists()
+    found = listing(cluster)
+    assert found["restorable_from"] <= found["restorable_to"] and found["last_test"]["seconds"] > 0
+    assert not list(repository.rglob("0*.history")), "the test has archived nothing"
+
+    cluster.lose_host(standby)
+    cluster.end_lease(standby)
+    shutil.rmtree(data_dir(cluster, standby))
+    shutil.rmtree(own_directory(cluster, standby))
+    cluster.start_agent(standby)
+    cluster.wait_healthy(LONG)
+    cluster.wait("the new member has the rows", lambda: rows(cluster, standby) == 2)
+    assert "pgBackRest" in (data_dir(cluster, standby) / "backup_label.old").read_text(), cluster.log(standby)
+
+    public = [cluster.raw_get(key) for key in ("backup", "config", "events")] + list(map(cluster.log, cluster.names))
+    assert not any(passphrase in text for text in public)
+    for name in (leader, standby):
+        secret = [path for path in own_directory(cluster, name).glob("*.*") if passphrase in path.read_text()]
+        assert secret and all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in secret)
+
+
+def test_a_backup_holds_up_no_failover_and_the_next_primary_makes_up_for_it(build, repository):
+    cluster = build(nodes=2, settings=settings()).start()
+    leader, (standby,) = cluster.leader(), cluster.replicas()
+    backup(cluster, "enable", repository)
+    # A backup begins with a checkpoint, so it stands still with the checkpointer.
+    ((checkpointer,),) = cluster.query(leader, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    os.kill(checkpointer, signal.SIGSTOP)
+    with cluster.begin("backup", "now", "--full") as command:
+        try:
+            started = "SELECT count(*) FROM pg_stat_activity WHERE wait_event LIKE 'Checkpoint%' AND query LIKE '%backup%'"
+            cluster.wait("the backup runs", lambda: cluster.query(leader, started) == [(1,)], LONG)
+            cluster.lose_host(leader)
+            os.kill(checkpointer, signal.SIGKILL)
+            cluster.end_lease(leader)
+            out, errors = command.communicate(timeout=LONG)
+        finally:
+            command.kill()
+    assert command.returncode == 0 and f"{standby}: full backup" in out, (out, errors, cluster.last_words())
+    found = listing(cluster)
+    assert [each["kind"] for each in found["backups"]] == ["full", "full"] and not found["problems"]
+
+
+@pytest.mark.slow
+def test_a_deleted_segment_and_a_damaged_backup_are_found_and_replaced(build, repository):
+    cluster = build(nodes=2, settings=settings()).start()
+    backup(cluster, "enable", repository)
+    lost, _ = archive_all(cluster), archive_all(cluster)
+    next(repository.rglob(f"{lost}-*")).unlink()
+    assert f"lacks WAL {lost}" in listing(cluster, code=1)["problems"][0]
+    cluster.wait("a backup has passed the hole", lambda: state(cluster).gaps and not state(cluster).running, LONG)
+    assert not listing(cluster)["problems"] and lost in cluster.pgctl("doctor").stdout
+
+    for bundle in repository.glob("backup/pgctl/*F/bundle/*"):
+        bundle.write_bytes(bundle.read_bytes()[:-4000] + bytes(4000))
+    assert "the backup is damaged" in backup(cluster, "verify", code=1)
+    assert cluster.pgctl("list", "--check").returncode == 1
+    assert cluster.pgctl("edit-config", "-s", "restore_test_interval=7d", "--force").returncode == 0
+    cluster.wait("a new full backup has passed the test", lambda: not state(cluster).last_test.error, LONG)
+    assert [each["kind"] for each in listing(cluster)["backups"]] == ["full", "incremental", "full"]
+
+
+@pytest.mark.slow
+def test_a_cluster_with_its_own_archive_and_a_new_tablespace(build, repository, tmp_path):
+    cluster = build(nodes=1, settings=settings(archive_command="test -e %p")).start()
+    leader = cluster.leader()
+    assert "there is no directory" in backup(cluster, "enable", tmp_path / "none", code=1)
+    assert "archive_command of its own" in backup(cluster, "enable", repository, code=1)
+    assert cluster.query(leader, "SHOW archive_command") == [("test -e %p",)]
+    backup(cluster, "enable", repository, "--replace-archive-command")
+    (tmp_path / "space").mkdir()
+    cluster.query(leader, f"CREATE TABLESPACE space LOCATION '{tmp_path}/space'")
+    cluster.query(leader, "CREATE TABLE t (id int) TABLESPACE space")
+    archive_all(cluster), archive_all(cluster)
+    cluster.query(leader, "INSERT INTO t VALUES (1); CHECKPOINT")
+    before = {path: path.stat().st_mtime_ns for path in (tmp_path / "space").rglob("*")}
+    assert re.search(r"The backup \S+I ", backup(cluster, "verify")), "a backup with the tablespace came first"
+    assert before == {path: path.stat().st_mtime_ns for path in (tmp_path / "space").rglob("*")}
+    backup(cluster, "disable", "--force")
+    cluster.wait("it archives no more", lambda: cluster.query(leader, "SHOW archive_command") == [("/bin/true",)])
+    cluster.wait("the document says so", lambda: not state(cluster).repository)
+    assert "takes no backups" in backup(cluster, "now", code=1)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("rclone"), reason="there is no S3 server: make services")
+def test_a_bucket_with_all_that_can_be_wrong(build, tmp_path):
+    cluster = build(nodes=2, settings=settings(archive_mode="off")).start()
+    (wrong := tmp_path / "wrong").write_text("wrong")
+    with s3.serving(tmp_path / "s3") as server:
+
+        def enable(*more, location="s3://backups/prod", code=0):
+            return backup(cluster, "enable", location, *server.options, *more, code=code)
+
+        assert "refuses the key" in enable("--secret-file", wrong, code=1)
+        assert "no such bucket" in enable(location="s3://none/prod", code=1)
+        assert not state(cluster).configuration
+        told = enable("--restart")
+        (passphrase := tmp_path / "passphrase").write_text(re.search(r"\n    (\S{43})\n", told)[1])
+        assert "passphrase is needed" in enable(code=2)
+        assert "the passphrase is wrong" in enable("--passphrase-file", wrong, code=1)
+        assert "incremental backup" in enable("--passphrase-file", passphrase, "--option", "process-max=2")
+
+        leader, (standby,) = cluster.leader(), cluster.replicas()
+        archive_all(cluster)
+        ((moment,),) = cluster.query(leader, "SELECT clock_timestamp()::text")
+        cluster.query(leader, "DROP TABLE t")
+        restored = cluster.pgctl("recover", "--to", moment, "--member", standby, "--only", "--force", timeout=LONG)
+        assert restored.returncode == 0 and rows(cluster, standby) == 1, restored
+        assert cluster.pgctl("reinit", standby, "--force", "--wait", timeout=LONG).returncode == 0
+        cluster.wait_healthy(LONG)
+
+        server.process.send_signal(signal.SIGSTOP)
+        cluster.query(leader, "CREATE TABLE t AS SELECT 1 AS id; SELECT pg_switch_wal()")
+        assert "does not answer" in listing(cluster, code=1)["problems"][0]
+        assert cluster.pgctl("switchover", "--force", "--no-wait", timeout=LONG).returncode == 0
+        cluster.wait_leader(other_than=leader)
+        server.process.send_signal(signal.SIGCONT)
+        cluster.wait_healthy(LONG)
+        archive_all(cluster)
+        cluster.wait("the WAL is whole", lambda: cluster.pgctl("backup", "list", timeout=LONG).returncode == 0, LONG)
+        backup(cluster, "verify")
+        assert not any(s3.SECRET in cluster.log(name) for name in cluster.names)
+
+        with Cluster(str(tmp_path / "other"), nodes=1, settings={**STEADY, **settings()}).running() as other:
+            told = backup(other, "enable", "s3://backups/prod", *server.options, "--passphrase-file", passphrase, code=1)
+        assert "belongs to another cluster" in told

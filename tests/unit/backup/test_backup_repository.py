@@ -1,0 +1,155 @@
+"""The repository's options, pgBackRest's errors, and what a lost cluster is restored from."""
+
+import json
+import subprocess
+from datetime import UTC, datetime
+from pathlib import PurePath
+
+import pytest
+
+from pgctl.backup import contents, origin, repository
+from pgctl.backup.cli import from_backup
+from pgctl.backup.repository import Repository
+from pgctl.model.values import json_values, merge
+from pgctl.primitives.errors import PgctlError, UsageError
+
+BUCKET = Repository("s3://b/p", "open sesame", {"repo1-s3-key-secret": "hush", "process-max": "7"}, "PEM", "salt")
+
+
+@pytest.mark.parametrize(("text", "normal"), [("s3://b", "s3://b"), ("s3://b//p/", "s3://b/p"), ("//mnt/a b/", "/mnt/a b")])
+def test_a_location_has_one_form(text, normal):
+    assert repository.read_location(text) == normal
+
+
+@pytest.mark.parametrize("text", ["", "backups", "gs://b/p", "s3://", "/a\npg1-path=/", "/a/../b", "/a "])
+def test_what_is_no_location(text):
+    with pytest.raises(UsageError):
+        repository.read_location(text)
+
+
+@pytest.mark.parametrize(
+    "text", ["a", "a=", "a=1\nb=2", "archive-push-queue-max=1GB", "repo-cipher-type=none", "pg1-path=/"]
+)
+def test_options_that_are_refused(text):
+    with pytest.raises(UsageError):
+        repository.read_option(text)
+
+
+def test_a_members_files_keep_the_digest_and_the_users_options_win():
+    files = repository.files(BUCKET, PurePath("/d"), {"pg1-path": "/data"})
+    assert repository.read(json_values.load(files[repository.OWN_FILE])).digest == BUCKET.digest
+    assert BUCKET._replace(salt="").digest != BUCKET.digest
+    assert files["pgbackrest.conf"].count("process-max") == 1 and "repo1-path=/p\n" in files["pgbackrest.conf"]
+    assert BUCKET.scrubbed("hush, open sesame") == "<redacted>, <redacted>" and "hush" not in repr(BUCKET)
+
+
+def test_enabling_keeps_the_users_methods_and_timeout():
+    before = {"create_replica_methods": ["mine"], "parameters": {"archive_timeout": 10}}
+    enabled = merge.merge_patch(before, repository.enabling("/r", before))[0]
+    assert enabled["create_replica_methods"] == ["from_backup", "mine"] and enabled["parameters"]["archive_timeout"] == 10
+    assert merge.merge_patch(enabled, repository.enabling("/r", enabled)) == (enabled, False)
+    disabled = merge.merge_patch(enabled, repository.disabling(enabled))[0]
+    assert disabled["create_replica_methods"] == ["mine"] and "backup_repository" not in disabled
+    assert not repository.is_foreign(disabled["parameters"]["archive_command"]) and repository.is_foreign("cp %p /a")
+
+
+@pytest.mark.parametrize(("status", "for_postgresql"), [(0, 0), (1, 1), (103, 255)])
+def test_a_repository_that_fails_is_not_taken_for_the_end_of_the_wal(status, for_postgresql):
+    command = f"pgbackrest() {{ return {status}; }}; {repository.restore_command(PurePath('/d'))}"
+    assert subprocess.run(["sh", "-c", command], check=False).returncode == for_postgresql
+
+
+@pytest.mark.parametrize(
+    ("said", "meant"),
+    [
+        ("ERROR: [039]: HTTP request failed with 403 (Forbidden):", "refuses the key"),
+        ("ERROR: [039]: HTTP request failed with 404 (Not Found):", "no such bucket"),
+        ("ERROR: [095]: unable to verify certificate presented by 'a:1': [18] self-signed certificate", "not trusted"),
+        ("ERROR: [042]: timeout after 3000ms waiting for read from 'a:1'", "does not answer"),
+        ("ERROR: [064]: raised from local-1 protocol: unable to write '/r/1': [28] No space left on device", "is full"),
+        ("ERROR: [095]: raised from local-1 protocol: [CryptoError] unable to flush", "the backup is damaged"),
+        ("ERROR: [087]: archive_mode must be enabled", "pgBackRest failed"),
+    ],
+)
+def test_errors_are_explained_without_their_headers(said, meant):
+    error = contents.failure(["P00 INFO: begin", said, "  authorization: x"])
+    assert meant in error.message and "authorization" not in str(error)
+
+
+SIZE = 1 << 24
+
+
+def asking(segments, histories=(), backups=((2, 1),), name="pgctl", status=None):
+    """`segments` are (timeline, number), each archived at number * 100 + 50; a backup is (number, timeline)."""
+    rows = [
+        {
+            "label": f"{number}F",
+            "type": "full",
+            "database": {"id": 1},
+            "archive": {"stop": f"{timeline:08X}{number:016X}"},
+            "lsn": {"start": f"0/{number * SIZE + 40:X}", "stop": f"0/{number * SIZE + 99:X}"},
+            "timestamp": {"start": number * 100, "stop": number * 100 + 1},
+        }
+        for number, timeline in backups
+    ]
+    info = {"name": name, "db": [{"id": 1, "system-id": 7, "version": "15"}], "backup": rows, "repo": [{"status": status}]}
+    wal = {f"x/{line:08X}{number:016X}-{'0' * 40}.zst": {"time": number * 100 + 50} for line, number in segments}
+    wal |= {f"{line:08X}.history": {"time": at} for line, at, _ in histories}
+    texts = {f"{line:08X}.history": text for line, _, text in histories}
+
+    def ask(words, _seconds):
+        if "repo-get" in words:
+            return texts[words[-1].rpartition("/")[2]].splitlines()
+        if "--recurse" in words:
+            return list(wal)
+        wanted = words[-3].removeprefix("--filter=^")
+        return [json.dumps([info] if "info" in words else {name: about for name, about in wal.items() if wanted in name})]
+
+    return ask
+
+
+def test_status_0_does_not_hide_a_wrong_passphrase_or_another_clusters_stanza():
+    message = "[FormatError] unable to load info file 'a' or 'b':\nFormatError: key/value found outside of section: \x1b"
+    with pytest.raises(contents.WrongPassphrase):
+        contents.read_archives(asking([], status={"code": 99, "message": message}))
+    with pytest.raises(PgctlError, match="another cluster"):
+        contents.read_archives(asking([], name="other"))
+
+
+def at(seconds):
+    return datetime.fromtimestamp(seconds, UTC)
+
+
+FAILOVER = (2, 450, "1\t0/4000100\tno recovery target specified")
+RECOVERY = (4, 700, "1\t0/3000100\tbefore 1970-01-01 00:05:00+00")
+WAL = [(1, 2), (1, 3), (2, 4), (2, 5), (2, 6), (4, 3), (4, 4)]
+
+
+def test_a_time_is_reached_on_the_timeline_that_served_then():
+    ask = asking(WAL, [FAILOVER, RECOVERY])
+    assert origin.choose(ask, None, None).found.line.timeline == 4
+    assert origin.choose(ask, at(500), None).found.line.timeline == 2
+    assert origin.choose(ask, at(440), None).found.line.timeline == 2, "the next commit may come after the failover"
+    with pytest.raises(PgctlError, match="it can be from"):
+        origin.choose(ask, at(100), None)
+
+
+def test_the_new_timeline_comes_after_all_in_the_archive():
+    chosen = origin.choose(asking(WAL, [FAILOVER, RECOVERY]), at(500), None)
+    method = origin.bootstrap_method(chosen, PurePath("/d"), PurePath("/data"))
+    assert method["command"].count("touch") == 1 and "touch pg_wal/00000003.history" in method["command"]
+    assert method["recovery_conf"]["recovery_target_timeline"] == "2"
+
+
+def test_an_earlier_backup_may_be_named():
+    ask = asking([(1, 2), (1, 3), (1, 4)], backups=[(2, 1), (4, 1)])
+    assert [origin.choose(ask, None, label).stored.backup.label for label in (None, "2F")] == ["4F", "2F"]
+
+
+def test_a_restored_cluster_takes_over_what_applications_need():
+    parameters = {"work_mem": "9MB", "shared_buffers": "90GB", "ssl_key_file": "/gone", "archive_command": "x"}
+    former = {"pause": True, "backup_retention": 9, "postgresql": {"parameters": parameters, "callbacks": {}}}
+    assert from_backup.former_settings(former, "# a\nhost  a a all md5\nown\n", {"pg_hba": ["own"]}) == {
+        "backup_retention": 9,
+        "postgresql": {"parameters": {"work_mem": "9MB"}, "pg_hba": ["own", "host a a all md5"]},
+    }

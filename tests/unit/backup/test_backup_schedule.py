@@ -1,0 +1,138 @@
+"""When backups and restore tests are due, and who runs them."""
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+
+from pgctl.backup import contents, schedule
+from pgctl.backup.contents import Archive, Stored
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Run
+from pgctl.model.cluster import Cluster, Leader
+from pgctl.model.member import Member
+from pgctl.model.settings import Settings
+from pgctl.model.timeline import TimelineHistory
+from pgctl.model.upgrade import UpgradePlan
+
+HOUR, DAY = 3600, 86400
+SUNDAY = datetime(2030, 1, 6, 1, tzinfo=UTC).timestamp()
+SETTINGS = Settings()
+DONE = BackupState("/r", SUNDAY, last_backup=Run(FULL, started=SUNDAY, label="F"), last_full=SUNDAY)
+
+
+def cluster(*standbys, state=DONE):
+    members = (Member("a", state="running", role="primary"),)
+    members += tuple(Member(name, state="running", role="replica", replication_state="streaming") for name in standbys)
+    return Cluster("c", Leader("a", 1), members, "1111111111", backup=state)
+
+
+@pytest.mark.parametrize(
+    ("after", "kind"),
+    [(0, ""), (DAY - 1, ""), (DAY, INCREMENTAL), (3 * DAY + HOUR, INCREMENTAL), (7 * DAY, FULL), (30 * DAY, FULL)],
+)
+def test_a_time_that_has_passed_is_made_up_for(after, kind):
+    assert schedule.backup_due(DONE, SETTINGS, SUNDAY + after) == kind
+
+
+def test_a_backup_on_request_does_not_move_the_schedule_and_0_turns_it_off():
+    state = DONE._replace(last_backup=Run(INCREMENTAL, started=SUNDAY + 23 * HOUR))
+    assert schedule.backup_due(state, SETTINGS, SUNDAY + DAY) == INCREMENTAL
+    assert not schedule.backup_due(state, Settings(backup_full_interval=0, backup_incremental_interval=0), SUNDAY + 9 * DAY)
+
+
+def test_nothing_is_due_before_the_repository_is_known():
+    assert not schedule.backup_due(BackupState(), SETTINGS, SUNDAY)
+    assert not schedule.backup_due(DONE._replace(repository_error="away"), SETTINGS, SUNDAY + DAY)
+    assert schedule.backup_due(BackupState(checked_at=1), SETTINGS, SUNDAY) == FULL
+
+
+def test_a_hole_calls_for_a_backup():
+    assert schedule.backup_due(DONE._replace(hole="a hole"), SETTINGS, SUNDAY) == INCREMENTAL
+
+
+def test_the_next_leader_repeats_a_backup_and_the_former_cannot_end_that():
+    first = schedule.begin_backup(DONE._replace(requested=FULL), SETTINGS, "a", SUNDAY)
+    second = schedule.begin_backup(first, SETTINGS, "b", SUNDAY + 9)
+    assert (second.running.member, second.running.kind) == ("b", FULL)
+    assert schedule.end_backup(second, first.running) == second
+    assert not schedule.backup_due(schedule.end_backup(second, second.running), SETTINGS, SUNDAY + 10)
+
+
+def test_a_failed_backup_is_repeated_after_growing_pauses():
+    state, now, pauses = DONE._replace(requested=FULL), SUNDAY, []
+    for _ in range(8):
+        state = schedule.begin_backup(state, SETTINGS, "a", now)
+        assert state.running.kind == FULL
+        state = schedule.end_backup(state, state.running._replace(ended=now, error="no"))
+        pauses.append(next(wait for wait in range(0, DAY, 60) if schedule.backup_due(state, SETTINGS, now + wait)))
+        now += pauses[-1]
+    assert pauses == [60, 120, 240, 480, 960, 1920, 3600, 3600]
+
+
+def test_one_standby_tests_and_a_leader_only_when_it_is_alone():
+    assert schedule.begin_test(DONE, cluster("b"), "a", SUNDAY) == DONE
+    assert schedule.begin_test(DONE, cluster(), "a", SUNDAY).testing.member == "a"
+    begun = schedule.begin_test(DONE, cluster("b", "c"), "b", SUNDAY)
+    assert schedule.begin_test(begun, cluster("b", "c"), "c", SUNDAY) == begun
+    assert schedule.begin_test(begun, cluster("c"), "c", SUNDAY).testing.member == "c", "b is gone"
+    assert schedule.begin_test(begun, cluster("b"), "b", SUNDAY).testing.number == 2, "b's agent has restarted"
+
+
+def test_a_test_is_weekly_and_follows_the_backup():
+    tested = DONE._replace(last_test=Run(RESTORE_TEST, started=SUNDAY + 60))
+    assert schedule.begin_test(tested, cluster("b"), "b", SUNDAY + HOUR) == tested
+    assert schedule.begin_test(tested, cluster("b"), "b", SUNDAY + 7 * DAY) == tested
+    backed_up = tested._replace(last_backup=Run(FULL, started=SUNDAY + 7 * DAY), last_full=SUNDAY + 7 * DAY)
+    assert schedule.begin_test(backed_up, cluster("b"), "b", SUNDAY + 7 * DAY + 60).testing
+
+
+def test_only_the_first_failed_test_calls_for_a_full_backup():
+    def fail(state):
+        state = schedule.begin_test(state, cluster("b"), "b", SUNDAY + 1)
+        return schedule.end_test(state, state.testing._replace(error="damaged"))
+
+    first = fail(DONE)
+    assert first.requested == FULL
+    second = fail(first._replace(requested="", last_backup=Run(FULL, started=SUNDAY, label="G")))
+    assert not second.requested and schedule.begin_test(second, cluster("b"), "b", SUNDAY + 2) == second
+
+
+def test_a_test_for_which_no_standby_has_disk_space_has_failed():
+    both, state = cluster("b", "c"), DONE
+    for name in "bc":
+        assert state.last_test is None
+        state = schedule.begin_test(state, both, name, SUNDAY)
+        state = schedule.decline_test(state, state.testing._replace(error="no space"), "bc")
+        assert schedule.begin_test(state, both, name, SUNDAY) == state
+    assert state.last_test.error == "no space" and not state.requested and not state.declined
+
+
+def found(ends, segments):
+    size = 1 << 24
+    stored = [Stored(Backup(f"{n}", n * 100, 1, n * size + 9), Run(FULL, started=n, label=f"{n}"), {}) for n in ends]
+    wal = {f"{1:08X}{n:016X}-{'0' * 40}.zst" for n in segments}
+
+    def ask(words, _seconds):
+        return [json.dumps({"the segment": {"time": int(words[-3][-8:], 16) * 100 + 5}})]
+
+    return contents.judge(ask, Archive("15-1", "1", tuple(stored)), wal, TimelineHistory(1))
+
+
+def test_restorable_ends_at_a_hole_until_a_backup_has_passed_it():
+    state = schedule.with_contents(DONE, found([2], [2, 3, 5, 6]), ())
+    assert (state.restorable_from, state.restorable_to) == (200, 305) and "000000010000000000000004" in state.hole
+    state = schedule.with_contents(state, found([2, 6], [2, 3, 5, 6, 7]), ())
+    assert (state.restorable_from, state.restorable_to, state.hole, len(state.gaps)) == (600, 705, "", 1)
+
+
+def test_a_segment_that_waits_for_the_archiver_is_no_hole():
+    assert not schedule.with_contents(DONE, found([2], [2, 3, 5]), {"000000010000000000000004"}).hole
+
+
+def test_only_the_clusters_own_repository_follows_an_upgrade():
+    own = "1111111111"
+    assert not schedule.takes_over(cluster(), "2", own)
+    assert schedule.takes_over(cluster()._replace(upgrade=UpgradePlan(old="2", new=own)), "2", own)
+    assert schedule.takes_over(cluster(state=BackupState(identifier="2")), "2", own)
+    assert not schedule.takes_over(cluster(state=BackupState(identifier="2")), "2", "3"), "data that are not the cluster's"
