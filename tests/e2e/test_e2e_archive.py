@@ -1,5 +1,7 @@
 """The WAL archive stays continuous when the primary changes."""
 
+import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -7,6 +9,8 @@ import pytest
 from pgctl.backup import continuity
 from pgctl.model import timeline as timelines
 from tests.e2e import archive
+from tests.e2e.editing import edit
+from tests.e2e.test_e2e_recover import drop_a_table, open_socket
 
 pytestmark = pytest.mark.e2e
 
@@ -42,3 +46,27 @@ def test_the_new_primary_archives_what_the_lost_one_had_not(build, tmp_path):
     needed = [line.name(number) for number in range(line.number(first), line.number(last))]
     assert set(behind) <= set(needed)
     cluster.wait("there is no hole", lambda: all((wal / each).exists() for each in needed))
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgBackRest is not installed")
+def test_asynchronous_pgbackrest_gets_them_too_and_a_recovery_crosses_the_switch(build, tmp_path):
+    backrest = archive.PgBackRest(tmp_path / "archive")
+    settings = backrest.settings
+    push = backrest.call('--pg1-path="$PWD"', '--spool-path="$PWD.spool"', "--archive-async", "archive-push", "%p")
+    settings["postgresql"]["parameters"]["archive_command"] = f"test ! -e ../away && {' '.join(push)}"
+    cluster = build(nodes=2, settings=settings)
+    for name in cluster.names:
+        edit(cluster.plan, name, partial(open_socket, cluster.plan.path(name)))
+    cluster.start()
+    former, (name,) = cluster.leader(), cluster.replicas()
+    backrest.back_up(cluster, former)
+    Path(cluster.plan.data_dir(cluster.plan.node(former)), "../away").touch()
+    for table in ("a", "b"):
+        cluster.query(former, f"CREATE TABLE {table} ()")
+        cluster.query(former, "SELECT pg_switch_wal()")
+    assert cluster.pgctl("switchover", "--force").returncode == 0
+    backlog = Path(cluster.plan.data_dir(cluster.plan.node(name)), "pg_wal/pgctl.backlog.json")
+    cluster.wait("the hole is filled", lambda: "archived a segment" in cluster.log(name) and not backlog.exists())
+    found = cluster.pgctl("recover", "--to", drop_a_table(cluster), "--member", former, "--only", "--dry-run")
+    assert found.returncode == 0 and "checked the backup, and the WAL" in found.stdout, found

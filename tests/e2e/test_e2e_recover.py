@@ -235,3 +235,24 @@ def test_barman_brings_them_as_its_replica_method_is_configured(build, tmp_path)
     found = cluster.pgctl("recover", "--to", moment, "--member", name, "--only", "--force", timeout=180)
     assert found.returncode == 0, found
     assert "in Barman" in found.stdout and rows(cluster, name) == 100
+
+
+@pytest.mark.slow
+def test_a_replay_that_ends_short_is_no_success_and_continues(build, tmp_path):
+    """The archive fails after it was checked. Without recovery.signal the data would start as they are."""
+    settings, away = archive.settings(tmp_path / "archive"), tmp_path / "away"
+    recovery = settings["postgresql"]["recovery_conf"]
+    recovery["restore_command"] = f"case %p in pg_wal/*) test ! -e {away};; esac && {recovery['restore_command']}"
+    cluster = build(nodes=2, settings=settings).start()
+    leader, (name,) = cluster.leader(), cluster.replicas()
+    archive.back_up(cluster, leader, tmp_path / "archive/backups/monday")
+    moment = drop_a_table(cluster)
+    away.touch()
+    found = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
+    assert found.returncode == 1 and f"pgctl reinit demo {name}" in found.stderr, found
+    assert cluster.leader() == leader and cluster.writable(leader)
+    cluster.kill_agent(name)
+    Path(cluster.plan.data_dir(cluster.plan.node(name)), "recovery.signal").unlink()
+    away.unlink()
+    cluster.start_agent(name)
+    cluster.wait("it goes on by itself", lambda: rows(cluster, name) == 100)

@@ -9,6 +9,7 @@ from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.lsn import Lsn
 from pgctl.postgresql import options as pg_options
+from pgctl.postgresql.run import Finished
 from pgctl.primitives.errors import ServerError
 
 PLACE = Path("/data/new")
@@ -212,3 +213,22 @@ def test_what_is_no_list_of_backups_is_quoted():
 
 def test_without_an_archive_there_is_none():
     assert configured({"basebackup": ["verbose"], "wal_e": {"command": "wal-e fetch"}}) is None
+
+
+def test_pgbackrest_is_judged_by_what_it_says_and_not_by_its_status():
+    source = configured({"pgbackrest": {"command": "pgbackrest --stanza=prod restore"}})
+    unreadable = '[{"backup": [], "repo": [{"status": {"code": 99, "message": "[CryptoError] unable to flush\\nHINT"}}]}]'
+    with pytest.raises(ServerError, match="CryptoError"):
+        source.backups(lambda command: (unreadable,))
+
+    def old_version(command):
+        said = (
+            "  backup: 1F, status: valid, total files checked: 9",
+            "  backup: 2F, status: invalid, total files checked: 9",
+        )
+        return Finished(31, ()) if command[-1].startswith("--set") else Finished(0, said)
+
+    assert source.verify(Backup("1F", 0, 1, 1), old_version) == ""
+    assert "status: invalid" in source.verify(Backup("2F", 0, 1, 1), old_version)
+    with pytest.raises(ServerError, match="did not verify"):
+        source.verify(Backup("3F", 0, 1, 1), old_version)
