@@ -6,7 +6,6 @@ Each step can be repeated. A program is reloaded only if what it reads has chang
 import ipaddress
 import json
 import os
-import re
 import shutil
 import socket
 from collections.abc import Mapping, Sequence
@@ -111,7 +110,18 @@ def _replaces_debians(program: Program) -> bool:
     text = None
     with suppress(PgctlError):
         text = host.text_of(_DEBIAN_POOLER) if program is PGBOUNCER else None
-    return text is not None and not re.search(r"(?m)^\s*%include|^\[databases\]\s*(?:^[;#].*\s*)*^[^;#\[\s]", text)
+    return text is not None and not serves_databases(text)
+
+
+def serves_databases(ini: str) -> bool:
+    """Whether a configuration of PgBouncer names a database, or may do so in another file."""
+    section = ""
+    for line in map(str.strip, ini.removeprefix("\ufeff").splitlines()):
+        if line.startswith("["):
+            section = line[1:].partition("]")[0].strip().lower()
+        elif line.startswith("%include") or (section == "databases" and line[:1] not in ";#"):
+            return True
+    return False
 
 
 def apply(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> tuple[str, ...]:

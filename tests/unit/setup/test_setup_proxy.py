@@ -115,6 +115,19 @@ def test_the_virtual_address_belongs_on_the_device_of_its_network(address, devic
     assert services.device_for(address, interfaces) == device
 
 
+@pytest.mark.parametrize(
+    ("ini", "serves"),
+    [
+        (";; a\n[databases]\n\n;foodb =\n  # b\n[pgbouncer]\nlisten_port = 6432\n;%include x\n", False),
+        ("\ufeff[databases] ; ours\r\n;a\r\n  shop = host=db1\r\n[pgbouncer]\r\n", True),
+        ("[pgbouncer]\n[databases]\n* = host=db1", True),
+        ("[pgbouncer]\n%include /etc/pgbouncer/more.ini\n", True),
+    ],
+)
+def test_a_pgbouncer_that_somebody_uses_is_not_replaced(ini, serves):
+    assert services.serves_databases(ini) is serves
+
+
 def test_no_two_hosts_take_the_address_at_the_same_moment():
     texts = [programs.files(programs.KEEPALIVED, THREE, SITE._replace(name=name), Layout())[-1].text for name in THREE.hosts]
     assert len({line for text in texts for line in text.splitlines() if " priority " in line}) == 3

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 import click
@@ -18,6 +18,16 @@ from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT
 from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}
+
+
+class _Client(NamedTuple):
+    """The options that need --for."""
+
+    database: str | None
+    username: str | None
+    host: str | None
+    sslrootcert: str | None
+    no_pooler: bool
 
 
 @options.command("dsn", formatted=False)
@@ -62,18 +72,22 @@ def dsn(
     if driver:
         if member or role == "any" or dsn_format != "libpq":
             raise UsageError("--for follows a role, in the driver's format", hint="Leave out --member, -r any and --format.")
-        found = context.read_cluster(cluster)
-        to = destination(found, role in ("replica", "standby"), more["host"], pooler=not more["no_pooler"])
-        to = to._replace(database=more["database"] or "", username=more["username"] or "", ca_file=more["sslrootcert"] or "")
-        context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
-        for remark in filter(None, (connection_strings.REMARKS.get(driver), lasts(found, to) if not more["host"] else None)):
-            messages.write_lines(sys.stderr, remark)
+        _print_for(context, context.read_cluster(cluster), driver, role in ("replica", "standby"), _Client(**more))
         return
     if given := [name for name, value in more.items() if value]:
         raise UsageError(f"--{given[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
     hosts = select_hosts(context.read_cluster(cluster), role, member)
     hosts = hosts if context.dsn_names_all else hosts[:1]
     context.print_text(render(hosts, dsn_format, "any" if member else _SESSION_ATTRS.get(role or "leader", "any")))
+
+
+def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bool, client: _Client) -> None:
+    """Remarks go to stderr, so that stdout is only the string."""
+    to = destination(cluster, reads, client.host, pooler=not client.no_pooler)
+    to = to._replace(database=client.database or "", username=client.username or "", ca_file=client.sslrootcert or "")
+    context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
+    for remark in filter(None, (connection_strings.REMARKS.get(driver), None if client.host else expiry(cluster, to))):
+        messages.write_lines(sys.stderr, remark)
 
 
 def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = True) -> Destination:
@@ -90,7 +104,7 @@ def destination(cluster: Cluster, reads: bool = False, host: str | None = None, 
     return Destination(places, proxied=True, pooled=pooled, tls=json_values.flag(tls))
 
 
-def lasts(cluster: Cluster, to: Destination) -> str | None:
+def expiry(cluster: Cluster, to: Destination) -> str | None:
     """Says that a string which lists hosts goes out of date; None for one that names the virtual address."""
     if cluster.settings.proxy and cluster.settings.proxy.virtual_address:
         return None

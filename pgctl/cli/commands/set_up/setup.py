@@ -119,7 +119,7 @@ def setup(
         known = "" if password else ", with the password that it has already"
         context.print_message(f"\nThe application {database} connects by this{known}:\n")
         context.print_text(f"    {connection_strings.DRIVERS['libpq'](to)}\n")
-        lasts = dsn.lasts(cluster, to) or "It stays right when hosts come and go."
+        lasts = dsn.expiry(cluster, to) or "It stays right when hosts come and go."
         context.print_message(f"\n{lasts} This prints it without the password, also for jdbc, npgsql, pgx or node:\n")
         context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
     if len(cluster.members) > _MORE_HOSTS:
