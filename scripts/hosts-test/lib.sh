@@ -68,7 +68,8 @@ make_cluster() { # [OPTIONS]
 write() { # One row after the other, as an application; the numbers of those that were acknowledged go to a file.
     url=$(on 2 pgctl setup --yes --database shop | grep -o 'postgresql://.*' | head -n 1)
     await beside "psql -qXc 'create table rows (n int)' '$url'"
-    scripts/hosts.sh beside "n=0; while n=\$((n + 1)); do psql -qXc \"insert into rows values (\$n)\" '$url' && echo \$n; sleep 0.2; done" \
+    scripts/hosts.sh beside "PATH=\$(echo /usr/lib/postgresql/*/bin):\$PATH n=0
+    while n=\$((n + 1)); do psql -qXc \"insert into rows values (\$n)\" '$url' && echo \$n; sleep 0.2; done" \
         >"$place/written" 2>"$place/refused" &
     writer=$!
 }

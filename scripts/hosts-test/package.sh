@@ -9,7 +9,9 @@ fi
 boot "$earlier"
 sql 1 'create table kept as select 42 n'
 on 1 "echo 'host all all samenet scram-sha-256' >>/etc/postgresql/15/main/pg_hba.conf
-    pgctl setup --yes --adopt --address $(address 1) && pgctl restart --pending --force"
+    pgctl setup --yes --adopt --address $(address 1)"
+on 1 systemctl stop postgresql@15-main # its agent starts it again. After `pgctl restart` this unit may stop the new server too
+healthy 1 "1 [a-z]*, none"
 for n in 2 3; do join $n "$(on 1 pgctl token new)"; done
 healthy 1
 write
