@@ -31,6 +31,10 @@ applied() { [ "$(sql 1 'show work_mem')" = 7MB ]; }
 await applied
 on 1 pgctl edit-config --force -q -p work_mem=null
 
+say "what apt purge does to that entry leaves the data alone"
+on 1 'DEBIAN_FRONTEND=noninteractive DPKG_MAINTSCRIPT_PACKAGE=postgresql-15 /var/lib/dpkg/info/postgresql-15.postrm purge' || true
+is "the row" "$(sql 1 'table kept')" 42
+
 for n in 3 2 1; do
     say "the agent of host $n restarts"
     on $n systemctl restart pgctl-agent

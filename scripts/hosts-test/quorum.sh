@@ -3,14 +3,14 @@ make_cluster
 write
 await on 1 "pgctl list | grep -C 9 'Sync Standby'"
 left=$(with_role 1 Replica | grep . || echo 2)
-lost=$((5 - left))
+other=$((5 - left))
 writes_continue
 kill "$writer" && writer=
 written=$(sql 1 'select pg_current_wal_lsn()')
 replayed() { [ "$(sql "$left" "select pg_last_wal_replay_lsn() >= '$written'")" = t ]; }
 await replayed
 
-say "hosts 1 and $lost are lost, and host $left boots without a quorum: its agent does not wait for etcd"
+say "hosts 1 and $other are lost, and host $left boots without a quorum: its agent does not wait for etcd"
 for n in 1 2 3; do scripts/hosts.sh crash $n; done
 scripts/hosts.sh power "$left"
 is "the agent" "$(on "$left" systemctl is-active pgctl-agent)" active
@@ -21,7 +21,7 @@ sql "$left" 'insert into rows values (0)' shop
 all_there
 
 say "they come back after all, one after the other, and join again"
-for n in 1 $lost; do
+for n in 1 $other; do
     scripts/hosts.sh power "$n"
     join "$n" "$(on "$left" pgctl token new)"
 done

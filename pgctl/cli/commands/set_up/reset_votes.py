@@ -56,7 +56,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     answers = hosts.etcd_answers(context, {**section, "hosts": [own]})
     if dry_run:
         context.print_text("\n")
-        shown = f"(as it is, but with {own} alone in etcd3.hosts)"
+        shown = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
         hosts.print_steps(context, plan.reset_votes(shown, "(as it is)\n", own, layout, answers))
         return
     plan.check(hosts.read_host(context))
