@@ -6,12 +6,11 @@ reinitialization. It rewinds or replaces data that can no longer follow. An oper
 
 from pgctl.ha.actions import data, lead
 from pgctl.ha.facts import cluster, server
-from pgctl.ha.rules import common, serving
+from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 FOLLOW = (
     rule("follow.15", "the server does not answer: stop it", [server.unresponsive], lead.stop_now),
-    serving.RESTART_STANDBY,
     # Before the rows that stop the server: commits on the primary would hang meanwhile.
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),

@@ -11,6 +11,7 @@ from pgctl.ha.facts import jobs, leadership, server
 from pgctl.ha.failover import serving
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.serving import Serving
+from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import KillServer
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, rule
@@ -25,7 +26,8 @@ def not_serving(view: View) -> bool:
 
 @fact("the server has not served for primary_probe_timeout", "no failure of the probe calls for action")
 def probe_overdue(view: View) -> bool:
-    return serving.overdue(view)
+    """A server that takes no part in the cluster, such as one at a recovery target, is left to whoever uses it."""
+    return serving.overdue(view) and (view.leads or situation(view) is Situation.FOLLOW)
 
 
 @fact("a restart can help", "a restart cannot help", serving.why_no_restart)
@@ -92,17 +94,11 @@ GUARDS = (
         kill_and_give_way,
     ),
     rule(
-        "lead.27",
-        "the primary does not serve, and a restart can help: kill it",
-        [probe_overdue, server.holds_lock, restart_can_help, ~jobs.busy],
+        "lead.27 follow.16",
+        "the server does not serve, and a restart can help: kill it",
+        [probe_overdue, restart_can_help, ~jobs.busy],
         kill_to_restart,
     ),
 )
 
-RESTART_STANDBY = rule(
-    "follow.16",
-    "the standby does not serve, and a restart can help: kill it",
-    [probe_overdue, restart_can_help],
-    kill_to_restart,
-)
 REPORT = rule("lead.83", "the primary runs, and does not serve: continue, and report it", [not_serving], lead_and_report)
