@@ -11,6 +11,7 @@ from typing import NamedTuple, NewType
 
 from pgctl.model.events import Event
 from pgctl.model.lsn import Lsn
+from pgctl.model.upgrade import UpgradeProgress
 
 MemberName = NewType("MemberName", str)
 
@@ -163,6 +164,8 @@ class Member(NamedTuple):
     """Logical slots whose consumers could not continue if this standby were promoted now."""
     archive_problems: tuple[str, ...] = ()
     """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
+    upgrade: UpgradeProgress | None = None
+    """How far it is with its part of a live upgrade."""
     settings_copy: SettingsCopy | None = None
     """On a leader: the copy of the settings in its data directory."""
     kept: Mapping[str, object] = nothing()

@@ -64,6 +64,8 @@ class ServerConfig:
     """Slots whose WAL is given up if the server could not start otherwise, as its disk is full."""
     closed: bool = False
     """Only the agents' roles may log in, and sessions begin read-only."""
+    read_only: bool = False
+    """Sessions begin read-only, so that libpq tries its next host. Commits wait for `sync_names` by default."""
     archive: bool = True
     """If false, WAL is kept and archived once this is true again."""
     discard_log: bool = False

@@ -3,12 +3,21 @@
 from enum import StrEnum
 from typing import NamedTuple
 
+from pgctl.primitives.units import show_bytes, show_seconds
+
 IN_PLACE, LIVE = "in place", "live"
 BACK = "back"
 """Requested instead of a method, to roll back to the previous version."""
 
 SLOTS = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
+
+FORMAT = 2
+"""Of a live upgrade's plan. From 2 on `first` claims its data before it acquires the leader lock, and a server that follows
+another version admits clients read-only.
+"""
+AUTOMATIC, FORCED = "automatic", "forced"
+"""Kinds of fallback: the lost primary never accepted a write, or an operator gives up those that only it has."""
 
 _LONGEST_REASON = 600
 """Characters of a reason that are stored. Every cycle reads them, and the log has the whole text."""
@@ -32,6 +41,28 @@ class Step(StrEnum):
     """Only the new version's data is authoritative from now on. A server of the new version is started on it."""
     DONE = "done"
     GIVEN_UP = "given up"
+
+
+class UpgradeProgress(NamedTuple):
+    """How far a member is with its present part of a live upgrade. What is not counted has a total of 0."""
+
+    phase: str = ""
+    """Such as "cloning"."""
+    tables: int = 0
+    tables_total: int = 0
+    bytes: int = 0
+    bytes_total: int = 0
+    seconds_left: int = 0
+    """Of this phase, at its speed so far; 0 if that is not known."""
+
+    def __str__(self) -> str:
+        parts = (
+            self.phase,
+            f"{self.tables} of {self.tables_total} tables" if self.tables_total else "",
+            f"{show_bytes(self.bytes)} of {show_bytes(self.bytes_total)}" if self.bytes_total else "",
+            f"about {show_seconds(self.seconds_left)} left" if self.seconds_left else "",
+        )
+        return ", ".join(filter(None, parts))
 
 
 class UpgradePlan(NamedTuple):
@@ -62,6 +93,12 @@ class UpgradePlan(NamedTuple):
     """Live: the member whose server of the former version is to follow the new one, so that the cluster can roll back."""
     back_step: str = ""
     """That member's state: empty at first, FOLLOWING, or GIVEN_UP, by an operator or for the reason in `fault`."""
+    format: int = 0
+    """Live: `FORMAT`. An agent of an earlier release drops it, and so asks the others to do as it does."""
+    claimed: bool = False
+    """Live: `first` may have accepted writes."""
+    fallback: str = ""
+    """Live: AUTOMATIC or FORCED if `first` takes the cluster back, because `leader` was lost after the handover."""
 
     @property
     def open(self) -> bool:
@@ -87,6 +124,21 @@ class UpgradePlan(NamedTuple):
         """The member that keeps the former version, so that the cluster can roll back; empty if it cannot."""
         possible = not self.returns and self.step in (Step.UPGRADED, Step.DONE) and self.back_step != Step.GIVEN_UP
         return self.back if possible else ""
+
+    @property
+    def handed_over(self) -> bool:
+        """Whether the leader of a live upgrade has stopped for `first`, whose data is authoritative."""
+        return self.way == LIVE and self.step in (Step.UPGRADED, Step.DONE)
+
+    @property
+    def unclaimed(self) -> bool:
+        """Whether that data is known to have accepted no write yet."""
+        return self.handed_over and self.open and self.format >= FORMAT and not self.claimed
+
+    @property
+    def can_fall_back(self) -> bool:
+        """Whether `leader` may still have the data that it handed over, and nobody has given that up."""
+        return self.handed_over and self.back_step != Step.GIVEN_UP
 
     def apart(self, member: str) -> bool:
         """Whether this member's server follows one of another version: it is ineligible."""
@@ -123,8 +175,12 @@ class UpgradePlan(NamedTuple):
         """The plan for the opposite direction. Turning it twice restores the direction."""
         return self._replace(
             to=self.former, former=self.to, leader=self.first, first=self.leader, old=self.new, new=self.old,
-            step=step, fault="", copies=(), copied=(),
+            step=step, fault="", copies=(), copied=(), claimed=False, fallback="",
         )  # fmt: skip
+
+    def fallen_back(self, kind: str, why: str) -> "UpgradePlan":
+        """The plan by which the former leader's data is authoritative again: that of a rollback which has handed over."""
+        return self.turned(Step.UPGRADED)._replace(back=self.leader, back_step="", format=FORMAT, fallback=kind, fault=why)
 
     def abandoned(self, why: str) -> "UpgradePlan | None":
         """The plan once the old version's data is to stay the cluster's; None if that is settled already.
@@ -137,4 +193,4 @@ class UpgradePlan(NamedTuple):
 
     def failed(self, why: str) -> "UpgradePlan":
         """The plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
-        return (self.turned(Step.DONE) if self.returns else self)._replace(fault=why)
+        return (self.turned(Step.DONE) if self.returns else self)._replace(fault=why[:_LONGEST_REASON])

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
 from pgctl.model.member import RejectedParameter
+from pgctl.model.upgrade import FORMAT
 from pgctl.model.values import json_values
 from pgctl.rest import schema
 
@@ -43,6 +44,8 @@ class HostReport:
     """On a primary: the DDL statements that this version rejects, each with the reason and its database."""
     pgbackrest: str = ""
     """The installed version of pgBackRest, if the server archives with it."""
+    format: int = FORMAT
+    """The latest format of the plan that its agent knows."""
 
     def can_copy(self, size: int) -> bool:
         """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""
@@ -67,6 +70,5 @@ def read_host_report(text: str) -> HostReport | None:
     if body is None or "looked_in" not in body:
         return None
     extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
-    return json_values.record(
-        HostReport, body, extensions=extensions, rejected=schema.rejected_parameters(body.get("rejected"))
-    )
+    rejected, format_ = schema.rejected_parameters(body.get("rejected")), json_values.number(body.get("format"))
+    return json_values.record(HostReport, body, extensions=extensions, rejected=rejected, format=format_)

@@ -15,9 +15,12 @@ _NEW_ACLITEM = 16
 """The first version with the new storage format of the type aclitem."""
 KEEPS_REPLICATION = 17
 """The first version from which pg_upgrade carries over subscriptions, and logical slots with consumers."""
+_SAFE_PATH = 17
+"""The first version that runs REFRESH, REINDEX and ANALYZE with an empty search_path."""
 _SHOWN = 10
 """The most names that a finding lists."""
 _OF = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
+_QUALIFIED = re.compile(r'("(?:[^"]|"")*"|[^\s.,"]+)\.(?:"(?:[^"]|"")*"|[^\s.,"]+)')
 
 
 class Way(StrEnum):
@@ -37,6 +40,18 @@ def _idle(running: int, _to: int, detail: str) -> bool:
     return running >= KEEPS_REPLICATION and "not in use" in detail
 
 
+class Fix(NamedTuple):
+    """A statement that removes an obstacle. `consequence` says how the application may notice it, if it may."""
+
+    statement: str
+    consequence: str = ""
+    undo: str = ""
+
+    def caveat(self) -> str:
+        """The end of a sentence that recommends the statement."""
+        return f"; but {self.consequence}" if self.consequence else ""
+
+
 class Kind(NamedTuple):
     id: str
     what: str
@@ -51,13 +66,20 @@ class Kind(NamedTuple):
     remedy: str
     """`{}` stands for the command that runs `statement` on the first object."""
     statement: str
-    """May use {name}; {part} and {whole} of a name like "column of table"; and {text}, the name as an SQL literal."""
+    """May use {name}; {part} and {whole} of a name like "column of table"; {text}, the name as an SQL literal; {detail}; and
+    {schemas}, those that the detail names.
+    """
+    consequence: str = ""
+    undo: str = ""
+    """As in `Fix`. A script lists the statements that have an undo."""
     stops: bool = True
     """Whether it is an error, not a warning."""
-    for_each: bool = False
-    """Whether the statement fixes each object without a loss, so that a script may include it."""
     kept_from: int = 99
     """The first major version from which pg_upgrade carries them over."""
+    breaks_with: int = 99
+    """The first major version on which they no longer work, however it is reached."""
+    check: str = ""
+    """The id of the finding, if that is not `id`."""
     counts: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
     """Whether an object with this detail prevents the upgrade between these major versions."""
     new: bool = False
@@ -66,11 +88,17 @@ class Kind(NamedTuple):
     def query(self, seconds: int = 0) -> str:
         return self.sql.replace("{seconds}", str(seconds))
 
-    def fix(self, name: str) -> str:
-        """The statement for one object."""
+    def prevents(self, running: int, to: int) -> Way:
+        """The method that they prevent between these major versions."""
+        return Way.BOTH if running < self.breaks_with <= to else Way.LIVE if running >= self.kept_from else self.way
+
+    def fix(self, name: str, detail: str = "") -> Fix:
+        """The fix for one object."""
         parts = _OF.fullmatch(name)
         part, whole = parts.groups() if parts else (name, "")
-        return self.statement.format(name=name, text=_literal(name), part=part, whole=whole)
+        schemas = ", ".join(dict.fromkeys([*_QUALIFIED.findall(detail), "public"]))
+        words = {"name": name, "text": _literal(name), "part": part, "whole": whole, "detail": detail, "schemas": schemas}
+        return Fix(self.statement.format(**words), self.consequence, self.undo.format(**words))
 
 
 def _literal(text: str) -> str:
@@ -91,6 +119,48 @@ OWN_TABLES = f"FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = '{{}
 HAS_DATA = f"""SELECT 'yes', ''
 WHERE EXISTS (SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence = 'p' AND {OWN})"""
 """Returns a row if the database has data that a live upgrade must replicate."""
+
+KEY = "EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate AND i.{})"
+HAS_KEY = f"""CASE c.relreplident WHEN 'd' THEN {KEY.format("indisprimary")}
+  WHEN 'i' THEN {KEY.format("indisreplident")} ELSE false END"""
+"""Whether the subscriber can find the rows of the table `c` by a key. A deferrable or invalid one does not qualify."""
+
+# Follows dependencies, and calls in the text of functions, from the objects that {} selects. A function with a search_path
+# of its own passes that on to those it calls. A quoted name is mostly a string.
+_UNQUALIFIED = r"""
+WITH RECURSIVE pathless AS (
+  SELECT p.oid, p.prosrc FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
+  WHERE p.oid >= 16384 AND l.lanname IN ('sql', 'plpgsql')
+    AND NOT EXISTS (SELECT FROM unnest(p.proconfig) s WHERE starts_with(s, 'search_path='))),
+used(class, oid) AS (
+  SELECT * FROM ({}) roots WHERE oid >= 16384
+  UNION SELECT further.* FROM used u, LATERAL (
+    SELECT refclassid, refobjid FROM pg_depend WHERE (classid, objid) = (u.class, u.oid) AND refobjid >= 16384
+      AND refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_class'::regclass)
+    UNION ALL SELECT tableoid, oid FROM pg_rewrite WHERE u.class = 'pg_class'::regclass AND ev_class = u.oid
+      AND ev_type = '1'
+    UNION ALL SELECT q.tableoid, q.oid FROM pathless p, pg_proc q
+    WHERE u.class = 'pg_proc'::regclass AND p.oid = u.oid AND q.oid >= 16384
+      AND strpos(lower(translate(p.prosrc, '" ', '')), lower(q.proname) || '(') > 0) further),
+named AS (
+  SELECT pronamespace AS schema, proname AS name, '' AS before, '\s*\(' AS after FROM pg_proc WHERE oid >= 16384
+  UNION SELECT relnamespace, relname, '(from|join|into|update|only)\s+', '\M' FROM pg_class
+  WHERE oid >= 16384 AND relkind IN ('r', 'v', 'm', 'p', 'f') AND relpersistence <> 't'
+  UNION SELECT typnamespace, typname, '::\s*', '\M' FROM pg_type WHERE oid >= 16384 AND typtype IN ('c', 'd', 'e', 'r')),
+called AS MATERIALIZED (SELECT * FROM pathless WHERE oid IN (SELECT oid FROM used WHERE class = 'pg_proc'::regclass))
+SELECT p.oid::regprocedure::text, string_agg(DISTINCT schema::regnamespace || '.' || quote_ident(name), ', ')
+FROM called p JOIN named ON CASE WHEN strpos(lower(p.prosrc), lower(name)) > 0 THEN p.prosrc ~* concat(
+  '(^|[^.[:alnum:]_$"])', before, regexp_replace(name, '([^[:alnum:]_])', '\\\1', 'g'), after) END
+GROUP BY p.oid ORDER BY 1"""
+_OF_WRITES = """SELECT tableoid, oid FROM pg_constraint WHERE contype = 'c'
+  UNION ALL SELECT f.tableoid, f.oid FROM pg_attrdef f JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
+  WHERE a.attgenerated <> ''"""
+_OF_MAINTENANCE = "SELECT tableoid, oid FROM pg_class WHERE relkind IN ('m', 'i', 'I')"
+_SET_PATH = (
+    "name the schemas in each, or set those that it uses: {}", "ALTER FUNCTION {name} SET search_path = {schemas}",
+    "the function no longer finds what is in other schemas of its caller's search_path, and is not inlined",
+    "ALTER FUNCTION {name} RESET search_path",
+)  # fmt: skip
 
 _SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE 'not in use' END,
   CASE WHEN to_jsonb(s) ->> 'failover' = 'true' THEN 'failover' END)
@@ -116,7 +186,8 @@ WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'm') AND {OWN}
                      'aclitem'::regtype, 'aclitem[]'::regtype)
 ORDER BY 1""",
         "for each, and back afterwards: {}", "ALTER TABLE {whole} ALTER COLUMN {part} TYPE text",
-        for_each=True, counts=_unstable,
+        "the table is locked and rewritten, and queries get text", "ALTER TABLE {whole} ALTER COLUMN {part} TYPE {detail} "
+        "USING {part}::{detail}", counts=_unstable,
     ),
     Kind(
         "logical-slot", "logical slots", Way.BOTH, "Their consumers miss changes.",
@@ -138,27 +209,12 @@ ORDER BY 1""",
     Kind(
         "unqualified-name", "functions of tables that do not name schemas", Way.LIVE,
         "Replication stops: it has an empty search_path.",
-        # This affects functions that checks, indexes and generated columns call. A quoted name is mostly a string.
-        r"""
-WITH called AS (
-  SELECT refobjid AS oid FROM pg_depend
-  WHERE refclassid = 'pg_proc'::regclass AND (classid = 'pg_constraint'::regclass
-    OR (classid = 'pg_class'::regclass AND objid IN (SELECT indexrelid FROM pg_index))
-    OR (classid = 'pg_attrdef'::regclass AND objid IN (
-      SELECT f.oid FROM pg_attrdef f JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
-      WHERE a.attgenerated <> '')))),
-named AS (
-  SELECT proname AS name, '' AS before, '\s*\(' AS after FROM pg_proc WHERE oid >= 16384
-  UNION SELECT relname, '(from|join|into|update|only)\s+', '\M' FROM pg_class
-  WHERE oid >= 16384 AND relkind IN ('r', 'v', 'm', 'p', 'f')
-  UNION SELECT typname, '::\s*', '\M' FROM pg_type WHERE oid >= 16384 AND typtype IN ('c', 'd', 'e', 'r'))
-SELECT p.oid::regprocedure::text, string_agg(DISTINCT name::text, ', ')
-FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN named ON p.prosrc ~* concat(
-  '(^|[^.[:alnum:]_$"])', before, regexp_replace(name, '([^[:alnum:]_])', '\\1', 'g'), after)
-WHERE p.oid IN (SELECT oid FROM called) AND p.oid >= 16384 AND l.lanname IN ('sql', 'plpgsql')
-  AND NOT EXISTS (SELECT FROM unnest(p.proconfig) s WHERE starts_with(s, 'search_path='))
-GROUP BY p.oid ORDER BY 1""",
-        "for each, with the schemas that it uses: {}", "ALTER FUNCTION {name} SET search_path = public", for_each=True,
+        _UNQUALIFIED.format(_OF_WRITES), *_SET_PATH,
+    ),
+    Kind(
+        "unqualified-in-maintenance", "functions of materialized views or indexes that do not name schemas", Way.LIVE,
+        f"Replication has an empty search_path, and from {_SAFE_PATH} on so have REFRESH, REINDEX and ANALYZE.",
+        _UNQUALIFIED.format(_OF_MAINTENANCE), *_SET_PATH, breaks_with=_SAFE_PATH, check="unqualified-name",
     ),
     Kind(
         "open-transaction", "transactions that have been open for more than a minute", Way.LIVE,
@@ -178,14 +234,39 @@ ORDER BY xact_start""",
     Kind(
         "replica-trigger", "triggers for replicated changes", Way.LIVE,
         "What they do would be done twice on the new version.",
-        """SELECT quote_ident(tgname) || ' on ' || tgrelid::regclass, '' FROM pg_trigger
+        """SELECT quote_ident(tgname) || ' on ' || tgrelid::regclass,
+  CASE tgenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END FROM pg_trigger
 WHERE tgenabled IN ('A', 'R') AND NOT tgisinternal ORDER BY 1""",
-        "meanwhile, for each: {}", "ALTER TABLE {whole} ENABLE TRIGGER {part}", for_each=True,
+        "meanwhile, for each: {}", "ALTER TABLE {whole} ENABLE TRIGGER {part}",
+        "the trigger fires on every ordinary write, and on no replicated one",
+        "ALTER TABLE {whole} ENABLE {detail} TRIGGER {part}",
+    ),
+    Kind(
+        "event-trigger", "event triggers that pgctl's sessions would fire", Way.LIVE,
+        "What they write would be on one version alone.",
+        """SELECT quote_ident(evtname), CASE evtenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA'
+  ELSE 'ENABLE' END
+FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') OR (evtenabled = 'O' AND evtevent = 'login') ORDER BY 1""",
+        "meanwhile, for each: {}", "ALTER EVENT TRIGGER {name} DISABLE", "the trigger no longer fires",
+        "ALTER EVENT TRIGGER {name} {detail}",
+    ),
+    Kind(
+        "writable-setting", "settings that turn default_transaction_read_only off", Way.LIVE,
+        "Their clients would take the server of the other version for the primary.",
+        """SELECT concat_ws(' IN ', 'ROLE ' || nullif(setrole, 0)::regrole, 'DATABASE ' || quote_ident(datname),
+  CASE WHEN setrole = 0 AND setdatabase = 0 THEN 'ROLE ALL' END), ''
+FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) s
+WHERE s ~* '^default_transaction_read_only=(of|f|n|0)'
+  AND current_database() = coalesce(datname, (SELECT min(datname) FROM pg_database WHERE datallowconn)) ORDER BY 1""",
+        "meanwhile, for each: {}", "ALTER {name} RESET default_transaction_read_only",
+        "its sessions are read-only if another setting says so", "ALTER {name} SET default_transaction_read_only = off",
     ),
     Kind(
         "forced-policy", "tables whose policies hold for the owner, too", Way.LIVE, "Their changes are not replicated.",
         f"SELECT c.oid::regclass::text, '' {OWN_TABLES.format('p')} AND relrowsecurity AND relforcerowsecurity ORDER BY 1",
-        "meanwhile, for each: {}", "ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY", for_each=True,
+        "meanwhile, for each: {}", "ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY",
+        "the table's owner sees and changes all rows, such as those of other tenants",
+        "ALTER TABLE {name} FORCE ROW LEVEL SECURITY",
     ),
     Kind(
         "unlogged", "unlogged tables", Way.LIVE, "They are empty afterwards, as after a failover.",

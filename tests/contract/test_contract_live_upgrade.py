@@ -142,7 +142,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
         first.server.stop(StopMode.FAST, deadline=soon())
         early = transaction(old, 1_000_000)
         threading.Timer(0.5, early.commit).start()
-        publisher.publish(serving, soon())
+        publisher.publish(serving, CLOCK, soon())
         late = transaction(old, 2_000_000)
         instance = instance_of(first)
         for _ in range(2):  # as after an agent was killed
@@ -172,7 +172,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
         with serving("") as one, following("shop") as other, pytest.raises(ServerError, match="role somebody"):
             Handover(CLOCK, {"postgres": one}, {"shop": other}).compare(soon())
         publisher.unpublish(serving, soon())
-        publisher.publish(following, soon())
+        publisher.publish(following, CLOCK, soon())
         back = publisher.beginning(following, soon())
         clients = Clients(first, number)
         subscriber.subscribe(serving, partial(dsn, first), back, soon())
@@ -281,7 +281,7 @@ def test_where_no_slot_is_left_it_is_said_what_to_do_and_nothing_stays(alone: Me
     for number in range(10):
         alone.sql(f"SELECT pg_create_physical_replication_slot('s{number}')")
     with pytest.raises(ServerError, match="no logical slot for postgres: .*raise max_replication_slots"):
-        publisher.publish(serving, soon())
+        publisher.publish(serving, CLOCK, soon())
     publisher.unpublish(serving, soon())
     assert alone.sql("SELECT count(*) FROM pg_publication") == [(0,)]
 
@@ -290,7 +290,7 @@ def test_a_cluster_without_any_table_can_be_followed_too(alone: Member) -> None:
     alone.sql("DROP SCHEMA public CASCADE")
     alone.sql("CREATE SCHEMA public")
     serving = open_on(alone)
-    publisher.publish(serving, soon())
+    publisher.publish(serving, CLOCK, soon())
     assert publisher.beginning(serving, soon()).databases == ("postgres",)
     publisher.unpublish(serving, soon())
     assert publisher.beginning(serving, soon()).databases == ()
@@ -303,7 +303,7 @@ def test_a_transaction_that_does_not_end_is_named_with_what_ends_it(alone: Membe
     with closing(psycopg2.connect(dsn(alone, "another"))) as session, session.cursor() as cursor:
         cursor.execute("INSERT INTO large VALUES (1)")
         with pytest.raises(ServerError, match=r"another has transactions that .*, and .* before their end: \d+") as caught:
-            publisher.publish(open_on(alone), soon(100))
+            publisher.publish(open_on(alone), CLOCK, soon(100))
         assert f"pg_terminate_backend({session.info.backend_pid})" in caught.value.hint
 
 
@@ -328,3 +328,28 @@ def test_the_password_of_a_role_with_a_percent_sign_is_carried_over(alone: Membe
         with open_on(alone)("") as one, open_on(beta)("") as other:
             carried.early({"postgres": one}, {"postgres": other}, soon())
             assert other.rows(stored, None, soon()) == one.rows(stored, None, soon())
+
+
+def test_only_tables_with_a_replica_identity_are_published_and_a_copy_keeps_no_others(alone: Member) -> None:
+    """Another would be unnoticed in the comparison of the schema, and its changes would be lost."""
+    serving, names = open_on(alone), "SELECT relname FROM pg_class WHERE relname IN ('plain', 'staging') ORDER BY 1"
+    publisher.publish(serving, CLOCK, soon())
+    alone.sql("CREATE TABLE public.staging AS SELECT 1 AS n; UPDATE public.staging SET n = 2")
+    begins = publisher.beginning(serving, soon())
+    publisher.drop_unpublished(serving, begins, soon())
+    assert alone.sql(names) == [("plain",)]
+    publisher.unpublish(serving, soon())
+    publisher.drop_unpublished(serving, begins, soon())
+    assert alone.sql(names) == [("plain",)], "as when the step is repeated"
+
+
+def test_sequences_pass_the_values_that_replication_brought(alone: Member) -> None:
+    alone.sql('INSERT INTO public.plain (id) VALUES (40); CREATE TABLE public."100%" (n int)')
+    alone.sql(
+        "CREATE SEQUENCE public.down INCREMENT -1; ALTER TABLE public.\"100%\" ALTER n SET DEFAULT nextval('public.down')"
+    )
+    alone.sql('INSERT INTO public."100%" VALUES (-9); INSERT INTO public."Ident ity" OVERRIDING SYSTEM VALUE VALUES (1)')
+    with open_on(alone)("") as conn:
+        carried.advance_sequences(conn, soon())
+    sequences = ("plain_id_seq", "down", '"Ident ity_The Id_seq"', "untouched")
+    assert [alone.sql(f"SELECT nextval('public.{name}')")[0][0] for name in sequences] == [41, -10, 6, 7]

@@ -75,7 +75,7 @@ def run(one: Member, *statements: str) -> None:
 
 
 def fixes(one: Member, to: int) -> list[str]:
-    """The statements that `pgctl upgrade --check --sql` prints for its database."""
+    """The statements that `pgctl upgrade --check --sql` names for its database."""
     ((version,),) = one.sql("SELECT current_setting('server_version_num')::int")
     found = {
         query: tuple(Row(str(name), str(detail or "")) for name, detail in one.sql(sql))
@@ -83,7 +83,7 @@ def fixes(one: Member, to: int) -> list[str]:
         if version // 10000 >= catalogs.SINCE.get(query, 0)
     }
     reading = Reading("test", to, one.name, version, "logical", 0, (Database("postgres", found),), (), (), {})
-    return list(databases.fixes(reading))[1:]
+    return [fix.statement for fix in databases.fixes(reading, reading.databases[0])]
 
 
 @pytest.fixture
@@ -99,7 +99,7 @@ def pair(tmp_path: Path, bin_dir: Path, to: int) -> Iterator[tuple[Member, Membe
         first.server.start(standby, deadline=soon())
         stop_fast(first)
         serving = open_on(old)
-        publisher.publish(serving, soon())
+        publisher.publish(serving, CLOCK, soon())
         run(old, "BEGIN; INSERT INTO public.item VALUES (1000); PREPARE TRANSACTION 'early'")
         instance = instance_of(first)
         build.build(instance, standby, serving, to, soon(240))
@@ -121,7 +121,7 @@ def test_views_passwords_and_transaction_ids_are_carried_over_there_and_back(pai
     for number, (serving, first) in enumerate((pair, (new, old)), 1):
         if first is old:
             publisher.unpublish(open_on(old), soon())
-            publisher.publish(open_on(new), soon())
+            publisher.publish(open_on(new), CLOCK, soon())
             begins = publisher.beginning(open_on(new), soon())
             instance = Instance(old.section, "test", old.name, CLOCK, {})
             found = definitions.of_all(sessions.each(open_on(new), soon()), soon())
@@ -209,6 +209,16 @@ CREATE TABLE checked (id int PRIMARY KEY, CHECK (with_schema(id)), CHECK (withou
 CREATE INDEX ON checked (reads(id));
 CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (own int UNIQUE, PRIMARY KEY (id)) INHERITS (parent);
 CREATE TABLE called (id int PRIMARY KEY, "F" regproc, rights aclitem[]);
+CREATE SCHEMA shop; SET search_path = shop, public; CREATE TABLE rate (id int PRIMARY KEY);
+CREATE FUNCTION inner_() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM rate); END';
+CREATE FUNCTION outer_() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN shop.inner_(); END';
+CREATE FUNCTION unused() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN inner_(); END';
+CREATE VIEW rates AS SELECT outer_(); CREATE MATERIALIZED VIEW report AS TABLE rates; CREATE VIEW plain AS SELECT unused();
+ALTER ROLE rewinder IN DATABASE postgres SET default_transaction_read_only = off;
+ALTER ROLE replicator SET default_transaction_read_only = false; ALTER ROLE rewinder SET default_transaction_read_only = on;
+CREATE FUNCTION on_ddl() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
+CREATE EVENT TRIGGER ordinary ON ddl_command_end EXECUTE FUNCTION on_ddl();
+CREATE EVENT TRIGGER always ON ddl_command_end EXECUTE FUNCTION on_ddl(); ALTER EVENT TRIGGER always ENABLE ALWAYS;
 """
 
 
@@ -221,7 +231,13 @@ def test_the_check_finds_what_replication_would_stop_at(tmp_path: Path, pg_bindi
         assert found["incomparable"] == {"public.with_json": "a json[]", "public.places": "p public.place"}
         assert found["generated"] == {"public.doubled": None}
         assert found["generated-keys"] == {"public.doubled_key": "b"}
-        assert found["unqualified-name"] == {"public.without(integer)": "helper", "public.reads(integer)": "no_key"}
+        assert found["unqualified-name"] == {"public.without(integer)": "public.helper"}
+        assert found["unqualified-in-maintenance"] == {
+            "public.reads(integer)": "public.no_key",
+            "shop.inner_()": "shop.rate",
+        }
+        assert found["event-trigger"] == {"always": "ENABLE ALWAYS"}
+        assert found["writable-setting"] == {"ROLE rewinder IN DATABASE postgres": "", "ROLE replicator": ""}
         assert found["inheriting"] == {"public.child": "public.parent", "public.parent": "public.parent"}
         assert found["reg-column"] == {'"F" of public.called': "regproc", "rights of public.called": "aclitem[]"}
         assert found["followed"] == {"yes": ""} and found["open-transaction"] == {}

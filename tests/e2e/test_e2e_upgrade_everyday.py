@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_e2e_upgrade_live import ready  # noqa: F401
-from tests.e2e.upgrading import dump, mend, run
+from tests.e2e.upgrading import dump, fix_obstacles, run
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -97,7 +97,7 @@ def upgrade(cluster: Cluster, *words: str) -> None:
 
 def test_live_and_back(loaded: Cluster, to: int) -> None:
     old = loaded.wait_leader()
-    mend(loaded, old, to)
+    fix_obstacles(loaded, old, to)
     refused = loaded.pgctl("upgrade", "--to", str(to), "--force", timeout=300)
     assert refused.returncode == 1 and "large objects" in refused.stderr, refused.stdout + refused.stderr
     run(loaded, old, "psql", "-Xqc", LETTERS, PGDATABASE="shop")

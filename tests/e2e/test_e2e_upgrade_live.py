@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import psycopg2
@@ -10,8 +11,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.editing import edit, section
-from tests.e2e.upgrading import let_pg_upgrade_in
+from tests.e2e.upgrading import all_hosts, prepare_live
 from tests.e2e.writer import Writer, note
 
 pytestmark = pytest.mark.e2e
@@ -20,15 +20,7 @@ pytestmark = pytest.mark.e2e
 @pytest.fixture
 def ready(build: Build, monkeypatch: pytest.MonkeyPatch, to: int) -> Cluster:
     """Three members whose servers pg_upgrade can reach. `pgctl` logs in as psql would."""
-    cluster = build(settings={"ttl": 15, "retry_timeout": 5})
-    let_pg_upgrade_in(cluster, monkeypatch)
-    for name in cluster.names:
-        edit(
-            cluster.plan,
-            name,
-            lambda file: section(file, "bootstrap", "dcs", "postgresql", "parameters").update(wal_level="logical"),
-        )
-    return cluster.start()
+    return prepare_live(build(settings={"ttl": 15, "retry_timeout": 5}), monkeypatch).start()
 
 
 def version(cluster: Cluster, name: str) -> int:
@@ -96,10 +88,23 @@ def test_a_cluster_is_upgraded_live_and_nothing_is_lost(ready: Cluster, to: int)
     assert {version(ready, name) for name in ready.names} == {to}
 
 
+APPLICATION = """
+CREATE ROLE app LOGIN PASSWORD 'app'; GRANT CREATE ON SCHEMA public TO app;
+CREATE UNLOGGED TABLE cache AS SELECT 1 AS stale;
+CREATE TABLE ddl_log (id serial PRIMARY KEY, tag text);
+CREATE FUNCTION log_ddl() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS
+  'BEGIN INSERT INTO public.ddl_log (tag) VALUES (tg_tag); END';
+CREATE EVENT TRIGGER log_ddl ON ddl_command_end EXECUTE FUNCTION log_ddl();
+ALTER ROLE postgres SET statement_timeout = 5
+"""
+"""None of it may hinder pgctl's sessions. Those of the tests set their own timeout."""
+
+
 @pytest.mark.timeout(600)
 def test_the_cluster_returns_to_its_former_version_with_everything_written_since(ready: Cluster, to: int) -> None:
-    """A definition that was changed stands in the way until that is taken back."""
+    """A definition that was changed stands in the way until that is taken back. The application notices nothing."""
     leader = ready.wait_leader()
+    ready.query(leader, APPLICATION)
     with Writer(ready) as writer:
         done = ready.pgctl("upgrade", "--to", str(to), "--force", timeout=280)
         assert done.returncode == 0, done.stdout + done.stderr + ready.last_words(60)
@@ -109,11 +114,11 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
         assert "Subscriber" in shown and f"{leader} keeps PostgreSQL {former}" in shown, shown
         with pytest.raises(psycopg2.Error, match="read-only"):
             ready.query(leader, "CREATE TABLE refused (id int)")
-        ready.query(new, "CREATE TABLE made_since (id int PRIMARY KEY)")
+        with closing(all_hosts(ready, (leader, new))) as session, session.cursor() as cursor:
+            cursor.execute("CREATE TABLE made_since AS SELECT 1 AS no_key; UPDATE made_since SET no_key = 2")
         writer.wait_more(20)
-        for way in ("--dry-run", "--force"):
-            refused = ready.pgctl("upgrade", "--back", way, timeout=60)
-            assert refused.returncode == 1 and "table public.made_since" in refused.stderr, refused.stdout + refused.stderr
+        refused = ready.pgctl("upgrade", "--back", "--force", timeout=120)
+        assert refused.returncode == 1 and "table public.made_since" in refused.stderr, refused.stdout + refused.stderr
         assert ready.leader() == new
         ready.query(new, "DROP TABLE made_since")
         writer.wait_more(20)
@@ -125,6 +130,8 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
     note("way back from a live upgrade", writer)
     assert writer.lost() == ()
     assert ready.leader() == leader and {version(ready, name) for name in ready.names} == {former}
+    assert ready.query(leader, "TABLE cache") == []
+    assert ready.query(leader, "SELECT tag FROM ddl_log WHERE tag !~ ' TABLE'") == []
     (second,) = set(ready.names) - {leader, new}
     assert ready.log(second).count("change over done") == 2, "it had a copy of either version before that one led"
 

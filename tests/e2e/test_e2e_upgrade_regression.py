@@ -14,7 +14,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_e2e_upgrade_live import ready  # noqa: F401
-from tests.e2e.upgrading import dump, mend, run
+from tests.e2e.upgrading import dump, fix_obstacles, run
 from tests.e2e.writer import Writer, note
 
 SOURCE = os.environ.get("PGCTL_REGRESS", "")
@@ -82,7 +82,7 @@ class Clients(threading.Thread):
 def loaded(ready: Cluster, to: int) -> Cluster:  # noqa: F811
     leader = ready.wait_leader()
     load(ready, leader)
-    mend(ready, leader, to)
+    fix_obstacles(ready, leader, to)
     run(ready, leader, "psql", "-Xqc", REST, PGDATABASE="regression")
     return ready
 

@@ -3,8 +3,10 @@
 import os
 import re
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 
+import psycopg2
 import pytest
 
 from pgctl.cli.demo import plan as plans
@@ -29,6 +31,36 @@ def let_pg_upgrade_in(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, program
     monkeypatch.setenv("PGUSER", plans.SUPERUSER)
 
 
+def prepare_live(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """The same for a live upgrade."""
+    let_pg_upgrade_in(cluster, monkeypatch)
+    for name in cluster.names:
+        edit(
+            cluster.plan,
+            name,
+            lambda file: section(file, "bootstrap", "dcs", "postgresql", "parameters").update(wal_level="logical"),
+        )
+    return cluster
+
+
+def all_hosts(cluster: Cluster, names: Iterable[str], **more: str) -> "psycopg2.extensions.connection":
+    """A session of the role `app`, by a connection string with these members in this order."""
+    ports = [str(cluster.plan.node(name).port) for name in names]
+    session = psycopg2.connect(
+        host=",".join("127.0.0.1" for _ in ports), port=",".join(ports), user="app", password="app", dbname="postgres",
+        connect_timeout=30, **{"target_session_attrs": "read-write", **more},
+    )  # fmt: skip
+    session.autocommit = True
+    return session
+
+
+def left_over(cluster: Cluster) -> list[object]:
+    """The publications, subscriptions and slots of an upgrade, on all members."""
+    named = """SELECT pubname FROM pg_publication UNION ALL SELECT subname FROM pg_subscription
+    UNION ALL SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'"""
+    return [(name, *row) for name in cluster.names for row in cluster.query(name, named)]
+
+
 def run(cluster: Cluster, name: str, program: str, *words: str, major: int = 0, cwd: str = "/", **more: str) -> str:
     """Runs one of PostgreSQL's programs on a member's server: that of the running version, or of `major`."""
     place = cluster.plan.bin_dir
@@ -44,8 +76,9 @@ def dump(cluster: Cluster, name: str, database: str, major: int) -> list[str]:
     return sorted(line for line in text.splitlines() if not line.startswith(("--", "\\restrict", "\\unrestrict")))
 
 
-def mend(cluster: Cluster, leader: str, to: int) -> None:
-    """Runs the script that `--check` prints, as its last line says."""
-    script = Path(os.environ["TMPDIR"], "mend.sql")
-    script.write_text(cluster.pgctl("upgrade", "--check", "--to", str(to), "--sql", timeout=400).stdout, "utf-8")
+def fix_obstacles(cluster: Cluster, leader: str, to: int) -> None:
+    """Runs the script that `--check` prints, with the statements that it leaves to a person."""
+    script = Path(os.environ["TMPDIR"], "fix.sql")
+    printed = cluster.pgctl("upgrade", "--check", "--to", str(to), "--sql", timeout=400).stdout
+    script.write_text(re.sub(r"(?m)^(-- Not run.*\n)--", r"\1", printed), "utf-8")
     run(cluster, leader, "psql", "-Xqf", str(script), PGDATABASE="postgres")

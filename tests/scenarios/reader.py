@@ -38,6 +38,7 @@ job beside taken                               it ran beside the server, and has
 upgrade ordered|upgrading|upgraded|done|given-up  [by b]     the plan, whose leader is this member, or b
 upgrade ordered|published|following|upgraded  first b  [by a]  [fault]  [copies c,d]  [copied c]     a live one
         [keeper a  [follows|ended]  [returns]]      a is to keep the former version; it leads back there
+        [unclaimed|claimed]  [fallback automatic|forced]     of this release's format; turned back to its leader
 order restart  |  order reinit  [force]  |  order recover
 slot b  [at 0/50]  [active] [xmin] [lost] [failover] [synced] [temporary]  [logical app pgoutput]  [catalog 7]  here
 leader-slots feed 7  b 7  [broken feed] [copyable x] [marked x] [plain x]
@@ -112,7 +113,7 @@ from pgctl.model.server_config import LogicalResult, ServerConfig
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
-from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant, Wall
 from tests.scenarios import holdup_words, serving_words, timeline_words
 
@@ -638,12 +639,16 @@ def upgrade(draft: Draft, words: Words) -> None:
     plan = UpgradePlan(17, LIVE if first else IN_PLACE, step, leader, old=IDENTIFIER, new=new, fault=fault, first=first)
     copies, copied = (tuple(filter(None, words.value(name).split(","))) for name in ("copies", "copied"))
     plan = plan._replace(copies=copies, copied=copied)
+    claimed = words.flag("claimed")
+    if claimed or words.flag("unclaimed"):
+        plan = plan._replace(format=FORMAT, former=15)
     if keeper := words.value("keeper"):
         how = Step.FOLLOWING if words.flag("follows") else Step.GIVEN_UP if words.flag("ended") else ""
         plan = plan._replace(former=15, back=keeper, back_step=how)
         plan = plan.turned(step) if words.flag("returns") else plan
+    plan = plan.fallen_back(kind, "it was lost") if (kind := words.value("fallback")) else plan
     draft.cluster = draft.cluster._replace(
-        upgrade=plan,
+        upgrade=plan._replace(claimed=claimed),
         revisions={**draft.cluster.revisions, "upgrade": Revision(8)},
     )
 

@@ -165,7 +165,14 @@ class JobsModel:
                 yield from self._copy_beside(source)
             case upgrade_jobs.DropUpgradeCopy():
                 yield self._between(0.1, 1.0)
-                self._server.copy = None
+                self._server.copy, self._server.prepared = None, ""
+            case upgrade_jobs.WatchUpgrade():
+                while not self._cancelled and self._server.running:
+                    yield 0.2
+            case upgrade_jobs.FallBack():
+                yield from self._stop(StopMode.FAST, 60.0)
+                yield self._between(0.5, 3.0)
+                self._server.published = False
             case upgrade_jobs.ChangeOver():
                 self._node.crash_server("stopped")
                 if self._server.copy is None:

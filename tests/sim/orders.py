@@ -12,7 +12,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, MemberName, State
 from pgctl.model.server import Phase
-from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.rules import parts
 from tests.sim import modes
@@ -103,7 +103,7 @@ class Operator:
             first, copies = parts.assign(cluster, node.name, self._roomy())
             if first is None or self._nodes[first].tags.nofailover:
                 return False
-            plan = plan._replace(first=first, copies=copies, back=node.name if keep else "")
+            plan = plan._replace(first=first, copies=copies, back=node.name if keep else "", format=FORMAT)
         return self._order_upgrade(cluster, plan)
 
     def _order_upgrade(self, cluster: Cluster, plan: UpgradePlan) -> bool:

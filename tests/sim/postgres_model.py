@@ -412,7 +412,7 @@ class Server:
         parameters = conf.postgresql.get("parameters") or {}
         own = parameters.get("synchronous_standby_names", "") if isinstance(parameters, Mapping) else ""
         self.written_names = str(own) if conf.sync_names is None else conf.sync_names
-        self.closed_to_clients = conf.closed
+        self.closed_to_clients = conf.closed or conf.read_only
         self.last_promotion = conf.last_promotion or self.last_promotion
 
     def reload(self) -> None:

@@ -171,6 +171,7 @@ def member(view: View) -> Member:
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),
         archive_problems=archive_problems(view),
+        upgrade=view.running.upgrade if view.running else None,
         settings_copy=kept_settings.of_leader(view),
         kept=view.stored.kept if view.leads else {},
     )

@@ -20,6 +20,7 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.model.server_config import LogicalResult
 from pgctl.model.settings import Settings
 from pgctl.model.timeline import TimelineHistory
+from pgctl.model.upgrade import UpgradeProgress
 from pgctl.primitives.units import Instant, Wall
 
 
@@ -68,6 +69,8 @@ class JobState:
     """It failed before it touched the data: the server to clone or to rewind from did not answer, or refused."""
     still_starting: bool = False
     """It failed only because the server that it started is not up yet."""
+    upgrade: UpgradeProgress | None = None
+    """What the member key says of its progress, if it is a part of a live upgrade."""
     taken: Owns = Owns.NOTHING
     """What it has taken over since it began."""
 

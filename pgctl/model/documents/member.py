@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl, urlsplit, urlunsplit
 from pgctl.model import addresses, events
 from pgctl.model.documents import tags
 from pgctl.model.member import Member, MemberName, PendingParameter, Role, ScheduledRestart, SettingsCopy
+from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import json_values
 
 OURS = "pgctl"
@@ -45,6 +46,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         warnings=json_values.texts(own.get("warnings")),
         unready_slots=json_values.texts(own.get("unready_slots")),
         archive_problems=json_values.texts(own.get("archive")),
+        upgrade=json_values.record(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
         settings_copy=_read_copy(own.get("settings")),
         kept=json_values.fields(own.get("kept")),
     )
@@ -91,6 +93,7 @@ def _write_ours(member: Member) -> dict[str, object]:
         "warnings": list(member.warnings),
         "unready_slots": list(member.unready_slots),
         "archive": list(member.archive_problems),
+        "upgrade": member.upgrade._asdict() if member.upgrade else None,
         "settings": member.settings_copy._asdict() if member.settings_copy else None,
         "kept": dict(member.kept),
     }

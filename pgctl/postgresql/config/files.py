@@ -78,8 +78,8 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
     wanted = parameters.wanted(instance, conf, major)
     wanted["hba_file"] = str(paths.lines(instance, "hba"))
     wanted["ident_file"] = str(paths.lines(instance, "ident"))
-    if conf.closed:
-        wanted["default_transaction_read_only"] = "on"
+    if conf.closed or conf.read_only:
+        wanted |= {"default_transaction_read_only": "on"} | ({"synchronous_commit": "on"} if conf.read_only else {})
     if conf.discard_log or not conf.archive:
         wanted |= {"archive_command": "true" if conf.discard_log else ""} | ({"archive_library": ""} if major >= 15 else {})
     if recovery is None:

@@ -146,6 +146,11 @@ def ready(
         os.close(fd)
 
 
+def log_end(instance: Instance) -> str:
+    """The last lines of the server log; empty if it is not in a file."""
+    return _tail(instance.start_log, 0) + _collected(instance, Wall(0))
+
+
 def _collected(instance: Instance, since: Wall) -> str:
     """What the logging collector wrote, if it took over in this start. Source: PostgreSQL 15, 20.8.1, current_logfiles."""
     log_names = instance.data_dir / "current_logfiles"

@@ -27,7 +27,9 @@ from pgctl.primitives.units import Instant, Seconds
 
 Row = tuple[Any, ...]
 
-_SETTINGS = "-c search_path=pg_catalog -c datestyle=iso -c client_encoding=UTF8"
+_SETTINGS = "-c search_path=pg_catalog -c datestyle=iso -c client_encoding=UTF8 -c statement_timeout=0 -c lock_timeout=0"
+"""They override the settings of a database or role."""
+_CANCELLED_WITHIN = Seconds(0.1)
 _CONNECT = 3.0
 """Seconds that connecting may take at most, however late the deadline."""
 _PASSWORD_HINT = (
@@ -243,6 +245,8 @@ class Connection:
         self._cursor: Any = None
         """psycopg2 holds it by a weak reference."""
         self._raw: Any = None
+        self.cancelled: run.Cancelled | None = None
+        """If set, a statement that waits ends with NoAnswer once this holds."""
         try:
             self._raw = psycopg2.connect(conninfo.text(keywords), async_=True)
             self._set_verbosity(_VERBOSE)
@@ -364,12 +368,15 @@ class Connection:
     def _finish(
         self, deadline: Instant, what: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
     ) -> None:
-        poller = select.poll()
+        poller, every = select.poll(), every or (self.cancelled and _CANCELLED_WITHIN)
         while events := _WAITS_FOR[self._raw.poll()]:
             left = deadline - self._clock.now()
             if left <= 0:
                 self.close()
                 raise NoAnswer(f"could not {what}", detail="no answer before the deadline")
+            if self.cancelled is not None and self.cancelled():
+                self.close()
+                raise NoAnswer(f"could not {what}", detail="it was cancelled")
             fd = self._raw.fileno()
             poller.register(fd, events)
             happened = poller.poll((left if every is None else min(left, every)) * 1000 + 1)

@@ -14,19 +14,27 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
-from pgctl.model.upgrade import BACK, LIVE, Step, UpgradePlan
+from pgctl.model.upgrade import BACK, FORCED, FORMAT, LIVE, Step, UpgradePlan
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.agent import on_server
 from pgctl.upgrade.host_report import write_host_report
-from pgctl.upgrade.rules import parts
+from pgctl.upgrade.rules import fallback, parts
 
 _NO_STANDBY = "no standby both streams and may become the leader"
 
 
 def upgrade(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
-    """Requests an upgrade or a rollback. A dry run asks the servers whether a rollback is possible."""
+    """Requests an upgrade or a rollback, or cancels one. A dry run asks the servers whether a rollback is possible."""
     cluster = executor.store.read(budget=executor.budget())
+    if command.body.get("cancel") or command.body.get("force"):
+        change = _cancelled if command.body.get("cancel") else _fallen_back
+        plan = change(replace(view, cluster=cluster), command.requested_by or "an operator")
+        if isinstance(plan, str):
+            return Reply(409, plan)
+        if command.body.get("dry_run"):
+            return Reply(200, "it is possible")
+        return _write(executor.store, cluster, plan, executor.budget(), plan.fault)
     if not command.body.get("dry_run"):
         return _request(executor.store, cluster, view, command.body, command.requested_by, executor.budget())
     found = _former_version(cluster, view)
@@ -56,6 +64,25 @@ def ask_host(runner: LongCommands, command: Command) -> Document | str:
     return write_host_report(on_server.report(server, major, budget, runner.stopped))
 
 
+def _cancelled(view: View, by: str) -> UpgradePlan | str:
+    """The plan of an upgrade that an operator gives up, or why that is not possible."""
+    found = view.stored.upgrade
+    if not found.open:
+        return "no upgrade is under way"
+    if not view.leads:
+        return "only the leader can cancel an upgrade"
+    if not found.revocable or found.stops(view.me) or (view.busy and not found.fault):
+        return f"it is too late: {found.leader} is switching to PostgreSQL {found.to}"
+    return found.abandoned(f"it was cancelled by {by}") or found
+
+
+def _fallen_back(view: View, by: str) -> UpgradePlan | str:
+    """The plan by which this member takes the cluster back from a primary that is lost, or why it cannot."""
+    found = view.stored.upgrade
+    why = f"{found.first} was lost with PostgreSQL {found.to}, and {by} gave it up"
+    return fallback.blocker(view) or found.fallen_back(FORCED, why)._replace(by=by)
+
+
 def _request(
     where: ClusterStore, cluster: Cluster, view: View, body: Mapping[str, object], by: str, budget: Seconds
 ) -> Reply:
@@ -75,7 +102,7 @@ def _request(
         if first is None:
             return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
         back = view.me if body.get("way_back") is True else ""
-        plan = plan._replace(first=first, copies=copies, back=back)
+        plan = plan._replace(first=first, copies=copies, back=back, format=FORMAT)
     return _write(where, cluster, plan, budget, f"upgrade to PostgreSQL {to} requested")
 
 

@@ -30,6 +30,8 @@ EXTENSION = Extension(
         kinds.UnpublishUpgrade: jobs.unpublish,
         kinds.BuildUpgrade: jobs.build,
         kinds.FollowUpgrade: jobs.follow,
+        kinds.WatchUpgrade: jobs.watch,
+        kinds.FallBack: jobs.fall_back,
         kinds.HandOverUpgrade: jobs.hand_over,
         kinds.CopyUpgrade: jobs.copy,
         kinds.DropUpgradeCopy: jobs.drop_copy,

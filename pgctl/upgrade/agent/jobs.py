@@ -1,10 +1,13 @@
 """Jobs of upgrades to another major version, in place and live."""
 
+import logging
 from dataclasses import replace
+from functools import partial
 
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Owns
 from pgctl.model.server_config import StopMode
+from pgctl.model.upgrade import UpgradeProgress
 from pgctl.primitives.errors import ServerError
 from pgctl.upgrade.agent.on_server import data_upgrade, live_upgrade
 from pgctl.upgrade.rules.jobs import (
@@ -12,13 +15,17 @@ from pgctl.upgrade.rules.jobs import (
     ChangeOver,
     CopyUpgrade,
     DropUpgradeCopy,
+    FallBack,
     FollowUpgrade,
     HandOverUpgrade,
     PrepareUpgrade,
     PublishUpgrade,
     UnpublishUpgrade,
     UpgradeData,
+    WatchUpgrade,
 )
+
+log = logging.getLogger(__name__)
 
 _PREPARE_WITHIN = 600.0
 _CLEAR_UP_WITHIN = 60.0
@@ -42,6 +49,11 @@ def upgrade_data(steps: Steps, job: UpgradeData) -> str:
 # --- live -------------------------------------------------------------------------------------------------------------
 
 
+def _report(steps: Steps, progress: UpgradeProgress) -> None:
+    steps.change(lambda state: replace(state, upgrade=progress, message=str(progress)))
+    steps.wake()
+
+
 def publish(steps: Steps, _job: PublishUpgrade) -> None:
     live_upgrade(steps.server).publish(steps.after(_PREPARE_WITHIN))
 
@@ -54,7 +66,7 @@ def unpublish(steps: Steps, _job: UnpublishUpgrade) -> None:
 def build(steps: Steps, job: BuildUpgrade) -> None:
     steps.server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
     steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN))
-    live_upgrade(steps.server).build(job.conf, job.source, job.to, steps.after(_BUILD_WITHIN))
+    live_upgrade(steps.server, partial(_report, steps)).build(job.conf, job.source, job.to, steps.after(_BUILD_WITHIN))
 
 
 def follow(steps: Steps, job: FollowUpgrade) -> None:
@@ -66,18 +78,39 @@ def follow(steps: Steps, job: FollowUpgrade) -> None:
     if job.former:
         live_upgrade(server).follow_back(job.source, steps.after(_PREPARE_WITHIN))
     else:
-        live_upgrade(server).follow(job.source, steps.after(_BUILD_WITHIN))
+        live_upgrade(server, partial(_report, steps)).follow(job.source, steps.after(_BUILD_WITHIN))
+
+
+def watch(steps: Steps, _job: WatchUpgrade) -> None:
+    try:
+        live_upgrade(steps.server).watch(steps.after(_CLEAR_UP_WITHIN))
+    except ServerError:
+        if not steps.cancelled() and steps.server.is_running():  # the rules start a server that has ended
+            raise
+
+
+def fall_back(steps: Steps, job: FallBack) -> None:
+    """Leaves the server stopped: it is promoted as a standby is, to a timeline that nobody has used."""
+    if steps.server.is_running():
+        steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN))
+    steps.start(job.conf, steps.after(_PREPARE_WITHIN))
+    live_upgrade(steps.server).detach(steps.after(_BUILD_WITHIN))
+    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN))
 
 
 def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
     """Does the slow steps before clients have to wait. After a failure clients can connect again."""
     server, until = steps.server, steps.after(_BUILD_WITHIN)
-    with live_upgrade(server).handover(job.first, until, returns=job.returns) as handover:
+    with live_upgrade(server, partial(_report, steps)).handover(job.first, until, returns=job.returns) as handover:
         handover.compare(until)
         if job.keep_former:
             live_upgrade(server).prepare_rollback(job.first, steps.after(_PREPARE_WITHIN))
+        if job.returns:
+            live_upgrade(server).empty_unlogged(job.first, steps.after(_PREPARE_WITHIN))
         server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
+        handover.approach(until)
         steps.take(Owns.SERVER)
+        log.info("clients are disconnected for the switchover to %s", job.first.name)
         server.write_conf(replace(job.conf, closed=True), reload=False)
         try:
             with steps.clients_waiting():
@@ -96,7 +129,7 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
 
 def copy(steps: Steps, job: CopyUpgrade) -> str:
     until = steps.after(_BUILD_WITHIN)
-    return f"identifier={live_upgrade(steps.server).copy(job.source, job.to, until)}"
+    return f"identifier={live_upgrade(steps.server, partial(_report, steps)).copy(job.source, job.to, until)}"
 
 
 def drop_copy(steps: Steps, _job: DropUpgradeCopy) -> None:

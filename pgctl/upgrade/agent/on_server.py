@@ -1,8 +1,10 @@
 """The steps of an upgrade on the local server. Their code is imported on first use: most agents never upgrade."""
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from pgctl.model.upgrade import UpgradeProgress
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
@@ -22,11 +24,11 @@ def data_upgrade(server: Server) -> "DataUpgrade":
     return DataUpgrade(server.configured())
 
 
-def live_upgrade(server: Server) -> "LiveUpgrade":
+def live_upgrade(server: Server, report: Callable[[UpgradeProgress], None] = lambda _: None) -> "LiveUpgrade":
     """The steps of a live upgrade to another major version on this server."""
     from pgctl.upgrade.postgresql.live import LiveUpgrade  # noqa: PLC0415
 
-    return LiveUpgrade(server.configured())
+    return LiveUpgrade(server.configured(), report)
 
 
 def report(server: Server, major: int | None, budget: Seconds, cancelled: Cancelled) -> HostReport:

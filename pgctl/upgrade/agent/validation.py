@@ -1,6 +1,6 @@
 """Checks the requests of upgrades. Whether this member may upgrade now is checked later, with a fresh reading. Pure."""
 
-from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of, cluster_of
+from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of, cluster_of, flag
 from pgctl.model.upgrade import BACK, IN_PLACE, LIVE
 from pgctl.model.values import json_values
 
@@ -23,7 +23,11 @@ def begin(change: ChangeRequest) -> AcceptedCommand:
     copies = body.get("copies", [])
     if not isinstance(copies, list) or not all(isinstance(name, str) for name in copies):
         raise Refused(400, "copies should be a list of members' names")
+    if flag(body, "cancel"):
+        return accepted(change, {"cancel": True, "dry_run": flag(body, "dry_run")})
     if way == BACK:
+        if flag(body, "force"):
+            return accepted(change, {"way": way, "force": True, "dry_run": flag(body, "dry_run")})
         if json_values.flag(body.get("dry_run")):
             return accepted(change, {"way": way, "dry_run": True}, UPGRADE_CHECK_WITHIN)
         return accepted(change, {"way": way, **({"copies": copies} if copies else {})})

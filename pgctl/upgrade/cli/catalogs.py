@@ -3,19 +3,14 @@
 Source: PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
 """
 
-from pgctl.upgrade.objects import HAS_DATA, KINDS, OWN, OWN_TABLES
+from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KEY, KINDS, OWN, OWN_TABLES
 
 _OWN_COLUMNS = f"""FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
 WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND {OWN} AND a.attnum > 0 AND NOT a.attisdropped"""
 
-# The subscriber finds rows by this key. A deferrable key or an invalid index does not qualify.
-_KEY = "EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate AND i.{})"
-_IDENTITY = f"""CASE c.relreplident WHEN 'd' THEN {_KEY.format("indisprimary")}
-  WHEN 'i' THEN {_KEY.format("indisreplident")} ELSE false END"""
-
 QUERIES = {
     "replica-identity": f"""SELECT c.oid::regclass::text, '' {OWN_TABLES.format("p")}
-  AND c.relreplident <> 'f' AND NOT {_IDENTITY} ORDER BY 1""",
+  AND c.relreplident <> 'f' AND NOT {HAS_KEY} ORDER BY 1""",
     # Without a key the subscriber compares whole rows with equality operators. Types such as json have none, nor have
     # their domains and arrays.
     "incomparable": f"""WITH RECURSIVE basis AS (
@@ -31,11 +26,11 @@ incomparable AS (
       SELECT FROM pg_cast WHERE (castsource, casttarget, castmethod, castcontext) = (t.oid, o.opcintype, 'b', 'i')))))
 SELECT c.oid::regclass::text, string_agg(quote_ident(attname) || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum)
 {_OWN_COLUMNS} AND a.attgenerated = '' AND a.atttypid IN (SELECT type FROM incomparable)
-  AND NOT {_IDENTITY} AND NOT (c.relreplident = 'f' AND {_KEY.format("indisprimary")})
+  AND NOT {HAS_KEY} AND NOT (c.relreplident = 'f' AND {KEY.format("indisprimary")})
 GROUP BY c.oid ORDER BY 1""",
     "generated": f"""SELECT DISTINCT c.oid::regclass::text,
-  CASE WHEN {_KEY.format("indisprimary")} THEN 'has a primary key' END
-{_OWN_COLUMNS} AND a.attgenerated <> '' AND NOT {_IDENTITY} ORDER BY 1""",
+  CASE WHEN {KEY.format("indisprimary")} THEN 'has a primary key' END
+{_OWN_COLUMNS} AND a.attgenerated <> '' AND NOT {HAS_KEY} ORDER BY 1""",
     # Generated values are not sent, so a key that includes one identifies no row on the subscriber.
     "generated-keys": f"""SELECT c.oid::regclass::text, string_agg(quote_ident(attname), ', ' ORDER BY attnum)
 {_OWN_COLUMNS} AND a.attgenerated <> '' AND EXISTS (

@@ -11,21 +11,23 @@ from typing import NamedTuple
 from pgctl.upgrade.cli import databases, hosts
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import KINDS, Way
-from pgctl.verdict.checks import finding
+from pgctl.verdict.checks import Finding, finding
 from pgctl.verdict.reading import Fact, Severity
 
 
 class Obstacle(NamedTuple):
-    """A finding. Its fields are those of JSON and YAML: the fields of `doctor`, and `way`."""
+    """A finding, and the method that it is about."""
 
-    check: str
-    severity: Severity
-    member: str
-    problem: str
-    evidence: str
-    risk: str
-    remedy: str
+    finding: Finding
     way: Way
+
+    @property
+    def stops(self) -> bool:
+        return self.finding.severity is Severity.ERROR
+
+    def as_mapping(self) -> dict[str, object]:
+        """The object in JSON and YAML."""
+        return {**self.finding._asdict(), "way": self.way}
 
 
 class Check(NamedTuple):
@@ -54,6 +56,7 @@ CHECKS = (
         lambda reading: hosts.plugins(reading.scope, reading.hosts),
     ),
     Check("physical-slot", _WARNING, Way.BOTH, "The new version does not continue the old WAL.", databases.physical_slots),
+    Check("agent", _ERROR, Way.LIVE, "It would take this release's publication for a schema change.", hosts.earlier_agents),
     Check("wal-level", _ERROR, Way.LIVE, "The new version could not catch up.", databases.wal_level),
     Check(
         "replica-identity", _ERROR, Way.LIVE, "Once they are replicated, UPDATE and DELETE fail on them.",
@@ -85,19 +88,19 @@ def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
     running = reading.running // 10000
     kinds = (
         Check(
-            kind.id, _ERROR if kind.stops else _WARNING, Way.LIVE if running >= kind.kept_from else kind.way, kind.risk,
+            kind.check or kind.id, _ERROR if kind.stops else _WARNING, kind.prevents(running, reading.to), kind.risk,
             partial(databases.objects, kind),
         )
         for kind in KINDS
     )  # fmt: skip
     found = [
-        Obstacle(*finding(fact, check.id, check.severity, check.risk), check.way)
+        Obstacle(finding(fact, check.id, check.severity, check.risk), check.way)
         for check in (*CHECKS, *kinds)
         for fact in check.find(reading)
     ]
-    return tuple(sorted(found, key=lambda each: each.severity is not Severity.ERROR))
+    return tuple(sorted(found, key=lambda each: not each.stops))
 
 
 def blockers(found: Iterable[Obstacle], way: Way) -> tuple[Obstacle, ...]:
     """Returns the errors that prevent this kind of upgrade."""
-    return tuple(each for each in found if each.severity is Severity.ERROR and each.way in (way, Way.BOTH))
+    return tuple(each for each in found if each.stops and each.way in (way, Way.BOTH))

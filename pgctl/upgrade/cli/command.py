@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import click
 
-from pgctl.cli import options
+from pgctl.cli import options, session
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
@@ -12,7 +12,6 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login
-from pgctl.config import privileges
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.upgrade import BACK
@@ -24,12 +23,11 @@ from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import Way
 from pgctl.verdict.checks import Finding
-from pgctl.verdict.reading import Severity
 
 _OTHER_WAY = " With --in-place there is no blocker; writes then wait for some seconds."
 
 _FEW_STATEMENTS = 3
-"""--check suggests the script of --sql only if it has more lines than this."""
+"""--check suggests the script of --sql only if it has so many fixes."""
 
 
 @options.command("upgrade")
@@ -43,6 +41,7 @@ _FEW_STATEMENTS = 3
     help="With --to: whether the former leader keeps the old version, and follows.  [default: with three members or more]",
 )
 @click.option("--back", is_flag=True, help="Roll back to the former major version, with everything written since.")
+@click.option("--cancel", is_flag=True, help="End an upgrade or a rollback before its switchover.")
 @click.option("--check", is_flag=True, help="Change nothing: say what would be done, and what blocks it.")
 @click.option("--sql", is_flag=True, help="With --check --to: print a script for psql that fixes what it can.")
 @click.option("--finish", is_flag=True, help="Give up the rollback, and remove what is kept of the former major version.")
@@ -58,6 +57,7 @@ def upgrade(
     in_place: bool,
     keep_rollback: bool | None,
     back: bool,
+    cancel: bool,
     check: bool,
     sql: bool,
     finish: bool,
@@ -77,21 +77,22 @@ def upgrade(
     """
     if as_json:
         context.output_format = Format.JSON
-    if back + finish + (to is not None) > 1:
-        raise UsageError("--to, --back and --finish exclude each other")
+    if back + cancel + finish + (to is not None) > 1:
+        raise UsageError("--to, --back, --cancel and --finish exclude each other")
     if keep_rollback is not None and (to is None or in_place or check):
         raise UsageError("--way-back and --no-way-back are for a live upgrade", hint="Name its version, such as --to 17.")
     if sql and (to is None or not check):
         raise UsageError("--sql belongs to --check --to")
-    if in_place and to is None and not (back or finish):
+    if in_place and to is None and not (back or cancel or finish):
         raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
-    privileges.keep_login()
+    login = session.login(context, username, prompt.ask_password() if ask_password else None, None)
     found, read_only = context.read_cluster(cluster), check or dry_run
+    if cancel:
+        return _cancel(context, found, read_only, force)
     if back:
         return _roll_back(context, found, read_only, force)
     if to is None and not finish:
         return _minor(context, found, read_only, force)
-    login = Login(username, prompt.ask_password() if ask_password else None)
     if to is None:
         return _finish(context, found, login, dry_run=read_only, force=force)
     if not check and found.upgrade.open and found.upgrade.to == to:
@@ -103,7 +104,7 @@ def upgrade(
         )
     reading = read.read(context, found, to, login)
     if sql:
-        script = tuple(databases.fixes(reading))
+        script = tuple(databases.script(reading))
         return context.print_output(CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script)))
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
@@ -154,17 +155,46 @@ def _agree(context: CommandContext, plan: Forecast, question: str, refused: str,
 
 def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
     """Rolls the cluster back to its former major version, or follows a rollback that is under way."""
+    if cluster.leader is None and cluster.upgrade.can_fall_back and not (cluster.upgrade.open and cluster.upgrade.fallback):
+        return _fall_back(context, cluster, dry_run, force)
     if cluster.upgrade.open and cluster.upgrade.returns:
         return _follow(context, cluster, Login(None, None), dry_run)
     have_space = rollback.with_space(read.read_hosts(context, cluster))
     plan = rollback.forecast(cluster, have_space)
-    plan = plan._replace(problems=plan.problems or major_run.check_rollback(context, cluster))
+    plan = plan._replace(problems=plan.problems or major_run.blockers(context, cluster, {"way": BACK}))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     question, hint = f"Roll {cluster.scope} back to its former major version?", "`pgctl list` shows the members."
     _agree(context, plan, question, "nothing was changed", hint, force=force)
     major_run.request(context, cluster, {"way": BACK, **({"copies": list(have_space)} if have_space else {})})
     return major_run.follow(context, context.read_cluster(cluster.scope), Login(None, None))
+
+
+def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
+    """Has the former leader take the cluster back from a primary that is lost."""
+    body, former = {"way": BACK, "force": True}, cluster.upgrade.leader
+    plan = rollback.forecast_fallback(cluster)._replace(problems=major_run.blockers(context, cluster, body, former))
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, plan))
+    question = f"Give up what only {cluster.upgrade.first} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
+    _agree(context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force)
+    major_run.request(context, cluster, body, former)
+    return major_run.follow(context, context.read_cluster(cluster.scope), Login(None, None))
+
+
+def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
+    """Ends what is under way. It asks only on a terminal, as nothing is lost but the work so far."""
+    if not cluster.upgrade.open:
+        context.print_message("Nothing to do: no upgrade is under way.")
+        return ExitCode.DONE
+    body = {"cancel": True}
+    plan = major.forecast_cancel(cluster)._replace(problems=major_run.blockers(context, cluster, body))
+    if dry_run:
+        return context.print_output(forecast.render(cluster.scope, plan))
+    hint, unasked = "`pgctl list` shows how it stands.", force or not prompt.on_terminal()
+    _agree(context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=unasked)
+    major_run.request(context, cluster, body)
+    return major_run.follow_cancellation(context, cluster)
 
 
 def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run: bool, force: bool) -> ExitCode:
@@ -213,17 +243,17 @@ def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
     lines = [line for each in found for line in _lines(each)]
     sums = [f"{way}: {show_count(len(checks.blockers(found, way)), 'blocker')}" for way in (Way.LIVE, Way.IN_PLACE)]
     lines.append(f"{reading.scope} to PostgreSQL {reading.to}, {', '.join(sums)}")
-    if len(tuple(databases.fixes(reading))) > _FEW_STATEMENTS:
+    if sum(len(databases.fixes(reading, each)) for each in reading.databases) >= _FEW_STATEMENTS:
         command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
         lines.append(f"A script for psql that fixes what it can, to read before you run it: {command}")
     return CommandOutput(
         tuple(lines),
-        Table(Obstacle._fields, tuple(tuple(map(str, each)) for each in found)),
-        [each._asdict() for each in found],
-        code=ExitCode.FAILED if any(each.severity is Severity.ERROR for each in found) else ExitCode.DONE,
+        Table((*Finding._fields, "way"), tuple(tuple(map(str, (*each.finding, each.way))) for each in found)),
+        [each.as_mapping() for each in found],
+        code=ExitCode.FAILED if any(each.stops for each in found) else ExitCode.DONE,
     )
 
 
 def _lines(found: Obstacle) -> tuple[str, ...]:
-    first, *rest = doctor.lines_of(Finding(*found[:-1]))
+    first, *rest = doctor.lines_of(found.finding)
     return (first, f"  way:  {found.way}", *rest)

@@ -6,13 +6,15 @@ from collections.abc import Iterator, Sized
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_count
 from pgctl.upgrade.cli.reading import Database, Reading, Row
-from pgctl.upgrade.objects import KEEPS_REPLICATION, KINDS, Kind, listed
+from pgctl.upgrade.objects import KEEPS_REPLICATION, KINDS, Fix, Kind, listed
 from pgctl.verdict.reading import Fact
 
 _CHECKS_GENERATED = 18
 """The first version that refuses UPDATE and DELETE where generated columns are part of the identity."""
 _KEPT_KEY = "has a primary key"
 _NEW_KEY = "ADD pgctl_key bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY"
+_BRIEF_LOCKS = "SET lock_timeout = '1s';"
+"""Clients queue behind an ALTER TABLE that waits for its lock."""
 
 
 def _has(found: Sized) -> str:
@@ -29,30 +31,40 @@ def _tables(reading: Reading, database: Database) -> tuple[dict[str, str], dict[
     return keyless, plain, {name: detail for name, detail in generated.items() if name not in keyless}
 
 
-def _identities(reading: Reading, database: Database) -> Iterator[str]:
+def _identities(reading: Reading, database: Database) -> Iterator[Fix]:
     for name in _tables(reading, database)[1]:
-        yield f"ALTER TABLE {name} REPLICA IDENTITY FULL"
+        yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY FULL")
 
 
-def _keys(reading: Reading, database: Database) -> Iterator[str]:
+def _keys(reading: Reading, database: Database) -> Iterator[Fix]:
     keyless, _, generated = _tables(reading, database)
     origins = dict(database.rows("inheriting"))
     for name, detail in (keyless | generated).items():
         if detail == _KEPT_KEY:
-            yield f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT"
+            yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT")
         elif name in origins:
-            yield f"{_column(origins[name])}; ALTER TABLE {name} ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT"
+            key = f"ALTER TABLE {name} ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT"
+            yield _with_column(origins[name], f"{_column(origins[name])}; {key}")
         else:
-            yield f"ALTER TABLE {name} {_NEW_KEY}, REPLICA IDENTITY DEFAULT"
+            yield _with_column(name, f"ALTER TABLE {name} {_NEW_KEY}, REPLICA IDENTITY DEFAULT")
 
 
-def _other_keys(_: Reading, database: Database) -> Iterator[str]:
+def _other_keys(_: Reading, database: Database) -> Iterator[Fix]:
     """Yields statements that add a unique key as the replica identity. The primary key stays."""
     origins = dict(database.rows("inheriting"))
     for name, _detail in database.rows("generated-keys"):
-        index = quoted(f"{re.sub(r'[^a-zA-Z0-9]+', '_', name)[-50:]}_pgctl_key")
+        index, origin = quoted(f"{re.sub(r'[^a-zA-Z0-9]+', '_', name)[-50:]}_pgctl_key"), origins.get(name, name)
         key = f"ADD CONSTRAINT {index} UNIQUE (pgctl_key), REPLICA IDENTITY USING INDEX {index}"
-        yield f"{_column(origins.get(name, name))}; ALTER TABLE {name} {key}"
+        yield _with_column(origin, f"{_column(origin)}; ALTER TABLE {name} {key}")
+
+
+def _with_column(table: str, statement: str) -> Fix:
+    consequence = "the table is locked and rewritten, and SELECT * and COPY have one more column"
+    return Fix(statement, consequence, f"ALTER TABLE {table} DROP IF EXISTS pgctl_key")
+
+
+def _command(reading: Reading, database: Database, fix: Fix) -> str:
+    return reading.query(database.name, fix.statement) + fix.caveat()
 
 
 def _column(origin: str) -> str:
@@ -69,18 +81,29 @@ def objects(kind: Kind, reading: Reading) -> Iterator[Fact]:
     for database in reading.databases:
         if rows := _rows(kind, reading, database):
             evidence = listed([f"{name} ({detail})" if detail else name for name, detail in rows])
-            command = reading.query(database.name, kind.fix(rows[0].name))
-            yield Fact(f"{database.name} has {kind.what}", evidence, kind.remedy.format(command))
+            fix = kind.fix(*rows[0])
+            remedy = kind.remedy.format(reading.query(database.name, fix.statement)) + fix.caveat()
+            yield Fact(f"{database.name} has {kind.what}", evidence, remedy)
 
 
-def fixes(reading: Reading) -> Iterator[str]:
-    """Yields a psql script that fixes every obstacle that one statement per object can fix without loss."""
+def fixes(reading: Reading, database: Database) -> tuple[Fix, ...]:
+    """The fixes for all obstacles that one statement per object removes without a loss."""
+    found = [kind.fix(*row) for kind in KINDS if kind.undo for row in _rows(kind, reading, database)]
+    found += [fix for each in (_identities, _keys, _other_keys) for fix in each(reading, database)]
+    return tuple(dict.fromkeys(found))
+
+
+def script(reading: Reading) -> Iterator[str]:
+    """Yields a psql script with those fixes. It runs only the ones that the application cannot notice."""
     for database in reading.databases:
-        statements = [kind.fix(name) for kind in KINDS if kind.for_each for name, _ in _rows(kind, reading, database)]
-        statements += [sql for each in (_identities, _keys, _other_keys) for sql in each(reading, database)]
-        if statements:
-            yield f"\\connect {quoted(database.name)}"
-            yield from (f"{sql};" for sql in statements)
+        if found := fixes(reading, database):
+            yield from (f"\\connect {quoted(database.name)}", _BRIEF_LOCKS)
+        for fix in found:
+            if not fix.consequence:
+                yield f"{fix.statement};"
+                continue
+            comment = f"Not run, because {fix.consequence}:\n  {fix.statement};\nTo undo it:\n  {fix.undo};"
+            yield from ("", *(f"-- {line}" for line in comment.splitlines()))  # a name may have a line break too
 
 
 def identity(reading: Reading) -> Iterator[Fact]:
@@ -90,14 +113,14 @@ def identity(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"{show_count(len(plain), 'table')} of {database.name} {_has(plain)} no replica identity",
                 listed(list(plain)),
-                f"add a primary key, or, for each: {reading.query(database.name, next(_identities(reading, database)))}",
+                f"add a primary key, or, for each: {_command(reading, database, next(_identities(reading, database)))}",
             )
         if needing := keyless | generated:
             yield Fact(
                 f"{show_count(len(needing), 'table')} of {database.name} {_has(needing)} to be identified by a key",
                 listed([f"{name} ({detail or 'generated columns'})" for name, detail in needing.items()]),
                 "for each, with a key that is not deferrable: "
-                + reading.query(database.name, next(_keys(reading, database))),
+                + _command(reading, database, next(_keys(reading, database))),
             )
 
 
@@ -107,7 +130,7 @@ def generated_keys(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"{database.name} has tables with generated columns in their keys",
                 listed([f"{name} ({columns})" for name, columns in tables]),
-                f"for each, another key: {reading.query(database.name, next(_other_keys(reading, database)))}",
+                f"for each, another key: {_command(reading, database, next(_other_keys(reading, database)))}",
             )
 
 

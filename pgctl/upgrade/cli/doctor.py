@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import Step
 from pgctl.verdict.checks import Check, stored
@@ -16,7 +17,21 @@ def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         yield Fact(problem, "the plan of the upgrade says so", reading.command("upgrade", "--finish"), plan.keeper)
 
 
+def under_way(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
+    """Reports an upgrade that has not ended, or whose new primary is lost."""
+    plan, note = cluster.upgrade, upgrade_status.note(cluster)
+    if note is None:
+        return
+    if upgrade_status.lost_primary(cluster) is not None:
+        remedy = f"start {plan.first} again, or: {reading.command('upgrade', '--back')}"
+        yield Fact(f"the primary with PostgreSQL {plan.to} is lost", note, remedy, plan.first, Severity.ERROR)
+    else:
+        remedy = f"wait for its end, or: {reading.command('upgrade', '--cancel')}" if plan.revocable else "wait for its end"
+        yield Fact(f"the change to PostgreSQL {plan.to} has not ended", note, remedy)
+
+
 CHECKS = (
+    Check("upgrade", Severity.WARNING, "Fewer members can take over meanwhile.", stored(under_way), after="open-api"),
     Check(
         "way-back",
         Severity.WARNING,

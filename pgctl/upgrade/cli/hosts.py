@@ -4,6 +4,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
 from pgctl.model import backup
+from pgctl.model.upgrade import FORMAT
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
@@ -20,6 +21,13 @@ def unreachable(reading: Reading) -> Iterator[Fact]:
     for name, host in reading.hosts.items():
         if isinstance(host, str):
             yield Fact(f"the host of {name} could not be checked", host, reading.command("explain", name), name)
+
+
+def earlier_agents(reading: Reading) -> Iterator[Fact]:
+    for name, host in reading.equipped.items():
+        if host.format < FORMAT:
+            remedy = "install this release on its host, and restart its agent"
+            yield Fact(f"{name} runs an earlier release of pgctl", "it does a live upgrade in another way", remedy, name)
 
 
 def binaries(reading: Reading) -> Iterator[Fact]:

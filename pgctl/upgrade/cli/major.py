@@ -2,6 +2,8 @@
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from pgctl.cli.views import cluster as cluster_view
+from pgctl.model import upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import NO_WAIT, Forecast, WritesWait, poolers_wait
 from pgctl.model.health import is_leading, is_streaming
@@ -45,7 +47,7 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
 
 
 def _problems(cluster: Cluster, found: Iterable[Obstacle], way: Way, copies: Collection[str] = ()) -> tuple[str, ...]:
-    errors = (f"{each.problem}: {each.remedy}" for each in checks.blockers(found, way))
+    errors = (f"{each.problem}: {each.remedy}" for each, _ in checks.blockers(found, way))
     return tuple(filter(None, (live_upgrade.stops_writes(cluster, copies), *errors)))
 
 
@@ -77,7 +79,9 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
         Step.UPGRADED: f"{plan.first} becomes the leader with PostgreSQL {plan.to}",
         Step.DONE: f"{plan.first} accepts writes with PostgreSQL {plan.to}",
     }
-    if plan.fault and plan.open:
+    if (lost := upgrade_status.lost_primary(cluster)) is not None:
+        yield lost
+    elif plan.fault and plan.revocable:
         yield f"it is rolled back: {plan.fault}"
     elif plan.step == Step.FOLLOWING and plan.copying:
         yield f"{plan.first} follows with PostgreSQL {plan.to}, and {', '.join(plan.copying)} copies it"
@@ -110,6 +114,7 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
         *((f"Its data are copied to {', '.join(parts.copies)}, beside the old ones: {size}.",) if parts.copies else ()),
         "Rows and the schema are compared. Changed tables, functions or roles would stop the upgrade.",
         f"{leader} is shut down, and the new version becomes the leader.",
+        "Clients must find the primary by target_session_attrs=read-write, or by a load balancer.",
         rollback.promise(cluster, reading.running // 10000, keep),
         *poolers_wait(cluster),
     ]
@@ -142,6 +147,37 @@ def forecast_under_way(cluster: Cluster) -> Forecast:
     return Forecast(
         "return" if plan.returns else "upgrade", (step,), WritesWait("no longer than without it"), "nothing more"
     )
+
+
+def forecast_cancel(cluster: Cluster) -> Forecast:
+    """Returns the forecast of --cancel."""
+    plan = cluster.upgrade
+    steps = [f"The {'rollback' if plan.returns else 'upgrade'} to PostgreSQL {plan.to} ends, and {plan.leader} serves on."]
+    if plan.apart(plan.first) and not plan.returns:
+        steps.append(f"{plan.first} is cloned from it, and becomes a standby again.")
+    return Forecast("cancellation", tuple(steps), WritesWait(NO_WAIT), "nothing")
+
+
+def describe_cancellation(cluster: Cluster) -> Iterator[str]:
+    """A line for each phase of a cancellation that has been reached."""
+    if not cluster.upgrade.open:
+        yield f"{cluster.leader_name} keeps nothing for it any more"
+        yield from (f"{name} streams from it" for name in sorted(follows(cluster)))
+
+
+def conclusion(cluster: Cluster) -> tuple[str, ...]:
+    """The last lines of an upgrade or a rollback: what the cluster runs, and what is left to do."""
+    plan, finish = cluster.upgrade, f"`pgctl upgrade {cluster.scope} --finish`"
+    todo = [f"Take a full backup: no earlier one can restore what PostgreSQL {plan.to} writes from now on."]
+    if plan.fallback:
+        todo.append("Refresh the materialized views.")
+    if plan.keeper:
+        todo.append(f"{cluster_view.rollback_state(cluster)}. Run no DDL until you have decided.")
+    else:
+        todo.append(f"Once all is well, {finish} removes the former version's files.")
+    if not plan.returns:
+        todo.append(f"Before you remove the packages of PostgreSQL {plan.former}, set postgresql.bin_dir on every host.")
+    return (f"{cluster.scope} runs PostgreSQL {plan.to}. Left to do:", *(f"  - {each}" for each in todo))
 
 
 def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Forecast:

@@ -7,44 +7,52 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.session import Login
-from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import health
+from pgctl.model import health, upgrade_status
 from pgctl.model.cluster import Cluster
-from pgctl.model.upgrade import BACK, IN_PLACE, Step, UpgradePlan
+from pgctl.model.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest import schema
 from pgctl.upgrade.cli import major, post_upgrade
 
 _POLL_INTERVAL = 5.0
+_PROGRESS_EVERY = 30.0
+"""Seconds between two lines of progress. A terminal also shows the latest one."""
 _STREAMS_WITHIN = 15.0
 """Seconds in which a standby streams again after its primary was restarted."""
 
 
-def request(context: CommandContext, cluster: Cluster, body: Mapping[str, object]) -> None:
-    """Sends the request to the leader's agent. Raises PgctlError if it refuses."""
+def request(context: CommandContext, cluster: Cluster, body: Mapping[str, object], to: str = "") -> None:
+    """Sends the request to the agent of `to`, by default the leader's. Raises PgctlError if it refuses."""
     if first := str(body.get("first") or ""):  # if it does not stream in time, the leader's agent refuses
         deadline = context.deadline(_STREAMS_WITHIN)
         context.read_until(cluster.scope, deadline, lambda now: health.is_streaming(now.member(first)), _POLL_INTERVAL)
-    result = _ask(context, cluster, "POST", body)
+    result = _ask(context, cluster, "POST", body, 30.0, to)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
-        raise PgctlError(f"{cluster.leader_name} did not begin the upgrade", detail=result.text)
+        verb = "cancel" if body.get("cancel") else "begin"
+        raise PgctlError(f"{to or cluster.leader_name} did not {verb} the upgrade", detail=result.text)
 
 
-def check_rollback(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
-    """Asks the leader's agent what blocks a rollback."""
-    if cluster.leader_member is None:
-        return ("there is no leader",)
-    result = _ask(context, cluster, "POST", {"way": BACK, "dry_run": True}, 125.0)
+def blockers(context: CommandContext, cluster: Cluster, body: Mapping[str, object], to: str = "") -> tuple[str, ...]:
+    """Asks that agent what blocks a rollback or a cancellation."""
+    if cluster.member(to or cluster.leader_name or "") is None:
+        return (f"{to}, which has the former version, is unreachable" if to else "there is no leader",)
+    result = _ask(context, cluster, "POST", {**body, "dry_run": True}, 125.0, to)
     return () if result.outcome in SUCCESSFUL else (result.text,)
 
 
 def _ask(
-    context: CommandContext, cluster: Cluster, method: str, body: Mapping[str, object] | None = None, within: float = 30.0
+    context: CommandContext,
+    cluster: Cluster,
+    method: str,
+    body: Mapping[str, object] | None = None,
+    within: float = 30.0,
+    to: str = "",
 ) -> MemberResult:
-    """Sends a request to the leader's agent. Raises PgctlError when there is no leader."""
-    if cluster.leader_member is None:
+    """Sends a request to the agent of `to`, by default the leader's. Raises PgctlError when there is none."""
+    member = cluster.member(to or cluster.leader_name or "")
+    if member is None:
         raise PgctlError("there is no leader, so nothing was changed", hint="`pgctl list` shows the members.")
-    return member_operations.call(context, cluster.leader_member, method, schema.UPGRADE, body, within)
+    return member_operations.call(context, member, method, schema.UPGRADE, body, within)
 
 
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
@@ -53,29 +61,64 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     context.sent_requests.append(f"the upgrade, which continues; `{_again(cluster.scope, requested)}` follows it")
     started, deadline, post_upgrade_done = context.clock.now(), context.deadline(LONGEST), requested.returns
     monitor = ClusterMonitor(context, cluster, started, lambda now: _phases(now, requested))
+    left_over: list[str] = []
     while True:
         now = monitor.read()
+        _show_progress(monitor)
         plan = now.upgrade if now.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
         if plan.step == Step.GIVEN_UP or plan.to != requested.to:
             raise PgctlError(
                 f"{cluster.scope} {'was not rolled back' if requested.returns else 'was not upgraded'}, and runs as before",
                 detail=plan.fault,
-                hint="Fix that, and run the same command again.",
+                hint="`pgctl list` shows the members. Fix what has failed, and run the same command again.",
             )
         if plan.step == Step.DONE and not post_upgrade_done:
             post_upgrade_done = True
-            for line in post_upgrade.run(context, now, login, extensions=not plan.keeper):
+            for line in post_upgrade.run(now, login, left_over.append, extensions=not plan.keeper):
                 context.print_message(f"{context.clock.now() - started:6.1f}s  {line}")
             continue
         missing = major.missing(now)
         if plan.step == Step.DONE and not missing:
             context.sent_requests.clear()
-            context.print_message(f"{cluster.scope} runs PostgreSQL {plan.to}. {_next(now, plan)}")
+            context.print_message(*major.conclusion(now))
+            for line in left_over:
+                context.warn(line)
             return ExitCode.DONE
         if context.clock.now() >= deadline:
             context.warn(f"stopped waiting for: {', '.join(sorted(missing)) or plan.step}")
             return ExitCode.UNKNOWN
         context.wait_for_change(now, context.time_left(deadline, _POLL_INTERVAL))
+
+
+def _show_progress(monitor: ClusterMonitor) -> None:
+    """Prints a line when a member begins a phase, and then from time to time."""
+    now, context = monitor.cluster, monitor.context
+    if now.upgrade.open and not now.upgrade.fault and (line := upgrade_status.progress(now)) is not None:
+        phases = [(member.name, member.upgrade.phase) for member in now.members if member.upgrade]
+        monitor.print(f"  {line}", f"{phases} {(context.clock.now() - monitor.started) // _PROGRESS_EVERY}")
+        context.print_status(f"           {line}")
+
+
+def follow_cancellation(context: CommandContext, before: Cluster) -> ExitCode:
+    """Waits until all members follow the leader again. Raises PgctlError if the switchover came first."""
+    cancelled = before.upgrade
+    context.sent_requests.append("the cancellation, which continues")
+
+    def undone(now: Cluster) -> bool:
+        return not now.upgrade.open and not major.missing(now)
+
+    monitor = ClusterMonitor(context, before, context.clock.now(), major.describe_cancellation)
+    deadline = context.deadline(LONGEST)
+    while not undone(now := monitor.read()):
+        if context.clock.now() >= deadline:
+            context.warn(f"stopped waiting for: {', '.join(sorted(major.missing(now))) or now.upgrade.step}")
+            return ExitCode.UNKNOWN
+        context.wait_for_change(now, context.time_left(deadline, _POLL_INTERVAL))
+    context.sent_requests.clear()
+    if now.upgrade.handed_over and now.upgrade.to == cancelled.to:
+        raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
+    context.print_message(f"{before.scope} runs as before.")
+    return ExitCode.DONE
 
 
 def _phases(now: Cluster, requested: UpgradePlan) -> Iterable[str]:
@@ -88,20 +131,13 @@ def _again(scope: str, requested: UpgradePlan) -> str:
     return f"pgctl upgrade {scope} {which}"
 
 
-def _next(cluster: Cluster, plan: UpgradePlan) -> str:
-    """Returns what the operator can do next."""
-    if plan.keeper:
-        return f"{cluster_view.rollback_state(cluster)}."
-    return f"`pgctl upgrade {cluster.scope} --finish` removes the former version's files."
-
-
 def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[MemberResult]:
     """Gives up the rollback, and has every member remove what it keeps of former versions."""
     if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
         cluster = _end_rollback(context, cluster)
     plan = cluster.upgrade
     if plan.step == Step.DONE and plan.back_step and not plan.returns:  # also if the rollback was given up already
-        for line in post_upgrade.run(context, cluster, login, statistics=False):
+        for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
     return member_operations.send(context, cluster.members, "DELETE", schema.UPGRADE, timeout=125.0)
 

@@ -5,7 +5,6 @@ Source: PostgreSQL 18, pg_upgrade (Post-upgrade processing) and vacuumdb --analy
 
 from collections.abc import Callable, Iterator
 
-from pgctl.cli.context import CommandContext
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.cluster import Cluster
 from pgctl.model.values.sql_names import quoted
@@ -25,9 +24,9 @@ _BRINGS_STATISTICS = 18
 
 
 def run(
-    context: CommandContext, cluster: Cluster, login: Login, *, extensions: bool = True, statistics: bool = True
+    cluster: Cluster, login: Login, left_over: Callable[[str], None], *, extensions: bool = True, statistics: bool = True
 ) -> Iterator[str]:
-    """Updates and analyzes every database, and yields a line for each step. A failure is reported and left to the operator.
+    """Updates and analyzes every database, and yields a line for each step. `left_over` gets what a failure leaves to do.
 
     `extensions=False` keeps their versions, because a former major version that follows does not have the new ones.
     """
@@ -47,7 +46,7 @@ def run(
             yield f"the planner has {quality} statistics"
     except SqlError as error:
         todo = "Run `vacuumdb --all --analyze-in-stages`" if statistics else "Run ALTER EXTENSION ... UPDATE"
-        context.warn(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
+        left_over(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
 
 
 def _update_extensions(connect: Callable[[str], Session], name: str) -> Iterator[str]:

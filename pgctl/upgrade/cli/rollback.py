@@ -24,7 +24,7 @@ def promise(cluster: Cluster, former: int, keep: bool) -> str:
         return f"After that there is no rollback.{more}"
     alone = " Until then no member can take over from the new leader." if len(cluster.members) == 2 else ""
     return (
-        f"{leader} keeps PostgreSQL {former}, closed to clients, and follows: `{again} --back` rolls back to it with "
+        f"{leader} keeps PostgreSQL {former}, read-only, and follows: `{again} --back` rolls back to it with "
         f"everything written since, until `{again} --finish` makes it a standby.{alone}"
     )
 
@@ -56,12 +56,25 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
         f"Some seconds later it has a standby, {' and '.join(copies)}. Until then none can take over. {late} afterwards."
         if copies
         else f"{late}. Until the first is done no member can take over.",
+        "Unlogged tables are empty afterwards.",
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
     loss = "nothing, unless the new leader's host is lost before a standby has copied its data"
     missing = None if plan.keeper and plan.back_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
     problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies))))
     return Forecast("return", steps if plan.keeper else (), WritesWait("about as long as in a switchover"), loss, problems)
+
+
+def forecast_fallback(cluster: Cluster) -> Forecast:
+    """Returns the forecast of a rollback without a leader, whose last writes the former version may lack."""
+    plan = cluster.upgrade
+    loss = f"what {plan.first} has written, and {plan.leader} has not received"
+    steps = (
+        f"{plan.leader} is promoted with PostgreSQL {plan.former}. The cluster loses {loss}.",
+        "Sequences are moved past the values in their columns. Materialized views may be stale.",
+        f"If {plan.first} returns, its data are set aside, and it becomes a standby.",
+    )
+    return Forecast("return", steps, WritesWait("until it is promoted"), loss)
 
 
 _NONE = "no member keeps a former major version that follows"

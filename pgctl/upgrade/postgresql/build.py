@@ -39,7 +39,9 @@ def build(instance: Instance, conf: ServerConfig, serving: Open, major: int, unt
         return
     if (instance.data_dir / "standby.signal").exists():
         remember_beginning(instance, publisher.beginning(serving, until), controldata.identifier(instance))
-    with _separated(instance, conf, beginning(instance).position, until) as own:
+    begins = beginning(instance)
+    with _separated(instance, conf, begins.position, until) as own:
+        publisher.drop_unpublished(own, begins, until)
         subscriber.forget(own, until)
         remember_definitions(instance, definitions.of_all(sessions.each(own, until), until))
         if not column_marks.known_to(programs.with_major(instance, major)):
@@ -85,11 +87,11 @@ def _separated(instance: Instance, conf: ServerConfig, position: Lsn, until: Ins
     with trial.short_directory() as directory:
         files.write(Path(directory, "pg_hba.conf"), "local all all trust\n", 0o600)
         words = [f"--{name}={value}" for name, value in _parameters(directory, position).items()]
-        start.start(instance, conf, until, extra=words, recovering=run.ignore)
         try:
+            start.start(instance, conf, until, extra=words, recovering=run.ignore)
             yield sessions.here(instance, until, directory)
         finally:
-            postmasters.stop(instance, deadline=until)
+            postmasters.stop(replace(instance, cancelled=run.never), deadline=until)
 
 
 def _parameters(directory: str, position: Lsn) -> dict[str, str]:

@@ -11,6 +11,7 @@ from pgctl.model.values.sql_names import quoted
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
+from pgctl.upgrade.objects import OWN_TABLES
 from pgctl.upgrade.postgresql import rows
 from pgctl.upgrade.postgresql.rows import Table
 
@@ -78,7 +79,7 @@ def _use_up_transaction_ids(serving: Sessions, first: Sessions, until: Instant) 
     other.rows("SET synchronous_commit = off", None, until)
     while (missing := goal - int(other.row(_NEXT, None, until)[0])) > 0:
         other.rows(_USE_UP.format(min(missing, _AT_ONCE)), None, until)
-    other.rows("RESET synchronous_commit", None, until)
+    other.rows("SET synchronous_commit = local", None, until)
 
 
 _SEQUENCES = """
@@ -104,6 +105,35 @@ def carry_sequences(serving: Sessions, first: Sessions, until: Instant) -> None:
     for name, session in first.items():
         if values := sequence_values(serving[name], until):
             session.rows(_WRITE, [list(column) for column in zip(*values, strict=True)], until)
+
+
+_NUMBERED = """
+SELECT s.seqrelid::regclass::text, a.attrelid::regclass::text, quote_ident(a.attname), s.seqincrement > 0
+FROM pg_sequence s JOIN (
+  SELECT objid, refobjid, refobjsubid FROM pg_depend WHERE classid = 'pg_class'::regclass AND deptype IN ('a', 'i')
+  UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef f ON (classid, objid) = (f.tableoid, f.oid)
+) u(sequence, relation, number) ON u.sequence = s.seqrelid
+JOIN pg_attribute a ON (a.attrelid, a.attnum) = (u.relation, u.number) JOIN pg_class c ON c.oid = a.attrelid
+WHERE a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) AND c.relkind IN ('r', 'p')
+  AND c.relpersistence = 'p' AND NOT s.seqcycle"""
+_PASS = """SELECT setval(seqrelid, used) FROM pg_sequence, {0} s, (SELECT {3}({2}) AS used FROM {1}) t
+WHERE seqrelid = %s::regclass AND used BETWEEN seqmin AND seqmax AND used {4} last_value"""
+
+
+def advance_sequences(session: Connection, until: Instant) -> None:
+    """Moves each sequence past the values in the columns that use it, for when the serving server cannot be asked."""
+    for *names, ascending in session.rows(_NUMBERED, None, until):
+        words = (*(name.replace("%", "%%") for name in names), *(("max", ">=") if ascending else ("min", "<=")))
+        session.rows(_PASS.format(*words), names[:1], until)
+
+
+_UNLOGGED = f"SELECT string_agg('ONLY ' || c.oid::regclass, ', ') {OWN_TABLES.format('u')}"
+
+
+def empty_unlogged(session: Connection, until: Instant) -> None:
+    """Empties the unlogged tables of a former primary: they have the rows of when it stopped serving."""
+    if tables := session.row(_UNLOGGED, None, until)[0]:
+        session.rows(f"TRUNCATE {tables}", None, until)
 
 
 _VIEWS = """

@@ -5,11 +5,12 @@ depends on it, so it is never removed from a serving server. If the later major 
 halfway. In that case it is removed from a copy, which is not read before it is upgraded.
 """
 
+import re
 from pathlib import Path
 
 from pgctl.postgresql import programs
 from pgctl.postgresql.instance import Instance
-from pgctl.primitives.errors import explained
+from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql import sessions
 from pgctl.upgrade.postgresql.sessions import Open
@@ -22,6 +23,7 @@ _HAS = f"SELECT EXISTS (SELECT FROM pg_attribute WHERE {_MARKED})"
 _REMOVE = f"""UPDATE pg_attribute
 SET attoptions = nullif(ARRAY(SELECT o FROM unnest(attoptions) o WHERE NOT starts_with(o, '{_MARK}=')), '{{}}')
 WHERE {_MARKED}"""
+_SET = re.compile(rf"SET \([^()]*{_MARK}=[^()]*\)".encode())
 
 
 def known_to(new: Instance) -> bool:
@@ -42,3 +44,12 @@ def remove(open_: Open, until: Instant) -> None:
     """Removes the mark from every column of a copy. Raises ServerError."""
     for _, conn in sessions.each(open_, until):
         conn.rows(_REMOVE, None, until)
+
+
+def remove_from_dump(path: Path) -> None:
+    """Turns the statements that set the mark into ones without an effect. Raises ServerError.
+
+    A schema in the custom format is not compressed, and stays readable if each statement keeps its length.
+    """
+    with explained(f'could not change "{path}"', kind=ServerError):
+        path.write_bytes(_SET.sub(lambda found: b"RESET (x)".ljust(len(found[0])), path.read_bytes()))

@@ -98,7 +98,12 @@ _OF_DATABASE = (
     *(_Part(each, where="true") for each in _ALTERED),
     _Part("pg_ts_config_map", "pg_ts_config", "mapcfg"),
     _Part("pg_publication", only=f"x.pubname <> '{PUBLICATION}'"),
-    _Part("pg_publication_rel", "pg_publication", "prpubid"),
+    _Part(
+        "pg_publication_rel",
+        "pg_publication",
+        "prpubid",
+        only=f"x.prpubid NOT IN (SELECT oid FROM pg_publication WHERE pubname = '{PUBLICATION}')",
+    ),
     _Part("pg_description", "x.classoid", "objoid"),
 )
 _OF_CLUSTER = (
@@ -119,7 +124,8 @@ _DIGESTS = """
 SELECT concat_ws(' ', o.type, o.identity), digest
 FROM (SELECT class, object, md5(string_agg(row, '' ORDER BY catalog, row)) AS digest FROM ({parts}) p GROUP BY 1, 2) d,
      pg_identify_object(class, object, 0) o
-WHERE concat(o.schema, o.identity) !~ '^"?pg_(toast|temp)'"""
+WHERE o.identity IS NOT NULL AND concat(o.schema, o.identity) !~ '^"?pg_(toast|temp)'"""
+"""An object that is dropped meanwhile has no identity."""
 
 
 def _select(part: _Part, version: int) -> str:

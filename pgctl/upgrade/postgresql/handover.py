@@ -18,11 +18,14 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.objects import KINDS
 from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber
+from pgctl.upgrade.postgresql.meter import Meter, Report
 from pgctl.upgrade.postgresql.publisher import Published
 from pgctl.upgrade.postgresql.rows import Table
 
 _LOOK_AGAIN = Seconds(0.005)
 _COMPARISONS = 5
+_CLOSE, _CHASES = 1.0, 30
+"""Seconds of lag at which clients may be stopped, and how often the other version may catch up without coming so close."""
 _NEW = tuple(kind for kind in KINDS if kind.new)
 _LOST = "which would be lost"
 _SHORT = 60
@@ -43,6 +46,7 @@ class Handover:
     returns: bool = False
     """Whether this is the rollback to the former version."""
     cancelled: Cancelled = never
+    report: Report = lambda _: None
     _loaded: object = None
     """When the serving server last read its configuration."""
     _stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
@@ -53,21 +57,34 @@ class Handover:
 
     def compare(self, until: Instant) -> None:
         """Compares while clients write. Raises ServerError if the schemas differ."""
-        self._stamps = self._read_stamps(until)
-        self.check_objects(until)
+        meter = Meter(self.clock, self.report)
+        self._require_same_objects(until)
+        self._wait_for_changes(until, meter)
         subscriber.confirm_at_once(self.first.values(), until)
-        self._wait_for_changes(until)
+        meter.begin("refreshing materialized views")
         self._views = carried.early(self.serving, self.first, until)
-        self._restless = {name: rows.tables(self.serving[name], until) for name in self.first}
-        self._require_same_numbers(until)
+        self._restless = {name: rows.tables(session, until) for name, session in self.first.items()}
+        self._require_same_numbers(until, meter)
         for _ in range(_COMPARISONS):
             self._wait_for_changes(until)
             self._restless = self._differing(until)
         self._loaded = _loaded_at(next(iter(self.serving.values())), until)
 
+    def approach(self, until: Instant) -> None:
+        """The last step while clients write: it spares them a pause that would fail. Raises ServerError."""
+        for _ in range(_CHASES):
+            if self._read_stamps(until) != self._stamps:
+                self._require_same_objects(until)
+            begun = self.clock.now()
+            self._wait_for_changes(until, Meter(self.clock, self.report))
+            if self.clock.now() - begun < _CLOSE:
+                self._loaded = _loaded_at(next(iter(self.serving.values())), until)
+                return
+        raise ServerError("the other version does not keep up with the writes", hint="Try again when there are fewer.")
+
     def check(self, until: Instant) -> None:
         """Checks what can be checked without any change. Raises ServerError."""
-        self.check_objects(until)
+        self._require_same_objects(until)
         (first, *_) = self.first.values()
         if len(subscriber.workers(first, until)) < len(self.first):
             hint = "Its server log says why; it tries again every few seconds."
@@ -89,9 +106,9 @@ class Handover:
         publisher.end_clients(one, until)
         self._wait_for_changes(until)
         sessions.refuse(_NEW, self.serving.items(), until, _LOST)
-        carried.late(self.serving, self.first, until, self._views)
         if self._read_stamps(until) != self._stamps:
             self._compare_definitions(until)
+        carried.late(self.serving, self.first, until, self._views)
         if found := self._differing(until):
             tables = ", ".join(f"{table.name} of {name}" for name, differing in found.items() for table in differing)
             raise ServerError("the rows of the two versions differ", detail=f"in {tables}")
@@ -116,14 +133,23 @@ class Handover:
         hint = _TAKE_BACK if self.returns else definitions.REQUEST_AGAIN
         definitions.require_same(known, self.serving.items, until, hint)
 
-    def _require_same_numbers(self, until: Instant) -> None:
+    def _require_same_objects(self, until: Instant) -> None:
+        def check() -> None:
+            self._stamps = self._read_stamps(until)
+            self.check_objects(until)
+
+        sessions.patiently(self.clock, check)
+
+    def _require_same_numbers(self, until: Instant, meter: Meter) -> None:
         """Compares the numbers of rows in large tables."""
         caught_up = partial(self._wait_for_changes, until)
-        for name, tables in self._restless.items():
-            one, other = self.serving[name], self.first[name]
-            for table in filter(lambda each: each.large, tables):
-                if not any(rows.same_number(one, other, table, self.clock, caught_up, until) for _ in range(_COUNTS)):
-                    raise ServerError("the numbers of rows of the two versions differ", detail=f"in {table.name} of {name}")
+        tables = [(name, table) for name, among in self._restless.items() for table in among]
+        meter.begin("comparing", tables=len(tables), size=sum(table.bytes for _, table in tables))
+        for name, table in tables:
+            same = partial(rows.same_number, self.serving[name], self.first[name], table, self.clock, caught_up, until)
+            if table.large and not any(same() for _ in range(_COUNTS)):
+                raise ServerError("the numbers of rows of the two versions differ", detail=f"in {table.name} of {name}")
+            meter.table_done(table.bytes)
 
     def _differing(self, until: Instant) -> dict[str, tuple[Table, ...]]:
         found = {
@@ -132,14 +158,18 @@ class Handover:
         }
         return {name: tables for name, tables in found.items() if tables}
 
-    def _wait_for_changes(self, until: Instant) -> None:
-        """Waits until the new version has all that is committed by now."""
-        (one, *_) = self.serving.values()
+    def _wait_for_changes(self, until: Instant, meter: Meter | None = None) -> None:
+        """Waits until the new version has all that is committed by now. Its own agent reports if it has stopped."""
+        (one, *_), meter = self.serving.values(), meter or Meter(self.clock)
         goal: Lsn = publisher.end_of_log(one, until)
-        while (publisher.confirmed(one, until) or 0) < goal:
+        begin = reached = publisher.confirmed(one, until) or 0
+        meter.begin("catching up", size=max(0, goal - begin))
+        while reached < goal:
             if self.cancelled() or self.clock.now() > until:
                 raise ServerError("the other version did not get all changes in time", hint="Read its server log.")
+            meter.reach(reached - begin)
             self.clock.sleep(_LOOK_AGAIN)
+            reached = publisher.confirmed(one, until) or 0
 
 
 def _loaded_at(conn: Connection, until: Instant) -> object:

@@ -6,7 +6,7 @@ subscribes. The other standbys clone that one, and switch to their copies.
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from pgctl.model.server_config import ServerConfig, Upstream
@@ -18,11 +18,15 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, Seconds, show_bytes
-from pgctl.upgrade.postgresql import build, definitions, place, publisher, sessions, subscriber
+from pgctl.upgrade.objects import OWN
+from pgctl.upgrade.postgresql import build, carried, definitions, place, publisher, sessions, subscriber, watch
 from pgctl.upgrade.postgresql.handover import Handover
+from pgctl.upgrade.postgresql.meter import Meter, Report
 from pgctl.upgrade.postgresql.sessions import Open
+from pgctl.upgrade.postgresql.watch import Watch
 
 _SIZE = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database"
+_TO_ANALYZE = f"SELECT oid::regclass::text FROM pg_class c WHERE relkind IN ('r', 'm', 'p') AND {OWN}"
 _WORKERS_WITHIN, _LOOK_AGAIN, _STEADY = 20.0, Seconds(0.1), 1.0
 
 
@@ -31,10 +35,11 @@ class LiveUpgrade:
     """The steps on the server of this host."""
 
     instance: Instance
+    report: Report = lambda _: None
 
     def publish(self, until: Instant) -> None:
         """Creates the publications and slots for the new version. Raises ServerError."""
-        publisher.publish(self._here(until), until)
+        publisher.publish(self._here(until), self.instance.clock, until)
 
     def unpublish(self, until: Instant) -> None:
         """Drops those publications and slots. Raises ServerError."""
@@ -42,23 +47,38 @@ class LiveUpgrade:
 
     def build(self, conf: ServerConfig, source: Upstream, major: int, until: Instant) -> None:
         """Makes the new version's data from those of the stopped standby. Raises ServerError."""
+        self._meter().begin("running pg_upgrade")
         build.build(self.instance, conf, self._there(source, until), major, until)
 
     def follow(self, source: Upstream, until: Instant) -> None:
         """Subscribes the running new version to the serving server, and runs ANALYZE. Raises ServerError."""
         begins, here = build.beginning(self.instance), self._here(until)
         serving = partial(sessions.each, self._there(source, until), until)
-        definitions.require_same(build.known_definitions(self.instance), serving, until)
+        known = build.known_definitions(self.instance)
+        sessions.patiently(self.instance.clock, partial(definitions.require_same, known, serving, until))
         subscriber.subscribe(here, partial(self._conninfo, source, until), begins, until)
         self._wait_for_workers(len(begins.databases), until)
-        for name in begins.databases:
-            with here(name) as conn:
-                conn.rows("ANALYZE", None, until)
+        self._analyze(until)
+
+    def watch(self, until: Instant) -> None:
+        """Watches the running server that follows, until the job is cancelled or the server ends. `until` is for the login.
+
+        Raises ServerError if it no longer follows.
+        """
+        with self._here(until)("") as conn:
+            watching = Watch(self.instance, conn)
+            try:
+                while not self.instance.cancelled():
+                    watching.poll()
+                    self.instance.clock.sleep(_LOOK_AGAIN)
+            except ServerError:
+                if not conn.closed:
+                    raise
 
     def prepare_rollback(self, first: Upstream, until: Instant) -> None:
         """Publishes the new version's changes, and records its schema locally. Raises ServerError."""
         there = self._there(first, until)
-        publisher.publish(there, until)
+        publisher.publish(there, self.instance.clock, until)
         build.remember_definitions(self.instance, definitions.of_all(sessions.each(there, until), until))
 
     def begin_rollback(self, handover: Handover, until: Instant) -> None:
@@ -77,6 +97,23 @@ class LiveUpgrade:
         subscriber.subscribe(here, partial(self._conninfo, source, until), begins, until)
         self._wait_for_workers(len(begins.databases), until)
 
+    def empty_unlogged(self, former: Upstream, until: Instant) -> None:
+        """Empties the unlogged tables of the former version, before a rollback. Raises ServerError."""
+        for _, conn in sessions.each(self._there(former, until), until):
+            carried.empty_unlogged(conn, until)
+
+    def detach(self, until: Instant) -> None:
+        """Makes the running former version independent of a primary that is lost. Raises ServerError."""
+        here = self._here(until)
+        publisher.unpublish(here, until)
+        with here("") as conn:
+            followed = subscriber.anywhere(conn, until)
+        for _, conn in sessions.each(here, until) if followed else ():
+            carried.empty_unlogged(conn, until)
+            carried.advance_sequences(conn, until)
+        for _, conn in sessions.each(here, until):
+            subscriber.end(conn, until)
+
     def check_rollback(self, former: Upstream, until: Instant) -> None:
         """Checks that the former version follows, and has the same schema. Changes nothing. Raises ServerError."""
         with self.handover(former, until, returns=True) as handover:
@@ -92,7 +129,7 @@ class LiveUpgrade:
             if not published:
                 raise ServerError("the slots for the other version are gone", hint="Request the upgrade again.")
             following = {name: stack.enter_context(there(name)) for name in published}
-            yield Handover(self.instance.clock, serving, following, returns, self.instance.cancelled)
+            yield Handover(self.instance.clock, serving, following, returns, self.instance.cancelled, self.report)
 
     # --- on the other standbys ----------------------------------------------------------------------------------------
 
@@ -111,7 +148,9 @@ class LiveUpgrade:
         if room is not None and room.free < needed:  # a full disk would stop the running server
             detail = f"the copy takes {show_bytes(needed)}, and {show_bytes(room.free)} are left"
             raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
-        new = programs.with_major(instance, major).at(place.new_data(place_of))
+        meter = self._meter()
+        meter.begin("cloning", size=needed)
+        new = replace(programs.with_major(instance, major).at(place.new_data(place_of)), progress=meter.read_clone)
         try:
             with files.writing(place_of):
                 place.begin_copy(place_of)
@@ -137,8 +176,8 @@ class LiveUpgrade:
             raise
 
     def drop_copy(self) -> None:
-        """Removes the copy of an upgrade that was given up. Raises ServerError."""
-        if place.copied(self.instance.data_dir):
+        """Removes the copy, or the prepared directory, of an upgrade that was given up. Raises ServerError."""
+        if place.copied(self.instance.data_dir) or place.prepared(self.instance.data_dir):
             place.settle(self.instance)
 
     # --- helpers ------------------------------------------------------------------------------------------------------
@@ -154,8 +193,24 @@ class LiveUpgrade:
                 known, since = (known, since) if found == known else (found, clock.now())
                 if clock.now() > patience:
                     hint = f"Read the server log; max_logical_replication_workers must be {wanted} or more."
-                    raise ServerError(f"not all of the {wanted} databases are followed", hint=hint)
+                    raise watch.stopped(self.instance, f"not all of the {wanted} databases are followed", hint)
                 clock.sleep(_LOOK_AGAIN)
+
+    def _analyze(self, until: Instant) -> None:
+        """Gathers statistics, and watches the apply workers meanwhile."""
+        here, meter = self._here(until), self._meter()
+        tables = {name: conn.rows(_TO_ANALYZE, None, until) for name, conn in sessions.each(here, until)}
+        meter.begin("analyzing", tables=sum(map(len, tables.values())))
+        with here("") as watched:
+            watching = Watch(self.instance, watched)
+            for name, conn in sessions.each(here, until):
+                for (table,) in tables[name]:
+                    conn.rows(f"ANALYZE {table}", None, until, meanwhile=watching.poll)
+                    watching.poll()
+                    meter.table_done(0)
+
+    def _meter(self) -> Meter:
+        return Meter(self.instance.clock, self.report)
 
     def _here(self, until: Instant) -> Open:
         return sessions.here(self.instance, until)

@@ -4,9 +4,13 @@ Every change reaches the subscriber exactly once. The subscriber starts from a p
 (`beginning`), and its subscriptions begin there. The slots are older than that position, so they have all later changes. The
 publications are older than the slots, as decoding reads the catalogs of that time. Source: PostgreSQL 17,
 pg_createsubscriber, and 47.2 Logical Decoding Concepts.
+
+A publication lists its tables. With FOR ALL TABLES a new table would stop the subscriber, and without a key it would refuse
+the application's UPDATE and DELETE. The copy keeps only published tables, so any other shows as a change of the schema.
 """
 
 import hashlib
+from functools import partial
 from typing import NamedTuple
 
 from pgctl.model import lsn as lsns
@@ -14,9 +18,10 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.upgrade import SLOTS
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql.connection import Connection, QueryFailed, accepting
+from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-from pgctl.upgrade.objects import HAS_DATA, KINDS
+from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KINDS, OWN_TABLES, listed
 from pgctl.upgrade.postgresql import sessions
 from pgctl.upgrade.postgresql.sessions import Open
 
@@ -27,12 +32,18 @@ _END_CONSUMER = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slo
 _DROP = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s"
 _RECORD = "SELECT pg_logical_emit_message(true, 'pgctl', '')"
 _CONFIRMED = "SELECT min(confirmed_flush_lsn) FROM pg_replication_slots WHERE starts_with(slot_name, %s)"
-_END_CLIENTS = """SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+_END_CLIENTS = """SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND NOT starts_with(application_name, 'pgctl ')"""
 _PHYSICAL = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
-_IN_USE, _CANCELED = "55006", "57014"
+_TABLES = f"SELECT c.oid::regclass::text, c.relreplident = 'f' OR {HAS_KEY} {OWN_TABLES.format('p')}"
+_UNPUBLISHED = f"""SELECT c.oid::regclass::text {OWN_TABLES.format("p")} AND NOT EXISTS (
+  SELECT FROM pg_publication p LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
+  WHERE p.pubname = '{PUBLICATION}' AND (p.puballtables OR r.prrelid IS NOT NULL))"""
+_EXISTS = f"SELECT 1 FROM pg_publication WHERE pubname = '{PUBLICATION}'"
+_ALIVE = "SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s)"
+_IN_USE, _CANCELED, _NO_TABLE = "55006", "57014", "42P01"
 _PATIENCE = 60
-"""Seconds for which a slot waits for the transactions that were open before it."""
+"""Seconds for which a publication waits for a lock, and a slot for the transactions that were open before it."""
 _OPEN = tuple(kind for kind in KINDS if kind.id in ("open-transaction", "prepared-transaction"))
 
 
@@ -48,7 +59,7 @@ def slot_of(database: str) -> str:
     return f"{SLOTS}{hashlib.sha256(database.encode()).hexdigest()[:16]}"
 
 
-def publish(open_: Open, until: Instant) -> None:
+def publish(open_: Open, clock: Clock, until: Instant) -> None:
     """Publishes each database that has data. May be repeated. Raises ServerError; `unpublish` then cleans up.
 
     At least one database is published, as its slot shows whether the subscriber has caught up. Creating a slot waits for the
@@ -59,8 +70,8 @@ def publish(open_: Open, until: Instant) -> None:
     for name in (*sessions.databases(open_, until), ""):
         with open_(name) as conn:
             if conn.rows(HAS_DATA, None, until) if name else not published:
-                _do_not_wait_for_standbys(conn, until)
-                conn.rows(f"CREATE PUBLICATION {PUBLICATION} FOR ALL TABLES", None, until)
+                conn.rows(f"SET statement_timeout = '{_PATIENCE}s'", None, until)
+                _create_publication(conn, clock, until)
                 _create_slot(conn, str(conn.row("SELECT current_database()", None, until)[0]), open_, until)
                 published = True
 
@@ -81,7 +92,6 @@ def is_published(conn: Connection, database: str, until: Instant) -> bool:
 
 def end_of_log(conn: Connection, until: Instant) -> Lsn:
     """Flushes all commits so far, and returns the end of the WAL. Raises ServerError."""
-    _do_not_wait_for_standbys(conn, until)
     conn.rows(_RECORD, None, until)
     return lsns.parse(conn.row("SELECT pg_current_wal_flush_lsn()", None, until)[0])
 
@@ -89,7 +99,6 @@ def end_of_log(conn: Connection, until: Instant) -> Lsn:
 def unpublish(open_: Open, until: Instant) -> None:
     """Removes slots and publications, also those in use. Raises ServerError."""
     for name, conn in sessions.each(open_, until):
-        _do_not_wait_for_standbys(conn, until)
         _drop_slot(conn, slot_of(name), until)
         conn.rows(f"DROP PUBLICATION IF EXISTS {PUBLICATION}", None, until)
 
@@ -100,9 +109,19 @@ def drop_physical_slots(conn: Connection, until: Instant) -> None:
         _drop_slot(conn, str(slot), until)
 
 
+def drop_unpublished(copy: Open, published: Published, until: Instant) -> None:
+    """Drops a copy's tables that were made after the publication, as no change would reach them. Raises ServerError."""
+    for name, conn in sessions.each(copy, until):
+        repeated = name in published.databases and not conn.rows(_EXISTS, None, until)
+        for (table,) in () if repeated else conn.rows(_UNPUBLISHED, None, until):
+            conn.rows(f"DROP TABLE IF EXISTS {table} CASCADE", None, until)
+
+
 def end_clients(conn: Connection, until: Instant) -> None:
-    """Ends every session except those of agents. Raises ServerError."""
-    conn.rows(_END_CLIENTS, None, until)
+    """Ends every session except those of agents, and waits for that: one may still commit. Raises ServerError."""
+    pids = [pid for pid, _ in conn.rows(_END_CLIENTS, None, until)]
+    while pids and conn.rows(_ALIVE, [pids], until):
+        conn.rows("SELECT pg_sleep(0.002)", None, until)
 
 
 def confirmed(conn: Connection, until: Instant) -> Lsn | None:
@@ -111,14 +130,28 @@ def confirmed(conn: Connection, until: Instant) -> Lsn | None:
     return lsns.parse(found) if found else None
 
 
-def _do_not_wait_for_standbys(conn: Connection, until: Instant) -> None:
-    """No standby needs these objects, as they are made again after a failover."""
-    conn.rows("SET synchronous_commit = 'local'", None, until)
+def _create_publication(conn: Connection, clock: Clock, until: Instant) -> None:
+    """Adds one table in each transaction, so that it cannot deadlock with a client."""
+    conn.rows(f"CREATE PUBLICATION {PUBLICATION}", None, until)
+    tables: dict[str, bool] = dict(conn.rows(_TABLES, None, until))
+    for table in filter(tables.get, tables):
+        try:
+            with accepting(_NO_TABLE):
+                conn.rows(f"ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}", None, until)
+        except QueryFailed as error:
+            hint = "If DDL or VACUUM holds a lock on it, try again after that."
+            raise ServerError(f"the table {table} could not be published", detail=str(error), hint=hint) from error
+    if keyless := {table for table, identified in tables.items() if not identified}:
+        sessions.patiently(clock, partial(_require_dropped, conn, keyless, until))
+
+
+def _require_dropped(conn: Connection, keyless: set[str], until: Instant) -> None:
+    if left := sorted(keyless & {str(table) for (table,) in conn.rows(_UNPUBLISHED, None, until)}):
+        raise ServerError("tables have no replica identity", detail=listed(left), hint="Run `pgctl upgrade --check`.")
 
 
 def _create_slot(conn: Connection, database: str, open_: Open, until: Instant) -> None:
     """Waits for the open transactions, and names those that do not end."""
-    conn.rows(f"SET statement_timeout = '{_PATIENCE}s'", None, until)
     while True:
         try:
             conn.rows(_CREATE, [slot_of(database)], until)

@@ -1,32 +1,39 @@
 """Superuser sessions in each database of a server that takes part in an upgrade."""
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack
 from dataclasses import replace
 
 from pgctl.model.server_config import Upstream
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.sql.connection import Connection, NoAnswer
+from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import Instant, Seconds
+from pgctl.upgrade import own_sessions
 from pgctl.upgrade.objects import Kind, listed
 
 Open = Callable[[str], Connection]
 """Opens a session in the named database; an empty name means the default one."""
 
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY oid"
+_APART = """SET session_replication_role = replica; SET synchronous_commit = local;
+SELECT set_config(name, '1s', false) FROM pg_settings WHERE name = 'client_connection_check_interval'"""
+"""No trigger or event trigger of a user fires, no commit waits for a standby, and a statement ends with its connection."""
+_PASSING, _LOOK_AGAIN = 10.0, Seconds(0.5)
 
 
 def here(instance: Instance, until: Instant, host: str = "") -> Open:
     """Opens sessions on the local server. `host` overrides the configured socket directory."""
-    return lambda database: _writing(connection.local(instance, "upgrade", until, database=database, host=host), until)
+    return lambda database: _own(instance, connection.local(instance, "upgrade", until, database=database, host=host), until)
 
 
 def there(instance: Instance, of: Upstream, until: Instant) -> Open:
     """Opens sessions on another member's server."""
     role = instance.section.superuser
-    return lambda database: _writing(
-        connection.remote(instance, replace(of, database=database or of.database), role, until), until
+    return lambda database: _own(
+        instance, connection.remote(instance, replace(of, database=database or of.database), role, until), until
     )
 
 
@@ -50,12 +57,28 @@ def refuse(
     for database, session in among:
         for kind in kinds:
             if found := [str(name) for name, _ in session.rows(kind.query(seconds), None, until)]:
-                remedy = kind.remedy.format(kind.fix(found[0]))
+                remedy = kind.remedy.format(kind.fix(found[0]).statement)
                 hint = f"{remedy[0].upper()}{remedy[1:]}. Then try again."
                 raise ServerError(f"{database} has {kind.what}, {why}", detail=listed(found), hint=hint)
 
 
-def _writing(session: Connection, until: Instant) -> Connection:
-    """Makes the session writable: on a server that is closed to clients, sessions begin read-only."""
-    session.rows("SET default_transaction_read_only = off", None, until)
+def patiently(clock: Clock, check: Callable[[], object]) -> None:
+    """Repeats a check of the schema for some seconds, as a job may drop its staging table. Raises its last ServerError."""
+    patience = clock.now() + _PASSING
+    while True:
+        try:
+            check()
+            return
+        except ServerError as error:
+            if isinstance(error, NoAnswer) or clock.now() > patience:
+                raise
+        clock.sleep(_LOOK_AGAIN)
+
+
+def _own(instance: Instance, session: Connection, until: Instant) -> Connection:
+    """Gives the session pgctl's settings, and lets its statements end with the job."""
+    session.cancelled = instance.cancelled
+    with ExitStack() as stack:
+        stack.enter_context(session).rows(f"{own_sessions.STATEMENT}; {_APART}", None, until)
+        stack.pop_all()
     return session

@@ -71,12 +71,17 @@ def confirm_at_once(sessions: Iterable[Connection], until: Instant) -> None:
     Call it only near the end, as it costs more than the usual delay of up to wal_writer_delay. Raises ServerError.
     """
     for conn in sessions:
-        conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} SET (synchronous_commit = 'on')", None, until)
+        conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} SET (synchronous_commit = 'local')", None, until)
 
 
 def workers(conn: Connection, until: Instant) -> frozenset[int]:
     """The pids of the apply workers, one for each database. A failing one restarts every few seconds. Raises ServerError."""
     return frozenset(pid for (pid,) in conn.rows(_WORKERS, [SUBSCRIPTION], until))
+
+
+def anywhere(conn: Connection, until: Instant) -> bool:
+    """Whether any database has the subscription. Raises ServerError."""
+    return bool(conn.rows("SELECT 1 FROM pg_subscription WHERE subname = %s", [SUBSCRIPTION], until))
 
 
 def end(conn: Connection, until: Instant) -> None:

@@ -21,8 +21,9 @@ from pgctl.postgresql.run import Finished, never
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
+from pgctl.upgrade import own_sessions
 from pgctl.upgrade.host_report import HostReport
-from pgctl.upgrade.postgresql import empty_data, sessions
+from pgctl.upgrade.postgresql import column_marks, empty_data, sessions
 
 log = logging.getLogger(__name__)
 
@@ -90,11 +91,16 @@ def pg_upgrade(
         return new.run(
             ["pg_upgrade", *programs, *data, f"--username={owner}", f"--socketdir={sockets}", *words],
             until,
-            variables=variables,
+            variables={**variables, **_session(old)},
             on_line=lambda line: log.debug("pg_upgrade: %s", line.strip()),
             cancelled=new.cancelled,
             cwd=new.data_dir.parent,
         )
+
+
+def _session(old: Instance) -> dict[str, str]:
+    """The environment in which the settings of a database or role do not hinder PostgreSQL's programs."""
+    return {"PGOPTIONS": own_sessions.options(files.known_major(old.data_dir))}
 
 
 def short_directory() -> tempfile.TemporaryDirectory[str]:
@@ -190,7 +196,7 @@ def refused(old: Instance, empty: Instance, owner: str, conn: Connection, until:
             done = empty.run(
                 [program, *words],
                 until,
-                variables=variables,
+                variables={**variables, **_session(old)},
                 on_line=restoring.read if restoring else run.ignore,
                 cancelled=empty.cancelled,
                 cwd=scratch,
@@ -207,6 +213,7 @@ def refused(old: Instance, empty: Instance, owner: str, conn: Connection, until:
             for name in names:
                 restoring = _Restoring(f"DATABASE {name}")
                 call(there | {"PGDATABASE": name}, "pg_dump", "--schema-only", "--no-blobs", "--format=custom", *words)
+                column_marks.remove_from_dump(Path(dump))  # a check of their own says which method they prevent
                 create = ("--clean", "--create") if name in _IN_EVERY_CLUSTER else ("--create",)
                 maintenance = "postgres" if name == "template1" else "template1"
                 call(here, "pg_restore", "--verbose", *create, f"--dbname={maintenance}", dump, restoring=restoring)

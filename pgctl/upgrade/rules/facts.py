@@ -1,10 +1,11 @@
 """Facts about an upgrade to another major version, in place or live. `ha.facts.server` says how to add one."""
 
+from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
 from pgctl.model.upgrade import Step
-from pgctl.upgrade.rules import in_place, live, rollback
+from pgctl.upgrade.rules import fallback, in_place, live, rollback
 from pgctl.upgrade.rules.jobs import CopyUpgrade, HandOverUpgrade
 
 
@@ -123,4 +124,41 @@ def keeps_former_version(view: View) -> bool:
     show_plan,
 )
 def upgrade_needs_a_step(view: View) -> bool:
-    return view.stored.upgrade.open or rollback.is_over(view) or rollback.stalled(view)
+    """A switchover does not wait until what an upgrade has left is removed: the next leader does that."""
+    found = view.stored.upgrade
+    if found.open and not (found.revocable and found.fault):
+        return True
+    left = found.open or rollback.is_over(view) or rollback.stalled(view) or in_place.prepared_in_vain(view)
+    return left and not failover_requests.due(view)
+
+
+@fact("the job under way is for an upgrade that no longer needs it", "no job of an upgrade has become needless", show_plan)
+def upgrade_job_needless(view: View) -> bool:
+    return live.needless(view) is not None
+
+
+# --- the fallback -------------------------------------------------------------------------------------------------------
+
+
+@fact("the cluster was handed over to the data here, which is not claimed yet", "no data is to be claimed here", show_plan)
+def upgrade_unclaimed(view: View) -> bool:
+    return view.stored.upgrade.unclaimed and view.stored.upgrade.first == view.me
+
+
+@fact(
+    "this member has handed over to another major version, which has had no leader for a while",
+    "this member does not wait for another major version to get a leader",
+    show_plan,
+)
+def new_version_lost(view: View) -> bool:
+    return fallback.awaited_in_vain(view)
+
+
+@fact("the cluster falls back to the major version here", "the cluster does not fall back to this member", show_plan)
+def falls_back_here(view: View) -> bool:
+    return fallback.under_way(view) and view.stored.upgrade.first == view.me
+
+
+@fact("the cluster falls back to a member that is present", "the cluster falls back to no member that is present", show_plan)
+def fallback_awaited(view: View) -> bool:
+    return fallback.under_way(view) and view.stored.member(view.stored.upgrade.first) is not None

@@ -23,9 +23,9 @@ from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import View
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.model.upgrade import IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.upgrade.rules import parts
-from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
+from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData
 
 _ANY = 2**63
 """Bytes that a standby may lag while the upgrade waits for it."""
@@ -42,10 +42,9 @@ def blocker(view: View) -> str | None:
     found, cluster = open_plan(view), view.stored
     if not found.revocable:
         return None
-    if view.job is not None and view.job.ended and not view.job.ok:
-        return view.job.message
+    failure = view.ended.message if view.ended is not None and not view.ended.ok else None
     patient = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_ANY))
-    return general_blocker(view, found) or _problems_of_others(view, patient)
+    return general_blocker(view, found) or failure or _problems_of_others(view, patient)
 
 
 def general_blocker(view: View, found: UpgradePlan) -> str | None:
@@ -137,6 +136,15 @@ def commit(view: View) -> Plan:
     return Plan((counted, WriteInitialize(found.new, view.stored.revision("initialize"))), view.memory, wake_in=0.0)
 
 
+def prepared_in_vain(view: View) -> bool:
+    """Whether a data directory is left of an upgrade that was given up; not right after its removal failed."""
+    return view.server.prepared_upgrade != "" and not view.stored.upgrade.open and (view.ended is None or view.ended.ok)
+
+
+def drop_prepared(view: View) -> Plan:
+    return reconcile.add(reconcile.leading(view), StartJob(DropUpgradeCopy()), reason="a data directory is left of it")
+
+
 def close(view: View) -> Plan:
     """Closes the plan, and writes `initialize` if the leader died between the two writes."""
     found = view.stored.upgrade
@@ -174,7 +182,8 @@ def made_live(view: View) -> bool:
 def never_served(view: View) -> bool:
     """Whether this member's data was made for a live upgrade that was given up: all of it came from the leader."""
     found = view.stored.upgrade
-    return made_live(view) and (found.step == Step.GIVEN_UP or found.revocable)
+    lost_unclaimed = found.fallback == AUTOMATIC and found.leader == view.me and view.server.system_identifier == found.old
+    return lost_unclaimed or (made_live(view) and (found.step == Step.GIVEN_UP or found.revocable))
 
 
 def handed_over_here(view: View) -> bool:
@@ -184,7 +193,7 @@ def handed_over_here(view: View) -> bool:
     Not data that followed for a rollback: it may have what a failover has lost.
     """
     found, control = view.stored.upgrade, view.server.control
-    if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me:
+    if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me or found.fallback:
         return False
     stopped = not view.server.running and control is not None and control.state == "shut down"
     return stopped and found.old != "" and view.server.system_identifier == found.old

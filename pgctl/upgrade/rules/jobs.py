@@ -48,7 +48,7 @@ class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
 
 
 class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=False):
-    """Starts the server of the new version with `conf`, closed to clients, and has it follow `source`."""
+    """Starts the server of the new version with `conf`, which accepts no writes, and has it follow `source`."""
 
     source: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
@@ -56,6 +56,16 @@ class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=
     """The server has the former version, and was the primary until now."""
     timeline: int = 0
     """The number of the timeline that the former version begins first; 0: it stays on its own."""
+
+
+class WatchUpgrade(Job, name="watch logical replication", owns=Owns.NOTHING, backs_off=False):
+    """Runs for as long as the server here follows another version, and fails if it no longer does."""
+
+
+class FallBack(Job, name="fall back", owns=Owns.SERVER):
+    """Starts the former version with `conf`, closed to clients, removes what tied it to a lost primary, and stops it."""
+
+    conf: ServerConfig = ServerConfig(standby=False)
 
 
 class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event="demotion", backs_off=False):
@@ -80,7 +90,7 @@ class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING, backs_off=False):
 
 
 class DropUpgradeCopy(Job, name="remove copy of upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Removes such a clone, of an upgrade that was given up."""
+    """Removes such a clone, or the prepared data directory, of an upgrade that was given up."""
 
 
 class ChangeOver(Job, name="change over", owns=Owns.DATA):
@@ -90,5 +100,6 @@ class ChangeOver(Job, name="change over", owns=Owns.DATA):
 
 
 LIVE_UPGRADE = (
-    PublishUpgrade, UnpublishUpgrade, BuildUpgrade, FollowUpgrade, HandOverUpgrade, CopyUpgrade, DropUpgradeCopy,
+    PublishUpgrade, UnpublishUpgrade, BuildUpgrade, FollowUpgrade, WatchUpgrade, HandOverUpgrade, CopyUpgrade,
+    DropUpgradeCopy,
 )  # fmt: skip

@@ -19,6 +19,7 @@ from dataclasses import replace
 
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
+from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.effects import (
     Answer,
@@ -33,10 +34,13 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
+from pgctl.model.lsn import lag
 from pgctl.model.member import slot_name
-from pgctl.model.server import Phase
+from pgctl.model.server import Phase, Slot
+from pgctl.model.server_config import ServerConfig
 from pgctl.model.sync import SyncState
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
+from pgctl.model.upgrade import FORMAT, LIVE, Step, UpgradePlan
+from pgctl.primitives.units import show_bytes
 from pgctl.upgrade.rules import in_place
 from pgctl.upgrade.rules.jobs import (
     LIVE_UPGRADE,
@@ -46,9 +50,18 @@ from pgctl.upgrade.rules.jobs import (
     DropUpgradeCopy,
     FollowUpgrade,
     HandOverUpgrade,
+    PrepareUpgrade,
     PublishUpgrade,
     UnpublishUpgrade,
+    WatchUpgrade,
 )
+
+NOBODY = "pgctl_read_only"
+"""The synchronous standby of a server that only follows. There is none, so a client that overrides the read-only default
+gets no acknowledgement for a write that would be lost.
+"""
+MOST_KEPT = 16 * 1024**3
+"""Bytes of WAL that are retained for the other version if the free space is unknown."""
 
 
 def open_plan(view: View) -> UpgradePlan:
@@ -103,7 +116,54 @@ def blocker(view: View) -> str | None:
         )
     if gone := [name for name in found.copies if cluster.member(name) is None]:
         return f"{', '.join(gone)}, which was to clone the new version, is gone"
-    return failure(view)
+    return too_far_behind(view, found.first) or failure(view)
+
+
+def slots(view: View) -> tuple[Slot, ...]:
+    """The slots by which the other version follows this leader."""
+    return tuple(slot for slot in view.server.slots if view.stored.upgrade.keeps(slot.name))
+
+
+def too_far_behind(view: View, follower: str) -> str | None:
+    """Why this leader cannot keep the WAL for the other version any longer; None if it can."""
+    if any(slot.wal_status == "lost" for slot in slots(view)):
+        return f"{follower} was so far behind that the server of {view.me} has removed what it lacks"
+    begins = min((slot.restart_lsn for slot in slots(view) if slot.restart_lsn), default=None)
+    kept = lag(view.server.lsn, begins) if begins and view.server.lsn else 0
+    if kept > (view.server.disk.wal_free if view.server.disk else MOST_KEPT):
+        return f"{follower} is {show_bytes(kept)} behind, and {view.me} lacks the disk space for as much again"
+    return None
+
+
+def needless(view: View) -> str | None:
+    """Why the job under way is to end; None if it is needed, or is not an upgrade's. The switch itself is never ended."""
+    if view.cluster is None or view.running is None:
+        return None
+    found, over = view.stored.upgrade, "the upgrade is over"
+    follows = is_first(view) or found.keeper == view.me
+    match view.running.job:
+        case PrepareUpgrade():
+            return in_place.general_blocker(view, found) if found.revocable else over
+        case PublishUpgrade() | HandOverUpgrade() if not view.busy:
+            return (found.fault or blocker(view)) if found.revocable else over
+        case UnpublishUpgrade() if failover_requests.due(view):
+            return "another leader is requested, which can do that too"
+        case BuildUpgrade() | FollowUpgrade() if not follows and in_place.leader_serves(view):
+            return over
+        case WatchUpgrade() if found.step == Step.UPGRADED and found.first == view.me:
+            return over if view.leads else None  # nothing may delay the leader lock
+        case WatchUpgrade() if not (follows and in_place.leader_serves(view)):
+            return "there is no primary to follow"
+        case _:
+            return None
+
+
+def following_conf(view: View) -> ServerConfig:
+    """For a server that follows another version. It admits clients, as libpq tries no further host after a refused login."""
+    conf = upstreams.primary_conf(view)
+    if view.stored.upgrade.format < FORMAT:  # the leader's sessions there would wait for NOBODY
+        return replace(conf, closed=True, sync_names="")
+    return replace(conf, read_only=True, sync_names=NOBODY)
 
 
 def next_job(view: View) -> Job | None:
@@ -174,16 +234,29 @@ def build(view: View) -> Plan:
 
 
 def follow(view: View) -> Plan:
-    """Keeps the server closed to clients, and reports once it follows."""
+    """Keeps the server from accepting writes, and reports once it follows."""
     found, leader = view.stored.upgrade, upstreams.leader_upstream(view)
     if found.step == Step.PUBLISHED and done(view, FollowUpgrade):
         known = found._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
         return reconcile.add(reconcile.quiet(view), in_place.write(view, known))
     settled = view.server.phase is Phase.PRIMARY and found.step == Step.FOLLOWING
-    if settled or leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
+    if settled:
+        return reconcile.add(lead_actions.wait_soon(view), *watch(view))
+    if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
-    conf = replace(upstreams.primary_conf(view), closed=True, archive=False, sync_names="")
-    return lead_actions.start(view, FollowUpgrade(source=leader, conf=conf))
+    return lead_actions.start(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
+
+
+def watch(view: View) -> tuple[StartJob, ...]:
+    """Starts to watch the apply workers. While the leader does not serve they fail through no fault of the upgrade."""
+    return (StartJob(WatchUpgrade()),) if view.job is None and in_place.leader_serves(view) else ()
+
+
+def cancel_job(view: View) -> Plan:
+    """A leader continues its reconciliation, which opens the new version to clients."""
+    why, leading = needless(view) or "", view.leads and view.server.phase is Phase.PRIMARY and not view.busy
+    plan = reconcile.leading(view) if leading else reconcile.quiet(view)
+    return replace(plan, effects=(CancelJob(why), *plan.effects), reason=why)
 
 
 def give_up(view: View) -> Plan:

@@ -1,6 +1,6 @@
 """The rollback from a live upgrade: who keeps the former version, and for how long the cluster can return to it. Pure.
 
-The former leader's server starts again on its own data, closed to clients, and follows the new version. A rollback is a live
+The former leader's server starts again on its own data, read-only, and follows the new version. A rollback is a live
 upgrade whose `first` has its version already: `live` has its steps.
 
 Invariant. The former version never keeps the new one from serving, and never accepts writes before its data is authoritative
@@ -26,11 +26,11 @@ from pgctl.ha.types.effects import SetSlots, StartJob
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
-from pgctl.model.lsn import Lsn, lag
-from pgctl.model.server import Phase, Slot
+from pgctl.model.lsn import Lsn
+from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan
-from pgctl.model.upgrade import Step, UpgradePlan
-from pgctl.primitives.units import Instant, show_bytes
+from pgctl.model.upgrade import Step
+from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade
 
@@ -38,8 +38,6 @@ AGAIN_AFTER = 30.0
 """Seconds until the former version tries again to follow the new one."""
 STALLED_AFTER = 60.0
 """Seconds without progress after which the leader doubts that the former version follows."""
-MOST_KEPT = 16 * 1024**3
-"""Bytes of WAL that are retained if the free space is unknown."""
 
 
 class FormerVersion(NamedTuple):
@@ -53,7 +51,7 @@ def observe(view: View) -> FormerVersion:
     found, last = view.stored.upgrade, view.recall(FormerVersion)
     if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
         return FormerVersion()
-    reached = min((at for slot in _slots(view, found) if (at := slot.confirmed_flush_lsn)), default=None)
+    reached = min((at for slot in live.slots(view) if (at := slot.confirmed_flush_lsn)), default=None)
     return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
 
 
@@ -62,7 +60,7 @@ def stalled(view: View) -> bool:
     last = view.recall(FormerVersion)
     if view.since(last.since) < STALLED_AFTER or (view.server.lsn or 0) <= last.lsn:
         return False
-    return any(not slot.active for slot in _slots(view, view.stored.upgrade))
+    return any(not slot.active for slot in live.slots(view))
 
 
 def is_over(view: View) -> bool:
@@ -79,25 +77,7 @@ def blocker(view: View) -> str | None:
         return None
     if found.first != view.me:
         return f"{view.me} is the leader now, and has not kept the changes that {found.first} kept for {found.keeper}"
-    return _too_much(view, found)
-
-
-def _slots(view: View, found: UpgradePlan) -> tuple[Slot, ...]:
-    return tuple(slot for slot in view.server.slots if found.keeps(slot.name))
-
-
-def _too_much(view: View, found: UpgradePlan) -> str | None:
-    slots = _slots(view, found)
-    if any(slot.wal_status == "lost" for slot in slots):
-        return f"{found.keeper} was so far behind that the server of {view.me} has removed what it lacks"
-    begins = min((slot.restart_lsn for slot in slots if slot.restart_lsn), default=None)
-    kept = lag(view.server.lsn, begins) if begins and view.server.lsn else 0
-    free = view.server.disk.wal_free if view.server.disk else MOST_KEPT
-    return (
-        f"{found.keeper} is {show_bytes(kept)} behind, and {view.me} lacks the disk space for as much again"
-        if kept > free
-        else None
-    )
+    return live.too_far_behind(view, found.keeper)
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
@@ -115,12 +95,12 @@ def keep(view: View) -> Plan:
     if view.server.phase is Phase.PRIMARY and _outdated(view, view.server.timeline):
         return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if found.back_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
-        return reconcile.add(reconcile.quiet(view), *_drop_slots(view))
+        return reconcile.add(reconcile.quiet(view), *_drop_slots(view), *live.watch(view))
     if view.now < retries.retry_at:
         return reconcile.quiet(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
-    conf = replace(upstreams.primary_conf(view), closed=True, discard_log=True, sync_names="")
+    conf = replace(live.following_conf(view), discard_log=True)
     job = FollowUpgrade(source=leader, conf=conf, former=True, timeline=_timeline(view))
     return lead_actions.start(view, job, f"PostgreSQL {found.former} follows {leader.name}")
 

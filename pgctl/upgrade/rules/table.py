@@ -4,9 +4,9 @@ from pgctl.ha.actions import lead
 from pgctl.ha.facts import server
 from pgctl.ha.rules import common
 from pgctl.ha.rules.tables import Extension
-from pgctl.ha.types.rule import Plan, Rule, rule
+from pgctl.ha.types.rule import Fact, Plan, Rule, rule
 from pgctl.ha.types.view import View
-from pgctl.upgrade.rules import facts, in_place, live, rollback
+from pgctl.upgrade.rules import facts, fallback, in_place, live, rollback
 
 
 def _give_up(id: str) -> Rule:
@@ -14,8 +14,15 @@ def _give_up(id: str) -> Rule:
     return rule(id, sentence, [facts.live_upgrade_failed], live.give_up)
 
 
+def _claim(id: str, *more: Fact) -> Rule:
+    sentence = "the cluster was handed over to the data here: claim it in the plan, before it can accept writes"
+    return rule(id, sentence, [facts.upgrade_unclaimed, *more], fallback.claim)
+
+
 def take_next_step(view: View) -> Plan:
     """The leader's next step; or the end of the upgrade, or of the rollback from it, if something prevents it."""
+    if in_place.prepared_in_vain(view):
+        return in_place.drop_prepared(view)
     if not view.stored.upgrade.open:
         return rollback.end(view) if rollback.is_over(view) else rollback.doubt(view)
     if live.open_plan(view).open:
@@ -30,12 +37,24 @@ RULES = (
         [facts.cloning_new_version, ~facts.clone_wanted],
         live.stop_cloning,
     ),
+    rule(
+        "job.29",
+        "the upgrade is given up, or another leader is requested: cancel its job",
+        [facts.upgrade_job_needless],
+        live.cancel_job,
+    ),
     _give_up("upgrade.03"),
     rule(
         "upgrade.05",
         "the server here has the new major version: follow the primary until it may take over",
         [facts.follows_former_version],
         live.follow,
+    ),
+    rule(
+        "upgrade.06",
+        "the major version that this member handed over to has no leader: fall back if that loses nothing, else wait",
+        [facts.new_version_lost],
+        fallback.begin,
     ),
     rule(
         "upgrade.07",
@@ -84,6 +103,24 @@ RULES = (
         in_place.give_up_and_start,
     ),
     _give_up("down.03"),
+    _claim("down.04", facts.falls_back_here),
+    # Before every row that acquires the leader lock.
+    _claim("resting.05"),
+    _claim("race.05"),
+    # The DCS has the positions of the lost version, by which no member would be eligible.
+    rule(
+        "race.35",
+        "the cluster falls back to the major version here: acquire the leader lock",
+        [facts.falls_back_here, server.standby],
+        lead.take_over,
+    ),
+    # After the requests: an operator can still name another member.
+    rule(
+        "race.42",
+        "the cluster falls back to its former major version: wait for the former leader",
+        [facts.fallback_awaited],
+        lead.follow_soon,
+    ),
     # Before the requests: a switchover gives the upgrade up first, and a restart waits for its end.
     rule(
         "lead.55",

@@ -1,6 +1,6 @@
 """What the scenarios of major upgrades say, beside the words of `reader`. The plan itself is the core's: `upgrade` there.
 
-job prepare-upgrade|upgrade|publish|unpublish|build|follow|hand-over|copy-upgrade
+job prepare-upgrade|upgrade|publish|unpublish|build|follow|watch|hand-over|copy-upgrade|fall-back
 server ... prepared                            a data directory of the new version is prepared beside this one
 server ... copy  |  half-copy                  a clone of the new version lies beside this data directory
 memory ... unfollowed 60                       seconds for which the former version has made no progress
@@ -25,6 +25,8 @@ JOBS: dict[str, Job] = {
     "unpublish": jobs.UnpublishUpgrade(),
     "build": jobs.BuildUpgrade(to=17),
     "follow": jobs.FollowUpgrade(),
+    "watch": jobs.WatchUpgrade(),
+    "fall-back": jobs.FallBack(),
     "hand-over": jobs.HandOverUpgrade(),
     "copy-upgrade": jobs.CopyUpgrade(to=17),
 }
@@ -57,6 +59,10 @@ def word(effect: object) -> str | None:
     match effect:
         case effects.StartJob(Rebuild(former=True) as rebuild):
             return f"StartJob {rebuild.name} {rebuild.source.name} keeping the former version's data"
+        case effects.StartJob(jobs.FollowUpgrade(conf=conf) as follow) if conf.read_only:
+            return f"StartJob {follow.name} read-only, commits wait for {conf.sync_names}"
+        case effects.WriteUpgrade(plan) if plan.claimed or plan.fallback:
+            return f"WriteUpgrade {plan.step} to {plan.first} {'claimed' if plan.claimed else f'{plan.fallback} fallback'}"
         case effects.WriteUpgrade(plan) if plan.copied:
             return f"WriteUpgrade {plan.step} copied {','.join(plan.copied)}" + (f": {plan.fault}" if plan.fault else "")
     return None
@@ -67,10 +73,12 @@ def verbs(job: Job, phase: Phase) -> list[Operation] | None:
     match job:
         case jobs.UpgradeData() | jobs.BuildUpgrade() | jobs.HandOverUpgrade() | jobs.ChangeOver():
             return [Operation.STOP]
+        case jobs.FallBack():
+            return [Operation.STOP] if phase in RUNNING else [Operation.START]
         case jobs.FollowUpgrade():
             return [] if phase in RUNNING else [Operation.START]
         case jobs.PrepareUpgrade() | jobs.PublishUpgrade() | jobs.UnpublishUpgrade():
             return []
-        case jobs.CopyUpgrade() | jobs.DropUpgradeCopy():
+        case jobs.CopyUpgrade() | jobs.DropUpgradeCopy() | jobs.WatchUpgrade():
             return []
     return None

@@ -6,11 +6,16 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.shared.command_queue import Reply
+from pgctl.ha.types.jobs import Owns
+from pgctl.ha.types.view import JobState, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.model.documents.cluster import read_upgrade, write_upgrade
+from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
-from pgctl.model.upgrade import LIVE, Step, UpgradePlan
-from pgctl.primitives.units import Seconds
+from pgctl.model.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
+from pgctl.primitives.units import Instant, Seconds
+from pgctl.upgrade.rules.jobs import HandOverUpgrade
 from tests.unit.agent.test_execute import CommandClient, view
 
 
@@ -73,3 +78,47 @@ def test_an_upgrade_check_is_answered_by_its_own_thread(client: CommandClient) -
     assert client.order("POST", "/upgrade-check", {"to": 17}) is None
     busy = client.order("POST", "/upgrade-check", {"to": 17})
     assert busy is not None and busy.status == 503 and "under way" in busy.body
+
+
+def answer_to(client: CommandClient, plan: UpgradePlan, body: Mapping[str, object], seen: View) -> tuple[Reply, UpgradePlan]:
+    client.write("upgrade", write_upgrade(plan))
+    return client.order("POST", "/upgrade", body, seen), read_upgrade(client.shared_store.rows["upgrade"].value)
+
+
+LIVE_PLAN = UpgradePlan(17, LIVE, Step.FOLLOWING, "a", "1", "2", first="b", former=15, back="a", format=FORMAT)
+
+
+def test_an_upgrade_can_be_cancelled_until_the_switch(client: CommandClient) -> None:
+    client.write("leader", "a")
+    cancel, in_place = {"cancel": True}, UpgradePlan(17, leader="a")
+    assert answer_to(client, LIVE_PLAN, {**cancel, "dry_run": True}, view())[1] == LIVE_PLAN
+    assert "cancelled" in answer_to(client, LIVE_PLAN, cancel, view())[1].fault
+    assert answer_to(client, in_place, cancel, view())[1].step == Step.GIVEN_UP
+    kept = LIVE_PLAN._replace(step=Step.DONE, leader="b", first="a", back="b", back_step=Step.FOLLOWING)
+    assert answer_to(client, kept.turned(Step.FOLLOWING), cancel, view())[1]._replace(fault="") == kept
+    switching = replace(view(), job=JobState(HandOverUpgrade(), Instant(0), taken=Owns.SERVER))
+    for plan, seen in (
+        (LIVE_PLAN, switching),
+        (LIVE_PLAN._replace(step=Step.UPGRADED), view()),
+        (in_place._replace(step=Step.UPGRADING), view()),
+    ):
+        answer, stored = answer_to(client, plan, cancel, seen)
+        assert answer.status == 409 and "too late" in answer.body and stored == plan
+
+
+def test_a_fallback_is_forced_only_while_nobody_else_takes_over(client: CommandClient) -> None:
+    lost, force = LIVE_PLAN._replace(step=Step.DONE, claimed=True), {"way": "back", "force": True}
+    seen = replace(view(), server=replace(view().server, system_identifier="1"))
+    waited = replace(seen, memory=seen.memory.put(Vacancy(since=Instant(seen.now - 10))))
+    client.write("leader", "b")
+    assert "is the leader" in answer_to(client, lost, force, waited)[0].body
+    del client.shared_store.rows["leader"]
+    for refusing, words in (
+        (seen, "may still take over"),
+        (replace(waited, server=replace(seen.server, system_identifier="2")), "does not have the data"),
+        (replace(waited, promise=Promise(Instant(seen.now + 5), Ping("b", "x", "y"))), "failsafe mode"),
+    ):
+        answer, stored = answer_to(client, lost, force, refusing)
+        assert answer.status == 409 and words in answer.body and stored == lost
+    stored = answer_to(client, lost, force, waited)[1]
+    assert (stored.to, stored.first, stored.new, stored.fallback) == (15, "a", "1", FORCED) and stored.unclaimed

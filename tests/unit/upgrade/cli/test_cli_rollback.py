@@ -11,9 +11,10 @@ from pgctl.cli.views import cluster as members
 from pgctl.cli.views import cluster as views
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents.cluster import write_upgrade
+from pgctl.model.documents.member import read_member, write_member
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, Tags
-from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan
+from pgctl.model.upgrade import LIVE, SLOTS, Step, UpgradePlan, UpgradeProgress
 from pgctl.upgrade.cli import doctor, major, rollback
 from pgctl.upgrade.host_report import HostReport
 from pgctl.verdict.reading import Reading
@@ -135,3 +136,35 @@ def test_a_dry_run_does_not_follow_an_upgrade_that_is_under_way(
     tried = prod.run("--timeout", "2", "upgrade", *words, "--dry-run")
     assert tried.exit_code == 0 and "already on its way" in tried.stdout, tried.output
     assert prod.run("--timeout", "0.5", "upgrade", *words).exit_code == 3
+
+
+def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
+    cluster = led_by("a", KEPT._replace(step=Step.FOLLOWING, back_step=""))
+    cloning = cluster.members[2]._replace(upgrade=UpgradeProgress("cloning", bytes=MB, bytes_total=4 * MB, seconds_left=90))
+    cluster = cluster._replace(members=(*cluster.members[:2], read_member("c", write_member(cloning))))
+    note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90s left; replication lag 2 MB."
+    assert note in views.footer(cluster)[0]
+    (found,) = doctor.under_way(cluster, Reading("prod", AT))
+    assert note in found.evidence and found.remedy.endswith("pgctl upgrade prod --cancel")
+    assert not list(doctor.under_way(led_by("b"), Reading("prod", AT)))
+
+
+def test_list_and_doctor_name_the_way_out_if_the_new_primary_is_lost() -> None:
+    cluster = led_by("b", KEPT, "a", "c")._replace(leader=None)
+    assert "falls back to a by `pgctl upgrade --back`, which loses what only b has" in views.footer(cluster)[0]
+    assert [each.severity for each in doctor.under_way(cluster, Reading("prod", AT))] == ["error"]
+
+
+def test_the_last_lines_say_what_is_left_to_do() -> None:
+    kept, back = ("\n".join(major.conclusion(led_by("b", plan))) for plan in (KEPT, KEPT.turned(Step.DONE)))
+    assert all(words in kept for words in ("full backup", "--back", "--finish", "postgresql.bin_dir"))
+    assert "--finish" in back and "--back" not in back and "bin_dir" not in back
+
+
+def test_a_cancellation_is_asked_of_the_leader(prod: FakeCluster) -> None:
+    assert "Nothing to do" in prod.run("upgrade", "--cancel").stdout
+    assert prod.run("upgrade", "--cancel", "--back").exit_code == 2
+    prod.put("upgrade", json.loads(write_upgrade(KEPT._replace(step=Step.FOLLOWING))))
+    prod.agent("a").answers["POST", "/upgrade"] = (409, "it is too late")
+    refused = prod.run("upgrade", "--cancel")
+    assert refused.exit_code == 1 and "it is too late" in refused.stderr

@@ -72,6 +72,23 @@ def test_nothing_is_in_the_way() -> None:
             "ALTER FUNCTION f(int) SET search_path",
         ),
         (
+            shop("unqualified-in-maintenance", Row("f(int)", '"My.shop".t, lib."g.h"')),
+            "unqualified-name",
+            "error",
+            Way.BOTH,
+            'SET search_path = "My.shop", lib, public',
+        ),
+        (
+            {"to": 16, **shop("unqualified-in-maintenance", Row("f()"))},
+            "unqualified-name",
+            "error",
+            Way.LIVE,
+            "but the func",
+        ),
+        (shop("event-trigger", Row("audit", "ENABLE ALWAYS")), "event-trigger", "error", Way.LIVE, "TRIGGER audit DISABLE"),
+        (shop("writable-setting", Row("ROLE app")), "writable-setting", "error", Way.LIVE, "ALTER ROLE app RESET default_"),
+        (b(format=0), "agent", "error", Way.LIVE, "install this release"),
+        (
             shop("open-transaction", Row("7", "idle")),
             "open-transaction",
             "warning",
@@ -152,8 +169,8 @@ def test_an_obstacle_has_its_way_and_its_remedy(
 ) -> None:
     reading = replace(CLEAR, **changes)
     (found,) = checks.obstacles(reading)
-    assert (found.check, found.severity, found.way) == (check, severity, way)
-    assert words in found.remedy
+    assert (found.finding.check, found.finding.severity, found.way) == (check, severity, way)
+    assert words in found.finding.remedy
     blocked = {each for each in (Way.LIVE, Way.IN_PLACE) if checks.blockers((found,), each)}
     assert blocked == (set() if severity == "warning" else {Way.LIVE, Way.IN_PLACE} if way is Way.BOTH else {way})
     assert f"  way:  {way}" in command.render(reading, (found,)).pretty
@@ -169,7 +186,7 @@ def test_in_place_a_logical_slot_needs_a_consumer_and_a_setting() -> None:
     slots = (Row("feed", "pgoutput, not in use"), Row("more", "wal2json, in use"))
     databases = (Database("shop", {"logical-slot": slots, "idle-slot": slots}),)
     found = checks.obstacles(replace(CLEAR, running=170004, to=18, kept_slots={"feed"}, databases=databases))
-    dropped, idle = (each for each in found if each.way is Way.IN_PLACE)
+    dropped, idle = (each.finding for each in found if each.way is Way.IN_PLACE)
     assert (idle.check, idle.evidence) == (
         "idle-slot",
         "feed (pgoutput, not in use)",
@@ -181,45 +198,52 @@ def test_in_place_a_logical_slot_needs_a_consumer_and_a_setting() -> None:
 def test_a_table_without_identity_is_told_once_with_what_mends_it() -> None:
     tables = {"replica-identity": (Row("plain"), Row("with_json")), "incomparable": (Row("with_json", "a json"),)}
     found = checks.obstacles(replace(CLEAR, databases=(Database("shop", tables),)))
-    assert [each.evidence for each in found] == ["plain", "with_json (a json)"]
+    assert [each.evidence for each, _ in found] == ["plain", "with_json (a json)"]
     assert checks.obstacles(replace(CLEAR, **shop("generated", Row("t")))) == (), "before 18 they do no harm"
 
 
-def test_one_script_mends_all_that_a_statement_for_each_object_can() -> None:
+def test_the_script_runs_only_what_the_application_cannot_notice() -> None:
     """A column for a key comes from where the table inherits its others."""
     tables = {
         "replica-identity": (Row("plain"), Row("child")),
         "incomparable": (Row("child", "a json"), Row("alone", "a json")),
         "inheriting": (Row("child", "parent"), Row("parent", "parent")),
         "reg-column": (Row("old of acl", "aclitem[]"), Row("f of g", "regproc")),
-        "replica-trigger": (Row('t on public."T"'),),
+        "replica-trigger": (Row('t on public."T"', "REPLICA"),),
+        "forced-policy": (Row('"x\rDROP TABLE plain; --"'),),
+        "unqualified-name": (Row("f()", "shop.g"),),
+        "unqualified-in-maintenance": (Row("f()", "shop.g"),),
     }
     reading = replace(CLEAR, databases=(Database("shop", tables), Database("clear", {})))
-    assert list(databases.fixes(reading)) == [
+    script = "\n".join(databases.script(reading))
+    assert [line for line in script.splitlines() if line and not line.startswith("--")] == [
         '\\connect "shop"',
-        "ALTER TABLE acl ALTER COLUMN old TYPE text;",
-        "ALTER TABLE g ALTER COLUMN f TYPE text;",
-        'ALTER TABLE public."T" ENABLE TRIGGER t;',
+        "SET lock_timeout = '1s';",
         "ALTER TABLE plain REPLICA IDENTITY FULL;",
-        "ALTER TABLE parent ADD IF NOT EXISTS pgctl_key bigserial; "
-        "ALTER TABLE child ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT;",
-        "ALTER TABLE alone ADD pgctl_key bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, REPLICA IDENTITY DEFAULT;",
     ]
+    for statement, undo in {
+        "ALTER TABLE g ALTER COLUMN f TYPE text": "ALTER TABLE g ALTER COLUMN f TYPE regproc USING f::regproc",
+        'ALTER TABLE public."T" ENABLE TRIGGER t': 'ALTER TABLE public."T" ENABLE REPLICA TRIGGER t',
+        "ALTER FUNCTION f() SET search_path = shop, public": "ALTER FUNCTION f() RESET search_path",
+        "ALTER TABLE parent ADD IF NOT EXISTS pgctl_key bigserial; ALTER TABLE child ADD PRIMARY KEY (pgctl_key), "
+        "REPLICA IDENTITY DEFAULT": "ALTER TABLE parent DROP IF EXISTS pgctl_key",
+    }.items():
+        assert script.count(f":\n--   {statement};\n-- To undo it:\n--   {undo};") == 1, script
+    assert "because the table's owner sees and changes all rows" in script
     assert command.render(reading, checks.obstacles(reading)).pretty[-1].endswith("pgctl upgrade prod --check --to 17 --sql")
-    later = "ALTER TABLE acl ALTER COLUMN old TYPE text;"
-    assert later not in databases.fixes(replace(reading, running=160004)), "16 changed it"
+    assert "acl" in script and "acl" not in "".join(databases.script(replace(reading, running=160004))), "16 changed it"
 
 
 def test_a_full_disk_is_in_both_ways_and_many_names_are_counted() -> None:
     tables = tuple(Row(f"t{number}") for number in range(12))
     reading = replace(CLEAR, **shop("replica-identity", *tables), **b(free=1024**2))
     found = checks.obstacles(reading)
-    assert [(each.check, each.way) for each in found] == [
+    assert [(each.check, way) for each, way in found] == [
         ("replica-identity", "live"),
         ("disk", "live"),
         ("disk", "in place"),
     ]
-    assert found[0].evidence.endswith("t9 and 2 more")
+    assert found[0].finding.evidence.endswith("t9 and 2 more")
 
 
 # --- minor versions ---------------------------------------------------------------------------------------------------
@@ -465,7 +489,7 @@ def test_a_live_upgrade_says_for_how_long_nobody_could_take_over() -> None:
     crowded = replace(CLEAR, hosts={"a": HOST, **full})
     steps = major.forecast_live(three, crowded, ()).steps
     assert "copied to a, c" in steps[-1] and not any("beside" in step or "for a minute" in step for step in steps)
-    assert [(each.check, each.severity, each.member) for each in checks.obstacles(crowded)] == [
+    assert [(each.check, each.severity, each.member) for each, _ in checks.obstacles(crowded)] == [
         ("disk", "warning", "b"), ("disk", "warning", "c"),
     ]  # fmt: skip
     steps = major.forecast_live(state(leader, b_), CLEAR, ()).steps

@@ -45,4 +45,4 @@ def test_a_silent_member_is_named_and_never_left_out(prod: FakeCluster) -> None:
 
 
 def test_the_check_has_its_place_among_those_of_the_core() -> None:
-    assert "open-api way-back pooler" in " ".join(check.id for check in checks.all_checks())
+    assert "open-api upgrade way-back pooler" in " ".join(check.id for check in checks.all_checks())

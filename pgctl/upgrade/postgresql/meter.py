@@ -1,0 +1,53 @@
+"""Counts what a long step of an upgrade has done, and estimates the time that is left."""
+
+import math
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from pgctl.model.upgrade import UpgradeProgress
+from pgctl.primitives.clock import Clock
+
+Report = Callable[[UpgradeProgress], None]
+
+_EVERY = 2.0
+"""Seconds between two reports: each is a write to the DCS."""
+_CLONED = re.compile(r"(\d+)/(\d+) ")
+"""The beginning of pg_basebackup's progress in every language, in kB."""
+
+
+@dataclass
+class Meter:
+    """Measures one phase after another."""
+
+    clock: Clock
+    report: Report = lambda _: None
+    _progress: UpgradeProgress = UpgradeProgress()
+    _begun: float = 0.0
+    _reported: float = 0.0
+
+    def begin(self, phase: str, *, tables: int = 0, size: int = 0) -> None:
+        """Begins a phase that has so many tables and bytes before it."""
+        self._progress = UpgradeProgress(phase, tables_total=tables, bytes_total=size)
+        self._begun = self._reported = self.clock.now()
+        self.report(self._progress)
+
+    def table_done(self, size: int) -> None:
+        self._progress = self._progress._replace(tables=self._progress.tables + 1)
+        self.reach(self._progress.bytes + size)
+
+    def read_clone(self, line: str) -> None:
+        """Takes a line of pg_basebackup."""
+        if found := _CLONED.match(line):
+            self._progress = self._progress._replace(bytes_total=int(found[2]) * 1024)
+            self.reach(int(found[1]) * 1024)
+
+    def reach(self, size: int) -> None:
+        """Notes that so many bytes are done."""
+        now, found = self.clock.now(), self._progress._replace(bytes=size)
+        done, total = (found.bytes, found.bytes_total) if found.bytes_total else (found.tables, found.tables_total)
+        left = math.ceil((now - self._begun) * max(0, total - done) / done) if done > 0 else 0
+        self._progress = found._replace(seconds_left=left)
+        if now >= self._reported + _EVERY:
+            self._reported = now
+            self.report(self._progress)

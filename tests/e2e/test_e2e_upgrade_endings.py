@@ -1,0 +1,114 @@
+"""A live upgrade can always be ended: by its own error, by an operator, and after the loss of the new primary."""
+
+import signal
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+import psycopg2
+import pytest
+
+from pgctl.model.upgrade import Step
+from tests.e2e.cluster import Cluster
+from tests.e2e.conftest import Build
+from tests.e2e.test_e2e_upgrade_live import begin, first, version
+from tests.e2e.upgrading import all_hosts, left_over, prepare_live
+from tests.e2e.writer import Writer
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
+
+SCHEMA = """CREATE ROLE app LOGIN PASSWORD 'app'; CREATE TABLE item (id serial PRIMARY KEY);
+CREATE TABLE gate (id int PRIMARY KEY); GRANT ALL ON item, item_id_seq TO app"""
+
+
+@pytest.fixture
+def ready(build: Build, monkeypatch: pytest.MonkeyPatch, to: int) -> Cluster:
+    cluster = prepare_live(build(), monkeypatch).start()
+    cluster.query(cluster.wait_leader(), SCHEMA)
+    return cluster
+
+
+def wait_step(cluster: Cluster, step: Step) -> None:
+    cluster.wait(f"the upgrade is {step}", lambda: (now := cluster.read()) is not None and now.upgrade.step == step, 240)
+
+
+@contextmanager
+def held_up(cluster: Cluster, to: int) -> Iterator[list[str]]:
+    """An upgrade whose comparison waits for a lock, as if it took long. Afterwards the list has what the command said."""
+    said, leader = list[str](), cluster.wait_leader()
+    waits = "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND application_name = 'pgctl upgrade'"
+    with closing(cluster.connect(leader)) as session, session.cursor() as cursor, begin(cluster, to) as command:
+        try:
+            cursor.execute("BEGIN; LOCK gate")
+            cluster.wait("the comparison waits", lambda: bool(cluster.query(leader, waits)), 240)
+            yield said
+            said.append(command.communicate(timeout=200)[0])
+        finally:
+            command.kill()
+    assert command.returncode == 1, said
+    cluster.wait_healthy(200)
+    cluster.wait("nothing is left of it", lambda: not left_over(cluster))
+    assert to not in {version(cluster, name) for name in cluster.names}
+
+
+def test_replication_that_stops_ends_the_upgrade_with_its_error(ready: Cluster, to: int) -> None:
+    with held_up(ready, to) as said:
+        ready.query(ready.wait_leader(), "ALTER TABLE item ADD note text; INSERT INTO item DEFAULT VALUES")
+    assert 'missing replicated column: "note"' in said[0], said
+
+
+def test_a_client_that_overrides_read_only_gets_no_acknowledgement(ready: Cluster, to: int) -> None:
+    with held_up(ready, to) as said:
+        session = all_hosts(ready, [first(ready)], target_session_attrs="any")
+        with closing(session), session.cursor() as cursor, pytest.raises(psycopg2.OperationalError):
+            cursor.execute("BEGIN READ WRITE; INSERT INTO item DEFAULT VALUES; COMMIT")
+    assert "a client wrote to the server that only follows" in said[0], said
+
+
+def test_a_cancellation_leaves_the_cluster_as_it_was_and_a_switchover_wins(ready: Cluster, to: int) -> None:
+    leader = ready.wait_leader()
+    with Writer(ready) as writer:
+        with held_up(ready, to) as said:
+            ready.wait("list shows it", lambda: f"{leader}: comparing" in ready.pgctl("list").stdout)
+            done = ready.pgctl("upgrade", "--cancel", timeout=200)
+            assert done.returncode == 0 and "runs as before" in done.stdout, done
+        assert "it was cancelled by" in said[0] and ready.leader() == leader and writer.failed == 0
+        with held_up(ready, to) as said:
+            done = ready.pgctl("switchover", "--force", timeout=200)
+            assert ready.leader() != leader, done
+        assert "a switchover or failover is requested" in said[0], said
+    assert writer.lost() == ()
+
+
+def test_the_cluster_falls_back_by_itself_if_the_new_version_accepted_no_write(ready: Cluster, to: int) -> None:
+    leader = ready.wait_leader()
+    with Writer(ready) as writer, begin(ready, to) as command:
+        wait_step(ready, Step.FOLLOWING)
+        lost = first(ready)
+        ready.signal_agent(lost, signal.SIGSTOP)
+        wait_step(ready, Step.UPGRADED)
+        ready.lose_host(lost)
+        ready.end_lease(lost)
+        said = command.communicate(timeout=200)[0]
+        writer.wait_more(5)
+    assert command.returncode == 1 and "has accepted no write" in said, said
+    assert ready.leader() == leader and writer.lost() == ()
+    ready.heal(200)
+    assert to not in {version(ready, name) for name in ready.names} and not left_over(ready)
+
+
+def test_an_operator_falls_back_after_it_accepted_writes(ready: Cluster, to: int) -> None:
+    leader = ready.wait_leader()
+    done = ready.pgctl("upgrade", "--to", str(to), "--force", timeout=280)
+    assert done.returncode == 0, done
+    ready.query(ready.wait_leader(), "INSERT INTO item SELECT FROM generate_series(1, 50)")
+    ready.wait("the rows arrive", lambda: len(ready.query(leader, "TABLE item")) == 50)
+    for lost in sorted(set(ready.names) - {leader}, key=lambda name: name == first(ready)):
+        ready.lose_host(lost)
+        ready.end_lease(lost)
+    ready.wait("explain names the command", lambda: "--back" in ready.pgctl("explain", leader).stdout)
+    assert ready.leader() is None
+    done = ready.pgctl("upgrade", "--back", "--force", timeout=200)
+    assert done.returncode == 0 and ready.wait_leader() == leader, done
+    assert ready.query(leader, "INSERT INTO item DEFAULT VALUES RETURNING id") == [(51,)]
+    ready.heal(200)
+    assert to not in {version(ready, name) for name in ready.names} and not left_over(ready)

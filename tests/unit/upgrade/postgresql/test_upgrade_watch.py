@@ -1,0 +1,79 @@
+"""When apply workers count as failing, what they are quoted with, and how progress is told."""
+
+import pytest
+
+from pgctl.model.upgrade import UpgradeProgress
+from pgctl.upgrade.postgresql import column_marks, watch
+from pgctl.upgrade.postgresql.meter import Meter
+from pgctl.upgrade.postgresql.watch import Worker
+
+
+def strikes(*polls: tuple[int | None, str, float]) -> int:
+    last = Worker(7, "0/1", 0)
+    for poll in polls:
+        last = Worker(*poll).after(last)
+    return last.strikes
+
+
+def test_a_worker_is_failing_if_it_is_replaced_and_applies_nothing() -> None:
+    failing = ((None, "0/1", 1), (8, "0/1", 2), (8, "0/1", 3), (9, "0/1", 4))
+    assert strikes((7, "0/1", 1), (7, "0/1", 900)) == 0, "a large transaction, or none"
+    assert strikes(*failing) == 3
+    assert strikes(*failing, (10, "0/2", 5)) == 0
+    assert strikes(*failing, (9, "0/1", 3000)) == 3 and strikes(*failing, (9, "0/1", 3000), (9, "0/1", 3700)) == 0
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        """2026-01-01 [41] ERROR:  no "t"
+2026-01-01 [41] DETAIL:  Key (card)=(4111) already exists.
+2026-01-01 [77] ERROR:  a client's
+2026-01-01 [1] LOG:  background worker "logical replication apply worker" (PID 41) exited with exit code 1
+2026-01-01 [78] ERROR:  a later client's""",
+        'ERROR:  no "t"\nLOG:  background worker "logical replication worker" (PID 41) exited with exit code 1',
+        '''x,41,,ERROR,42P01,"no ""t""","a detail"
+x,1,,LOG,00000,"background worker ""logical replication worker"" (PID 41) exited with exit code 1"''',
+        r"""{"pid":41,"error_severity":"ERROR","state_code":"42P01","message":"no \"t\"","detail":"a detail"}
+{"pid":1,"message":"background worker \"logical replication worker\" (PID 41) exited with exit code 1"}""",
+    ],
+)
+def test_the_error_of_a_worker_is_found_in_every_format_of_the_log(log: str) -> None:
+    assert watch.last_error(log).replace('""', '"').replace("\\", "") == 'no "t"'
+
+
+def test_nothing_is_quoted_if_no_worker_has_exited() -> None:
+    assert watch.last_error("[77] ERROR:  a client's") is None
+
+
+class Clock:
+    time = 0.0
+
+    def now(self) -> float:
+        return self.time
+
+
+def test_progress_is_reported_now_and_then_with_the_time_left() -> None:
+    clock, told = Clock(), list[UpgradeProgress]()
+    meter = Meter(clock, told.append)
+    meter.begin("comparing", tables=3, size=4096)
+    for clock.time in (1.0, 10.0):
+        meter.table_done(512)
+    meter.begin("cloning")
+    for clock.time, line in ((15.0, "waiting for checkpoint"), (20.0, "1024/2048 kB (50%), 0/1 tablespace")):
+        meter.read_clone(line)
+    assert [str(each) for each in told] == [
+        "comparing, 0 of 3 tables, 0 B of 4 kB",
+        "comparing, 2 of 3 tables, 1 kB of 4 kB, about 30s left",
+        "cloning",
+        "cloning, 1 MB of 2 MB, about 10s left",
+    ]
+
+
+def test_the_mark_of_row_types_leaves_a_dump_as_long_as_it_was(tmp_path) -> None:
+    dump, kept = tmp_path / "dump", b'\0ALTER COLUMN "c" SET (n_distinct=5);'
+    text = b'ALTER COLUMN "a" SET (pg_attver=0);ALTER COLUMN "b" SET (pg_attver=22, n_distinct=5);' + kept
+    dump.write_bytes(text)
+    column_marks.remove_from_dump(dump)
+    found = dump.read_bytes()
+    assert len(found) == len(text) and b"pg_attver" not in found and found.endswith(kept)
