@@ -487,7 +487,7 @@ BAD = {
         "log_line_prefix": {"db=%d": None},
         "max_connections": 20,
         "datestyle": "roman",
-        "statement_timeout": "7s",
+        "deadlock_timeout": "7s",
         "an_extension.setting": "kept",
     },
     "pg_hba": [*DYNAMIC["pg_hba"], None],
@@ -510,7 +510,7 @@ def test_a_server_starts_without_what_it_cannot_take(alpha: Member, caplog: pyte
     said = next(line for line in caplog.messages if "checkpoint_timeout" in line)
     assert 'checkpoint_timeout = "10": 10 s is outside the valid range (30' in said and "30 is used instead" in said
     assert alpha.sql("SHOW checkpoint_timeout") == [("30s",)]
-    assert alpha.sql("SHOW statement_timeout") == [("7s",)]
+    assert alpha.sql("SHOW deadlock_timeout") == [("7s",)]
     assert alpha.sql("SHOW an_extension.setting") == [("kept",)]
 
 
@@ -518,9 +518,9 @@ def test_a_reload_is_taken_whatever_the_server_cannot_take_of_it(alpha: Member) 
     """One unknown name would make it reject everything, a standby's primary_conninfo too."""
     alpha.server.write_conf(alpha.primary_conf(postgresql=BAD), reload=True)
     until = soon()
-    while alpha.sql("SHOW statement_timeout") != [("7s",)] and CLOCK.now() < until:
+    while alpha.sql("SHOW deadlock_timeout") != [("7s",)] and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.02))
-    assert alpha.sql("SHOW statement_timeout") == [("7s",)]
+    assert alpha.sql("SHOW deadlock_timeout") == [("7s",)]
     alpha.server.write_conf(alpha.primary_conf(), reload=True)
     assert alpha.look().rejected_parameters == ()
 
