@@ -25,9 +25,10 @@ QUICKLY = "--io-timeout=3"
 """By default pgBackRest takes four minutes to give up on a server."""
 ANSWER_WITHIN = 20.0
 _LISTED_WITHIN = 300.0
+_UNDECRYPTED = "unable to load info file.*(Format|Crypto|Checksum)Error"
 _DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
 _CAUSES = (
-    ("unable to load info file.*(Format|Crypto)Error", "the passphrase is wrong", ""),
+    (_UNDECRYPTED, "the passphrase is wrong", ""),
     (r"with 40[13] \(", "the S3 server refuses the key", "Check the key, its secret, its rights, and this host's clock."),
     (r"with 404 \(", "there is no such bucket", "Create the bucket, or correct its name."),
     (r"with (301|400) \(", "the S3 server refuses the request", "Check --region and --endpoint."),
@@ -86,6 +87,8 @@ class Archive(NamedTuple):
 def read_archives(ask: Ask) -> tuple[Archive, ...]:
     """The archives, the current one last; none in a new repository. Raises ServerError."""
     lines = ask([QUICKLY, "--output=json", "info"], ANSWER_WITHIN)
+    if re.search(_UNDECRYPTED, "".join(lines), re.DOTALL):  # it quotes the undecrypted bytes, so this may be no JSON
+        raise WrongPassphrase("the passphrase is wrong")
     found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
     if found is None:
         raise failure(lines)

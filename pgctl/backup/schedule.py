@@ -64,7 +64,8 @@ def testers(cluster: Cluster) -> tuple[str, ...]:
     """The members that may test a restore: the standbys that stream, or a leader that is the only member."""
     if len(health.with_silent(cluster)) == 1:
         return tuple(member.name for member in cluster.members if health.is_leading(member))
-    return tuple(each.name for each in cluster.members if each.name != cluster.leader_name and health.is_streaming(each))
+    standbys = (each.name for each in cluster.members if each.name != cluster.leader_name and health.is_streaming(each))
+    return tuple(name for name in standbys if not cluster.upgrade.apart(name))
 
 
 def begin_test(state: BackupState, cluster: Cluster, member: str, now: float) -> BackupState:

@@ -6,14 +6,17 @@ import re
 import shutil
 import signal
 import stat
+import subprocess
 from contextlib import suppress
 from pathlib import Path
 
 import psycopg2
 import pytest
 
+from pgctl.model.backup import pgbackrest_needed
 from tests.e2e import s3
 from tests.e2e.cluster import STEADY, Cluster
+from tests.e2e.upgrading import let_pg_upgrade_in
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
 
@@ -207,3 +210,30 @@ def test_a_bucket_with_all_that_can_be_wrong(build, tmp_path):
         with Cluster(str(tmp_path / "other"), nodes=1, settings={**STEADY, **settings()}).running() as other:
             told = backup(other, "enable", "s3://backups/prod", *server.options, "--passphrase-file", passphrase, code=1)
         assert "belongs to another cluster" in told
+
+
+@pytest.mark.slow
+def test_backups_follow_an_upgrade_and_its_rollback_if_pgbackrest_knows_the_version(build, repository, monkeypatch, to):
+    cluster = build(nodes=3, settings=settings(wal_level="logical"))
+    let_pg_upgrade_in(cluster, monkeypatch)
+    backup(cluster.start(), "enable", repository)
+    installed = subprocess.run(["pgbackrest", "version"], capture_output=True, text=True, check=True).stdout.split()[-1]
+    if pgbackrest_needed(installed, to):
+        refused = cluster.pgctl("upgrade", "--check", "--to", str(to), timeout=LONG)
+        assert refused.returncode == 1 and f"does not know PostgreSQL {to}" in refused.stdout, refused
+        return
+    cluster.query(cluster.leader(), "CREATE TABLE t (id int); ALTER TABLE t REPLICA IDENTITY FULL")
+    for words in (("--to", str(to)), ("--back",)):
+        before = state(cluster).last_backup.label
+        done = cluster.pgctl("upgrade", *words, "--force", timeout=2 * LONG)
+        assert done.returncode == 0, done
+
+        def backed_up(before=before):
+            now = cluster.read()
+            last = now.backup.last_backup
+            return now.backup.identifier == now.known_identifier and last and last.label != before and not now.backup.running
+
+        cluster.wait("these data have a backup", backed_up, LONG)
+        archive_all(cluster), archive_all(cluster)
+        assert re.search(r"The backup \d+-\d+F \(", backup(cluster, "verify"))
+        assert not listing(cluster)["problems"]

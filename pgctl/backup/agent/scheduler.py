@@ -152,10 +152,11 @@ class Checks:
         )
         if subject != self._subject:
             self._subject, self._since, self._checked = subject, now, -_CHECK_EVERY
-        if (not own or state.configuration not in ("", own)) and now - self._asked > (now - self._since) / 10:
-            self._asked = now
-            self._ask_for_keys(view)
-            if now - self._since < _CHECK_SOON:
+        if not own or state.configuration not in ("", own):
+            if now - self._asked > min(_CHECK_SOON, (now - self._since) / 10):
+                self._asked = now
+                self._ask_for_keys(view)
+            if now - self._since < _CHECK_SOON:  # they are on their way
                 return
         unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else schedule.has_error(state, view.me)
         if now - self._checked < _CHECK_SOON:

@@ -124,7 +124,7 @@ def _value(run: Run | None) -> dict[str, object] | None:
 def now(context: CommandContext, cluster: str | None, full: bool, no_wait: bool) -> ExitCode:
     """Take a backup now.
 
-    It goes on after Ctrl-C, and after a failover the next primary repeats it.
+    It continues after Ctrl-C, and after a failover the next primary repeats it.
     """
     return _run(context, cluster, FULL if full else INCREMENTAL, wait=not no_wait)
 

@@ -48,7 +48,7 @@ def follow(context: CommandContext, scope: str, kind: str, after: int) -> Run:
             _show(context, shown)
         if now >= deadline or now - active > _BEGINS_WITHIN + cluster.settings.ttl:
             why = "; ".join(each.text for each in state.problems)
-            hint = "It stays requested. `pgctl backup list` shows how it goes on."
+            hint = "It stays requested. `pgctl backup list` shows its progress."
             raise OutcomeUnknown(f"the {_name(kind)} has not {'ended' if current else 'begun'}", detail=why, hint=hint)
         context.wait_for_change(cluster, context.time_left(deadline, 1.0))
 

@@ -112,6 +112,8 @@ def test_status_0_does_not_hide_a_wrong_passphrase_or_another_clusters_stanza():
     message = "[FormatError] unable to load info file 'a' or 'b':\nFormatError: key/value found outside of section: \x1b"
     with pytest.raises(contents.WrongPassphrase):
         contents.read_archives(asking([], status={"code": 99, "message": message}))
+    with pytest.raises(contents.WrongPassphrase):
+        contents.read_archives(lambda *_: f'[{{"status":"{message}\x85"}}]'.splitlines())
     with pytest.raises(PgctlError, match="another cluster"):
         contents.read_archives(asking([], name="other"))
 

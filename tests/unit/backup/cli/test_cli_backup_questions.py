@@ -1,0 +1,43 @@
+"""What `backup enable` and `setup --from-backup` are told about a repository."""
+
+import pytest
+
+from pgctl.backup.cli import questions
+from pgctl.backup.cli.questions import Given
+from pgctl.primitives.errors import UsageError
+
+NOTHING = Given(None, None, None, None, None, None, ())
+
+
+@pytest.fixture
+def given(tmp_path):
+    (tmp_path / "secret").write_text("hush\n")
+    return NOTHING._replace(endpoint="https://s3.example:9000/", key_id="id", secret_file=str(tmp_path / "secret"))
+
+
+def test_a_server_of_ones_own_is_addressed_by_path(given):
+    options = questions.read("s3://b/p", given, "").options
+    found = [options[f"repo1-{name}"] for name in ("s3-endpoint", "storage-port", "s3-uri-style", "s3-key-secret")]
+    assert found == ["s3.example", "9000", "path", "hush"]
+
+
+@pytest.mark.parametrize("saved", [b"open sesame", b"\xef\xbb\xbfopen sesame\r\n", "open sesame\r\n\r\n".encode("utf-16")])
+def test_a_passphrase_is_read_as_editors_save_it(tmp_path, saved):
+    (tmp_path / "file").write_bytes(saved)
+    assert questions.read("/r", NOTHING._replace(passphrase_file=str(tmp_path / "file")), "").passphrase == "open sesame"
+
+
+@pytest.mark.parametrize("text", ["", "one\nrepo1-path=/elsewhere"])
+def test_a_secret_is_one_line(given, tmp_path, text):
+    (tmp_path / "secret").write_text(text)
+    with pytest.raises(UsageError, match="one line"):
+        questions.read("s3://b/p", given, "")
+
+
+def test_what_does_not_go_together(given):
+    with pytest.raises(UsageError, match="is a directory"):
+        questions.read("/r", given, "")
+    with pytest.raises(UsageError, match="not an S3 server"):
+        questions.read("s3://b", given._replace(endpoint="http://s3.example"), "")
+    with pytest.raises(UsageError, match="no certificate"):
+        questions.read("s3://b", given._replace(ca_file=given.secret_file), "")
