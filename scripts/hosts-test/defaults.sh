@@ -10,6 +10,7 @@ is "the data directory" "$(sql 2 'show data_directory')" "/var/lib/postgresql/a 
 is "archive_mode" "$(sql 1 'show archive_mode')" on
 is "the watchdog's owner" "$(on 1 stat -c %U /dev/watchdog)" postgres
 is "the OOM score of a backend" "$(sql 1 "select pg_read_file('/proc/self/oom_score_adj')::int")" 0
+sql 1 "create temp table e (line text); copy e from program 'env'; table e" | grep PG_OOM_ADJUST_FILE
 is "that of the agent's unit" "$(on 1 systemctl show -P OOMScoreAdjust pgctl-agent)" -900
 refused "division by zero" sql 1 'select 1/0'
 await on 1 "grep 'postgres@postgres ERROR' /var/log/postgresql/postgresql-1.10-*.log"

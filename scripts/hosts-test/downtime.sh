@@ -7,11 +7,14 @@ sql 1 'create table rows (n int); grant all on rows to shop' shop
 
 # A session on each host, so that no client's timeout is part of the figure. Each prints the time of its commits.
 clients() {
+    rm -f "$place"/commits? && touch "$place/running"
     for n in 1 2 3; do
-        beside "timeout 40 sh -c 'while sleep 0.05; do echo \"insert into rows values (1) returning extract(epoch from now());\"; done' |
-            timeout 40 psql -qXAt '$url$(endpoint $n 5432)/shop' 2>/dev/null" >"$place/commits$n" &
+        while [ -e "$place/running" ]; do echo "insert into rows values (1) returning extract(epoch from now());" && sleep 0.1; done |
+            beside "psql -qXAt '$url$(endpoint $n 5432)/shop?keepalives_idle=2&keepalives_interval=1&keepalives_count=3&tcp_user_timeout=5000'" >"$place/commits$n" 2>"$place/errors$n" &
     done
 }
+connected() { for n in 1 2 3; do [ -s "$place/commits$n" ] || [ -s "$place/errors$n" ] || return; done; }
+committed_after() { [ "$(sort -n "$place"/commits? | tail -n 1 | cut -d . -f 1)" -gt "$1" ]; }
 etcd_leader() {
     for n in 1 2 3; do
         on $n "cd /etc/pgctl; printf 'GET /metrics HTTP/1.0\r\n\r\n' |
@@ -27,12 +30,13 @@ for _ in $(seq "${ROUNDS:-3}"); do
         await placed
         lost=$(with_role 1 "$role")
         clients
-        sleep 3
+        await connected
         scripts/hosts.sh crash "$lost"
+        await committed_after $(($(date +%s) + 1))
+        rm "$place/running"
         wait
         sort -n "$place"/commits? | awk -v role="$role" 'NR > 1 && $1 - last > gap { gap = $1 - last } { last = $1 }
-            END { printf "%s lost: %.1f s without a commit\n", role, gap; exit gap < 1 }' ||
-            fail "no commit succeeded after the loss" "Read the agents' logs."
+            END { printf "%s lost: %.1f s without a commit\n", role, gap }'
         scripts/hosts.sh power "$lost"
         healthy $((lost % 3 + 1)) >/dev/null
     done

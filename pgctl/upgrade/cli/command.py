@@ -158,7 +158,7 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     if cluster.leader is None and cluster.upgrade.can_fall_back and not (cluster.upgrade.open and cluster.upgrade.fallback):
         return _fall_back(context, cluster, dry_run, force)
     if cluster.upgrade.open and cluster.upgrade.returns:
-        return _follow(context, cluster, Login(None, None), dry_run)
+        return _follow(context, cluster, session.login(context, None, None, None), dry_run)
     have_space = rollback.with_space(read.read_hosts(context, cluster))
     plan = rollback.forecast(cluster, have_space)
     plan = plan._replace(problems=plan.problems or major_run.blockers(context, cluster, {"way": BACK}))
@@ -167,7 +167,7 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     question, hint = f"Roll {cluster.scope} back to its former major version?", "`pgctl list` shows the members."
     _agree(context, plan, question, "nothing was changed", hint, force=force)
     major_run.request(context, cluster, {"way": BACK, **({"copies": list(have_space)} if have_space else {})})
-    return major_run.follow(context, context.read_cluster(cluster.scope), Login(None, None))
+    return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
 
 
 def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
@@ -179,7 +179,7 @@ def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     question = f"Give up what only {cluster.upgrade.first} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
     _agree(context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force)
     major_run.request(context, cluster, body, former)
-    return major_run.follow(context, context.read_cluster(cluster.scope), Login(None, None))
+    return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
 
 
 def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
