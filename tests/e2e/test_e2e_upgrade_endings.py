@@ -3,6 +3,7 @@
 import signal
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import psycopg2
 import pytest
@@ -77,6 +78,21 @@ def test_a_cancellation_leaves_the_cluster_as_it_was_and_a_switchover_wins(ready
             assert ready.leader() != leader, done
         assert "a switchover or failover is requested" in said[0], said
     assert writer.lost() == ()
+
+
+def test_it_is_cancelled_while_pg_upgrade_works(ready: Cluster, to: int) -> None:
+    """Live, the standby has been promoted by then. In place, the leader prepares a data directory."""
+    leader, base = ready.wait_leader(), Path(ready.plan.directory)
+    with Writer(ready) as writer:
+        for way in ((), ("--in-place",)):
+            with ready.begin("upgrade", "--to", str(to), "--force", *way) as command:
+                ready.wait("a data directory is prepared", lambda: any(base.glob("*/data.upgrade")), 300)
+                done = ready.pgctl("upgrade", "--cancel", timeout=300)
+                said = command.communicate(timeout=300)[1]
+            assert done.returncode == 0 and "it was cancelled by" in said, (done, said)
+            ready.wait_healthy(200)
+            ready.wait("nothing is left of it", lambda: not left_over(ready) and not any(base.glob("*/data.*")))
+    assert ready.leader() == leader and writer.failed == 0 and writer.lost() == ()
 
 
 def test_the_cluster_falls_back_by_itself_if_the_new_version_accepted_no_write(ready: Cluster, to: int) -> None:
