@@ -12,7 +12,7 @@ from dataclasses import replace
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.backup import contents, repository, schedule
 from pgctl.backup.contents import Archive
-from pgctl.backup.postgresql import pgbackrest, replay
+from pgctl.backup.postgresql import archive_holes, pgbackrest, replay
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.dcs.store import Applied
 from pgctl.ha.types.view import View
@@ -76,7 +76,7 @@ def check(runner: LongCommands, view: View) -> tuple[BackupState, Archive | None
         view.stored,
         view.server.system_identifier or "",
     )
-    waiting = pgbackrest.read_waiting(instance)
+    waiting, inherited = pgbackrest.read_waiting(instance), archive_holes.under_way(instance)
     found, tool, error, stalled = None, None, "", pgbackrest.backlog_error(instance, waiting)
     try:
         archiver = pgbackrest.read_archiver(instance)
@@ -106,7 +106,7 @@ def check(runner: LongCommands, view: View) -> tuple[BackupState, Archive | None
             member_errors=present,
         )
         state = schedule.with_member_error(state, view.me, "")
-        return state if found is None else schedule.with_contents(state, found, waiting)
+        return state if found is None else schedule.with_contents(state, found, {*waiting, *inherited})
 
     state = update(runner, change)
     runner.server.note_last_backup(LastBackup(state.last_backup.ended if state.last_backup else None))

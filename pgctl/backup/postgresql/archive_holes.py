@@ -35,6 +35,14 @@ def archive_command(instance: Instance) -> str:
     return "" if found.get("archive_library") else archive.command_in(found)
 
 
+def under_way(instance: Instance) -> tuple[str, ...]:
+    """The inherited segments that are about to be archived, and so are no hole yet."""
+    with suppress(ServerError):
+        backlog = archive_backlog.read(instance.data_dir)
+        return () if backlog.missing else backlog.held
+    return ()
+
+
 def unblock(instance: Instance, backlog: Backlog) -> None:
     """Takes the held segments from the archiver, to which a checkpoint has given them. Raises ServerError."""
     given = [path for name in backlog.held if (path := mark(instance, name, "ready")).exists()]

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.backup.agent.archive_watch import Watch, with_hole
+from pgctl.backup.postgresql import archive_holes
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server import Phase, ServerState
 from pgctl.postgresql import options as pg_options
@@ -108,11 +109,13 @@ def test_an_archive_that_is_away_is_not_taken_for_one_that_has_all(tmp_path, res
 @pytest.mark.parametrize("restores", [True, False])
 def test_a_refused_segment_is_reported_and_tried_again_and_blocks_no_archiver(tmp_path, restores):
     server = Promoted(tmp_path, f"test %f != {name(7)} && {REFUSES}", restores=restores)
+    assert name(7) in archive_holes.under_way(server.instance)
     server.rounds(1)
     assert not (restores and server.hole), "the former primary may be at it"
     (server.status / f"{name(7)}.ready").touch()
     server.rounds()
     assert (server.hole, server.marked("ready")) == (name(7), [])
+    assert not archive_holes.under_way(server.instance), "the schedule is to take a backup"
     server.use(REFUSES)
     server.rounds(1)
     assert (server.hole, server.archived) == ("", list(range(1, 9)))
