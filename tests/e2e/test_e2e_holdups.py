@@ -2,7 +2,7 @@
 
 import shutil
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.witness import Witness, overlaps
 from tests.e2e.writer import Writer
-from tests.signals import send_all
+from tests.signals import send, send_all
 
 pytestmark = pytest.mark.e2e
 
@@ -99,16 +99,17 @@ def test_a_switchover_disconnects_a_consumer_and_a_report_that_hold_it_up(build:
         report(cluster, leader, standby) as pid,
         closing(cluster.connect(standby)) as innocent,
     ):
-        innocent.cursor().execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
-        named = ("consumer of the slot feed", f"pid {pid},")
-        cluster.wait("both are named", lambda: all(each in switch_to(cluster, standby, "--dry-run") for each in named))
+        innocent.cursor().execute("BEGIN; SELECT 1")
+
+        def names_both(text: str) -> bool:
+            return "consumer of the slot feed" in text and f"pid {pid}," in text
+
+        cluster.wait("both are named", lambda: names_both(switch_to(cluster, standby, "--dry-run")))
         said = switch_to(cluster, standby)
         innocent.cursor().execute("SELECT 1")
-    assert all(each in said for each in named), said
+    assert names_both(said), said
     assert cluster.wait_leader() == standby
-    cluster.wait(
-        "the history names both", lambda: all(each in cluster.pgctl("history", "--events").stdout for each in named)
-    )
+    cluster.wait("the history names both", lambda: names_both(cluster.pgctl("history", "--events").stdout))
 
 
 @pytest.mark.slow
@@ -221,18 +222,11 @@ def test_the_real_primary_leads_again_after_etcd_is_restored(build: Build, forme
     old, new = cluster.wait_leader(), synchronous(cluster)
     data, snapshot = cluster.plan.path("dcs"), cluster.plan.path("snapshot")
 
-    def replace_etcd(change: Callable[[], object]) -> None:
-        cluster.store.kill()
-        cluster.store.wait()
-        change()
-        cluster.start_store()
-        cluster.wait("etcd is back", lambda: cluster.read() is not None)
-
-    replace_etcd(lambda: shutil.copytree(data, snapshot))
+    send(cluster.store, signal.SIGSTOP)
+    shutil.copytree(data, snapshot)
+    send(cluster.store, signal.SIGCONT)
     if former == "follows":
-        cluster.wait(
-            "the switchover is done", lambda: cluster.pgctl("switchover", "--candidate", new, "--force").returncode == 0
-        )
+        switch_to(cluster, new)
     else:
         cluster.lose_host(old)
         cluster.end_lease(old)
@@ -242,7 +236,11 @@ def test_the_real_primary_leads_again_after_etcd_is_restored(build: Build, forme
     cluster.wait("the promotion is recorded", lambda: all(map(Path.exists, records)))
     with Witness(cluster) as witness, Writer(cluster) as writer:
         writer.wait_more(20)
-        replace_etcd(lambda: (shutil.rmtree(data), shutil.copytree(snapshot, data)))
+        cluster.store.kill()
+        cluster.store.wait()
+        shutil.rmtree(data)
+        shutil.move(snapshot, data)
+        cluster.start_store()
         if former != "follows":
             cluster.start_agent(old)
         cluster.wait("it leads again", lambda: cluster.leader() == new and cluster.writable(new))

@@ -5,7 +5,7 @@ import pytest
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
-from tests.sim.record import WritesBegan
+from tests.sim.record import SyncSet, WritesBegan
 from tests.sim.shrink import shorter
 
 pytestmark = pytest.mark.sim
@@ -20,3 +20,10 @@ def test_a_member_that_was_away_fetches_every_commit_from_the_one_tagged_nofailo
     acknowledged = [number for at, number, _ in outcome.record.acknowledged if at < second.at]
     assert (first.member, second.member) == ("b", "a")
     assert set(acknowledged[:-1]) <= set(second.log)  # without synchronous replication the last one may be on its way
+
+
+def test_a_synchronous_standby_with_a_slow_disk_is_replaced_by_safe_steps() -> None:
+    outcome = run(1, Plan(5.0, "", (Act(5.0, "slow disk", "c", 15.0, number=100.0),), Mode.SYNCHRONOUS))
+    assert not outcome.violations, shorter(outcome)
+    published = [event.sync.standbys for event in outcome.record.events if isinstance(event, SyncSet)]
+    assert published == [(), ("c",), ("a",)]
