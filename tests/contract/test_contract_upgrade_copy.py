@@ -49,7 +49,7 @@ def test_a_server_changes_over_to_a_copy_and_gets_what_was_written_since(
     (data / "pg_wal").symlink_to(data.parent / "wal")
     old.server.start(old.primary_conf(), deadline=soon())
     with pytest.raises(ServerError):
-        copy(old, new, lambda: True)
+        copy(old, new, work.exists)
     assert old.look().upgraded_copy == "unfinished"  # it has no time to remove it
     on_server.live_upgrade(old.server).drop_copy()
     assert not work.exists()
