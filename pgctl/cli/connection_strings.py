@@ -33,6 +33,10 @@ class Destination(NamedTuple):
         return 10 if self.proxied and len(self.places) == 1 else 3
 
     @property
+    def has_ipv6(self) -> bool:
+        return any(":" in host for host, _ in self.places)
+
+    @property
     def sslmode(self) -> str:
         return "verify-full" if self.ca_file else "require" if self.tls else ""
 
@@ -65,16 +69,18 @@ def _node(to: Destination) -> str:
             hint="`pgctl setup --virtual-address ADDRESS` gives it one. With --proxy, name your load balancer by --host.",
         )
     sslmode = "no-verify" if to.sslmode == "require" else to.sslmode
-    return _uri(to, {"sslmode": sslmode, "sslrootcert": to.ca_file, "query_timeout": _STATEMENT_WITHIN * 1000})
+    host = to.places[0][0] if to.has_ipv6 else ""  # some versions keep the brackets of a URL's host
+    return _uri(to, {"host": host, "sslmode": sslmode, "sslrootcert": to.ca_file, "query_timeout": _STATEMENT_WITHIN * 1000})
 
 
 def _jdbc(to: Destination) -> str:
+    """pgJDBC looks for an IPv6 address, with its brackets, among a certificate's names. So it can verify only the CA."""
     options = {
         "user": to.username,
         "password": to.password,
         "targetServerType": {"primary": "primary", "standby": "preferSecondary"}.get(to.choose),
         "hostRecheckSeconds": 1 if len(to.places) > 1 else "",
-        "sslmode": to.sslmode,
+        "sslmode": "verify-ca" if to.ca_file and to.has_ipv6 else to.sslmode,
         "sslrootcert": to.ca_file,
         "connectTimeout": to.connect_timeout,
         "socketTimeout": _STATEMENT_WITHIN,

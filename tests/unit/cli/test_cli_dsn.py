@@ -62,6 +62,8 @@ def test_without_proxies_the_driver_chooses_among_all_servers(prod, driver, stri
         (("pgx",), "default_query_exec_mode=exec", "keepalives"),
         (("npgsql",), "No Reset On Close=true", "Target Session"),
         (("node",), "@192.0.2.50:6432/shop?sslmode=no-verify&query_timeout=30000", "connect_timeout"),
+        (("jdbc", "--host", "2001:db8::50", "--sslrootcert", "ca"), "//[2001:db8::50]:6432/", "verify-full"),
+        (("node", "--host", "2001:db8::50"), "?host=2001%3Adb8%3A%3A50&", "192.0.2"),
         (("node", "--host", "db.example.org"), "@db.example.org:6432/", "192.0.2"),
     ],
 )
