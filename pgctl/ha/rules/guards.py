@@ -7,11 +7,12 @@ restart or replace it.
 A guard reports under the id of the present situation, if it has one for it, and otherwise under its first.
 """
 
-from pgctl.ha.actions import lead, reconcile
-from pgctl.ha.facts import backup, cluster, jobs, server
+from pgctl.ha.actions import lead, reconcile, standby_cluster
+from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.retries import Retries
 from pgctl.ha.rules import serving
+from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, rule
@@ -86,6 +87,11 @@ def keep_lock(view: View) -> Plan:
     return Plan((held,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
+@fact("the server is a primary, and the leader lock is free", "the server is no primary that may acquire a free leader lock")
+def primary_without_leader(view: View) -> bool:
+    return server.primary(view) and situation(view) is Situation.RACE
+
+
 GUARDS = (
     rule(
         "follow.10 restored.10 upgrade.10 alien.05",
@@ -120,4 +126,23 @@ GUARDS = (
         lead.stop_fast,
     ),
     *serving.GUARDS,
+    # Before race.20: a primary that was replaced meanwhile must not get the lock back.
+    rule(
+        "race.15",
+        "the server is a primary, and another member was promoted meanwhile: stop it",
+        [primary_without_leader, leadership.cluster_moved_on],
+        lead.stop_now,
+    ),
+    rule(
+        "race.17",
+        "the server is a primary in a standby cluster: shut it down",
+        [primary_without_leader, cluster.standby_cluster],
+        standby_cluster.stop_primary,
+    ),
+    rule(
+        "race.20",
+        "there is no leader, and the server here is a primary: acquire the leader lock",
+        [primary_without_leader],
+        lead.acquire_lock,
+    ),
 )

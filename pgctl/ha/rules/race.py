@@ -2,33 +2,14 @@
 
 Each member asks the others how far their WAL goes, and the one with the most acquires the leader lock within seconds. If it
 takes longer, `pgctl explain` says what holds each member back. `pgctl failover` promotes a member by name, and accepts the
-loss of what it lacks.
+loss of what it lacks. If the server here is still a primary, the guards decide.
 """
 
-from pgctl.ha.actions import failsafe, lead, standby_cluster
-from pgctl.ha.facts import cluster, leadership, server
+from pgctl.ha.actions import failsafe, lead
+from pgctl.ha.facts import leadership, server
 from pgctl.ha.types.rule import rule
 
 RACE = (
-    # Before race.20: a primary that was replaced meanwhile must not get the lock back.
-    rule(
-        "race.15",
-        "the server is a primary, and another member was promoted meanwhile: stop it",
-        [server.primary, leadership.cluster_moved_on],
-        lead.stop_now,
-    ),
-    rule(
-        "race.17",
-        "the server is a primary in a standby cluster: shut it down",
-        [server.primary, cluster.standby_cluster],
-        standby_cluster.stop_primary,
-    ),
-    rule(
-        "race.20",
-        "there is no leader, and the server here is a primary: acquire the leader lock",
-        [server.primary],
-        lead.acquire_lock,
-    ),
     # Before the requests: not even a manual failover may promote while the former leader can accept writes.
     rule(
         "race.25",

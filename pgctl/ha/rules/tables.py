@@ -38,6 +38,8 @@ class Extension(NamedTuple):
 
     rules: Table
     observers: tuple[Observer, ...] = ()
+    guards: Table = ()
+    """They come before the core's."""
 
 
 @dataclass(frozen=True)
@@ -55,7 +57,8 @@ class Rulebook:
             for where, table in self.tables.items()
         }
         observers = (observer for extension in extensions for observer in extension.observers)
-        return Rulebook(self.guards, tables, (*self.observers, *observers))
+        guards = (guard for extension in extensions for guard in extension.guards)
+        return Rulebook((*guards, *self.guards), tables, (*self.observers, *observers))
 
     def rows_for(self, view: View) -> Table:
         """The rules to try, in order. The last one always holds."""

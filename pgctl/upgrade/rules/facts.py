@@ -1,6 +1,7 @@
 """Facts about an upgrade to another major version, in place or live. `ha.facts.server` says how to add one."""
 
 from pgctl.ha.failover import request as failover_requests
+from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
@@ -143,6 +144,11 @@ def upgrade_job_needless(view: View) -> bool:
 @fact("the cluster was handed over to the data here, which is not claimed yet", "no data is to be claimed here", show_plan)
 def upgrade_unclaimed(view: View) -> bool:
     return view.stored.upgrade.unclaimed and view.stored.upgrade.first == view.me
+
+
+@fact("this member may acquire the leader lock next", "this member is not about to acquire the leader lock")
+def may_acquire_lock(view: View) -> bool:
+    return situation(view) in (Situation.RACE, Situation.RESTING)
 
 
 @fact(

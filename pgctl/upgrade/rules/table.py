@@ -104,9 +104,6 @@ RULES = (
     ),
     _give_up("down.03"),
     _claim("down.04", facts.falls_back_here),
-    # Before every row that acquires the leader lock.
-    _claim("resting.05"),
-    _claim("race.05"),
     # The DCS has the positions of the lost version, by which no member would be eligible.
     rule(
         "race.35",
@@ -149,4 +146,7 @@ RULES = (
     ),
 )
 
-EXTENSION = Extension(RULES, observers=(rollback.observe,))
+GUARDS = (_claim("race.05 resting.05", facts.may_acquire_lock),)
+"""Before every rule that acquires the leader lock."""
+
+EXTENSION = Extension(RULES, (rollback.observe,), GUARDS)
