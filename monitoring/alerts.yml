@@ -1,6 +1,5 @@
 # Alerts for Prometheus on the metrics of pgctl-agent, and of Patroni as far as it has them: docs/monitoring.md.
-# The job that scrapes the members is to be called pgctl or patroni, and to look at least every 30 s.
-# "Leads" means here: runs as a primary, or as the leader of a standby cluster.
+# The job that scrapes the members is to be called pgctl or patroni, and to scrape at least every 30 s.
 groups:
   - name: pgctl
     rules:
@@ -13,8 +12,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No server of cluster {{ $labels.scope }} is seen to lead, so it takes no writes.
-          description: "`pgctl explain {{ $labels.scope }}` says first why no member is promoted."
+          summary: Cluster {{ $labels.scope }} has no primary, so it accepts no writes.
+          description: "`pgctl status {{ $labels.scope }}` says why no member is promoted, and what to do."
 
       - alert: PgctlTwoPrimaries
         expr: sum by (scope) (patroni_primary * patroni_postgres_running) > 1
@@ -25,9 +24,9 @@ groups:
           summary: "{{ $value }} servers of cluster {{ $labels.scope }} run as primaries, and their data diverges."
           description: >-
             `pgctl list {{ $labels.scope }}` names the leader. Stop the other server now, and keep its data until you know what it
-            has that the leader has not. Was it promoted by hand, in maintenance mode? `pgctl explain {{ $labels.scope }}` tells.
+            has that the leader has not. Was it promoted by hand, in maintenance mode? `pgctl explain {{ $labels.scope }}` says.
 
-      # Not while its data is being copied (state 4).
+      # Not while it is being cloned (state 4).
       - alert: PgctlStandbyNotStreaming
         expr: >-
           (patroni_primary + patroni_standby_leader) * patroni_postgres_running == 0
@@ -61,7 +60,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The agent at {{ $labels.instance }} does not answer, or no longer looks after its server.
+          summary: The agent at {{ $labels.instance }} does not answer, or no longer monitors its server.
           description: >-
             `pgctl list` shows whether the cluster has a leader without it. On its host: `systemctl status pgctl-agent`, then
             `journalctl -u pgctl-agent`.
@@ -72,7 +71,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.name }} of cluster {{ $labels.scope }} failed {{ $value }} times to start or to be copied."
+          summary: "{{ $labels.name }} of cluster {{ $labels.scope }} failed {{ $value }} times to start or to be cloned."
           description: "`pgctl explain {{ $labels.scope }} {{ $labels.name }}` has the last failure."
 
       - alert: PgctlStoreUnreadable
@@ -81,9 +80,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.name }} of cluster {{ $labels.scope }} cannot read the store."
+          summary: "{{ $labels.name }} of cluster {{ $labels.scope }} cannot read the DCS."
           description: >-
-            Mend the store, or the way to it: nobody can take over while it is away. On that host
+            Fix the DCS, or the network to it: no standby can take over while it is unavailable. On that host
             `pgctl explain {{ $labels.scope }}` says what it answered.
 
       - alert: PgctlFailsafeMode
@@ -92,10 +91,73 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Cluster {{ $labels.scope }} goes on without its store, in failsafe mode.
+          summary: Cluster {{ $labels.scope }} continues without its DCS, in failsafe mode.
           description: >-
-            It stops taking writes as soon as one member does not answer. Restart no member, and mend the store;
+            It stops accepting writes as soon as one member does not answer. Restart no member, and fix the DCS;
             `pgctl explain {{ $labels.scope }}` on a member's host says what it answered.
+
+      - alert: PgctlNotServing
+        expr: pgctl_probe_failing == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The server of {{ $labels.name }} in cluster {{ $labels.scope }} runs, and new clients cannot connect or commit."
+          description: "`pgctl doctor {{ $labels.scope }}` names the cause: its disk, its postmaster, or an error in every new session."
+
+      - alert: PgctlEtcdMemberLost
+        expr: max by (scope) (pgctl_etcd_votes_silent) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An etcd member of cluster {{ $labels.scope }} does not answer, and the quorum is at risk."
+          description: "`pgctl doctor {{ $labels.scope }}` names it. On its host: `journalctl -u pgctl-etcd`."
+
+      - alert: PgctlArchivingFails
+        expr: pgctl_archive_failing == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.name }} of cluster {{ $labels.scope }} does not archive its WAL, which will fill its disk."
+          description: "`pgctl doctor {{ $labels.scope }}` names the segment, and the server's log has the error."
+
+      - alert: PgctlBackupOld
+        expr: time() - max by (scope) (pgctl_last_backup_timestamp_seconds > 0) > 8 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last backup of cluster {{ $labels.scope }} is more than eight days old."
+          description: "`pgctl backup list {{ $labels.scope }}` says why, and `pgctl backup now {{ $labels.scope }}` takes one."
+
+      - alert: PgctlBackupProblem
+        expr: max by (scope, kinds) (pgctl_backup_problems) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A restore of cluster {{ $labels.scope }} is at risk: {{ $labels.kinds }}."
+          description: "`pgctl backup list {{ $labels.scope }}` says what is restorable, and what is wrong."
+
+      - alert: PgctlDiskFills
+        expr: pgctl_disk_free_ratio < 0.15
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.name }} of cluster {{ $labels.scope }} has less than 15% of its disk free."
+          description: "`pgctl doctor {{ $labels.scope }}` says what uses it. Never delete files in pg_wal."
+
+      - alert: PgctlWraparound
+        expr: max by (scope) (pgctl_wraparound_age) > 1e9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.scope }} approaches transaction ID wraparound, at which all writes fail."
+          description: "`pgctl doctor {{ $labels.scope }}` names what holds back VACUUM, and the fix."
 
       - alert: PgctlPaused
         expr: max by (scope) (patroni_is_paused) == 1
@@ -103,7 +165,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Cluster {{ $labels.scope }} has been in maintenance mode for hours, and nobody takes over if its leader fails.
+          summary: Cluster {{ $labels.scope }} has been in maintenance mode for hours, and no standby takes over if its leader fails.
           description: "When the work is done: `pgctl resume {{ $labels.scope }}`."
 
       - alert: PgctlPendingRestart

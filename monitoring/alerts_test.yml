@@ -108,12 +108,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, scope: leaderless}
             exp_annotations:
-              summary: No server of cluster leaderless is seen to lead, so it takes no writes.
-              description: "`pgctl explain leaderless` says first why no member is promoted."
+              summary: Cluster leaderless has no primary, so it accepts no writes.
+              description: "`pgctl status leaderless` says why no member is promoted, and what to do."
           - exp_labels: {severity: critical, scope: gone}
             exp_annotations:
-              summary: No server of cluster gone is seen to lead, so it takes no writes.
-              description: "`pgctl explain gone` says first why no member is promoted."
+              summary: Cluster gone has no primary, so it accepts no writes.
+              description: "`pgctl status gone` says why no member is promoted, and what to do."
 
   # A failover: for 45 s there is no leader, which is seen and alarms nobody.
   - interval: 15s
@@ -132,3 +132,29 @@ tests:
         eval_time: 7m
         exp_samples:
           - {value: 1, labels: '{alertname="PgctlNoLeader"}'}
+
+  # What fails slowly. The cluster "well" is just within every limit.
+  - interval: 1m
+    input_series:
+      - {series: 'pgctl_probe_failing{scope="well",name="a"}', values: 0x10}
+      - {series: 'pgctl_probe_failing{scope="ill",name="a"}', values: 1x10}
+      - {series: 'pgctl_etcd_votes_silent{scope="well",name="a"}', values: 0x10}
+      - {series: 'pgctl_etcd_votes_silent{scope="ill",name="a"}', values: 1x10}
+      - {series: 'pgctl_archive_failing{scope="well",name="a"}', values: 0x10}
+      - {series: 'pgctl_archive_failing{scope="ill",name="a"}', values: 1x10}
+      - {series: 'pgctl_backup_problems{scope="well",name="a"}', values: 0x10}
+      - {series: 'pgctl_backup_problems{scope="ill",name="a",kinds="hole"}', values: 1x10}
+      - {series: 'pgctl_disk_free_ratio{scope="well",name="a"}', values: 0.16x10}
+      - {series: 'pgctl_disk_free_ratio{scope="ill",name="a"}', values: 0.14x10}
+      - {series: 'pgctl_wraparound_age{scope="well",name="a"}', values: 999000000x10}
+      - {series: 'pgctl_wraparound_age{scope="ill",name="a"}', values: 1001000000x10}
+    promql_expr_test:
+      - expr: count by (alertname, scope) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {value: 1, labels: '{alertname="PgctlNotServing", scope="ill"}'}
+          - {value: 1, labels: '{alertname="PgctlEtcdMemberLost", scope="ill"}'}
+          - {value: 1, labels: '{alertname="PgctlArchivingFails", scope="ill"}'}
+          - {value: 1, labels: '{alertname="PgctlBackupProblem", scope="ill"}'}
+          - {value: 1, labels: '{alertname="PgctlDiskFills", scope="ill"}'}
+          - {value: 1, labels: '{alertname="PgctlWraparound", scope="ill"}'}

@@ -63,8 +63,8 @@ def _base_backup(cluster: Cluster, reading: Reading) -> str:
 
 
 CHECKS = (
-    Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", stored(backups), Impact.RISK,
-          after="archive"),
+    Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", stored(backups),
+          Impact.PROBLEM, after="archive"),
     Check("backup-risk", Severity.WARNING, "Some restores would fail, now or after a failover.", stored(weak_spots),
           after="archive"),
 )  # fmt: skip

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import election, forecast, health, settings
+from pgctl.model import election, forecast, health, settings, upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
@@ -27,6 +27,8 @@ def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
 
 def _without_leader(cluster: Cluster, reading: Reading) -> str:
     """Returns how the cluster gets a leader again, and what that costs."""
+    if (fallback := upgrade_status.lost_primary(cluster)) is not None:
+        return fallback
     if not cluster.settings.pause and (able := [name for name, why in reading.blockers(cluster).items() if why is None]):
         return f"wait: {' or '.join(able)} can take over. If it does not: {reading.command('explain', '-v')}"
     former = health.last_leader(cluster) or "the former primary"

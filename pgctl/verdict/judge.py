@@ -11,11 +11,12 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_span
 from pgctl.verdict import checks
 from pgctl.verdict.checks import Extension, Finding, Impact
-from pgctl.verdict.reading import Reading, Severity
+from pgctl.verdict.reading import Reading, Severity, own_fields
 
 
 class Level(StrEnum):
@@ -144,7 +145,7 @@ def writes(reading: Reading) -> Writes:
     """Whether the cluster accepts writes now. The servers know better than the DCS, which lists a lost leader for a ttl."""
     cluster, leader = reading.known, reading.last_leader
     if (primary := _running_as(reading, Role.PRIMARY)) is not None:
-        why = _commits_wait(cluster, primary) if cluster is not None else None
+        why = _not_serving(primary) or (_commits_wait(cluster, primary) if cluster is not None else None)
         return Writes(why is None, why or "", primary)
     if _follows(reading):
         return Writes(False, "this cluster follows another one")
@@ -155,11 +156,21 @@ def writes(reading: Reading) -> Writes:
         return Writes(False, "there is no leader" + (f", and {leader} does not answer" if leader and _lost(status) else ""))
     if status is None or _lost(status):
         return Writes(False, f"{leader} does not answer" if leader else "no server runs as a primary")
-    return Writes(False, f"the server of {leader} is {'read-only' if status.state == State.RUNNING else status.state}")
+    state = "read-only" if status.state == State.RUNNING else status.state
+    return Writes(False, _not_serving(status) or f"the server of {leader} is {state}")
 
 
 def _lost(status: PeerStatus | None) -> bool:
     return status is None or not status.state
+
+
+def _not_serving(primary: PeerStatus) -> str | None:
+    """Why a primary that runs commits nothing, by its own probe."""
+    own = own_fields(primary)
+    if primary.probe_failure:
+        return f"{primary.name} runs and does not serve: {json_values.fields(own.get('probe')).get('why')}"
+    ids = json_values.record(Wraparound, own.get("wraparound"))
+    return f"{primary.name} refuses writes to prevent {ids.ids} wraparound" if ids.stopped else None
 
 
 def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str | None:

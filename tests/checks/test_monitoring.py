@@ -3,12 +3,14 @@
 import json
 import re
 import subprocess
+from dataclasses import replace
 
 import pytest
 import yaml
 
 from pgctl.agent.api import metrics
 from pgctl.cli import command_table
+from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant
 from tests.checks.source import ROOT
 from tests.contract.services import find
@@ -25,7 +27,8 @@ PANELS = [(panel["title"], target["expr"]) for panel in DASHBOARD["panels"] for 
 @pytest.mark.parametrize(("place", "expression"), [*((rule["alert"], rule["expr"]) for rule in RULES), *PANELS])
 def test_each_metric_is_there(place, expression):
     named = set(re.findall(r"\b(?:patroni|pgctl)_\w+", expression))
-    there = set(re.findall(r"^\w+", metrics.render(snapshot(standby(), cluster()), Instant(NOW)), re.MULTILINE))
+    with_etcd = replace(snapshot(standby(), cluster()), votes=(EtcdStatus("a", ""),))
+    there = set(re.findall(r"^\w+", metrics.render(with_etcd, Instant(NOW)), re.MULTILINE))
     assert named and named <= there
 
 

@@ -11,7 +11,9 @@ from pgctl.agent.api import overview
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import NO_ANSWERS
 from pgctl.agent.shared.published_state import AgentSnapshot
+from pgctl.ha.failover import serving
 from pgctl.ha.retries import Retries
+from pgctl.model.backup import BackupState
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values.etcd_status import largest
@@ -136,6 +138,32 @@ def _archive(server: ServerState) -> list[Sample]:
     ]  # fmt: skip
 
 
+def _backups(snapshot: AgentSnapshot) -> list[Sample]:
+    """Samples about the backups that the cluster takes itself; 0 if it takes none."""
+    state = snapshot.cluster.backup if snapshot.cluster is not None else BackupState()
+    test = state.last_test if state.last_test is not None and not state.last_test.error else None
+    return [
+        Sample("pgctl_backup_problems", "Problems that endanger a restore", len(state.problems),
+               labels={"kinds": ",".join(problem.kind for problem in state.problems)}),
+        Sample("pgctl_restorable_to_timestamp_seconds", "The latest recovery target at the last check, epoch seconds",
+               float(state.restorable_to)),
+        Sample("pgctl_restore_test_timestamp_seconds", "End of the last restore test if it passed, epoch seconds",
+               float(test.ended if test else 0)),
+        Sample("pgctl_restore_test_duration_seconds", "How long that test took", float(test.duration if test else 0)),
+    ]  # fmt: skip
+
+
+def _exhaustion(snapshot: AgentSnapshot) -> list[Sample]:
+    server = snapshot.view.server
+    disk, ids = server.disk, server.wraparound
+    shares = (disk.free / (disk.total or 1), disk.wal_free / (disk.wal_total or 1)) if disk else (1.0,)
+    return [
+        Sample("pgctl_disk_free_ratio", "Free part of the fuller file system of data and pg_wal, 1 if unknown", min(shares)),
+        Sample("pgctl_wraparound_age", "Age of the oldest transaction or multixact ID, 0 if unknown", ids.age if ids else 0),
+        Sample("pgctl_probe_failing", "1 if the server runs and does not serve", bool(serving.reported(snapshot.view))),
+    ]
+
+
 def _etcd(snapshot: AgentSnapshot) -> list[Sample]:
     """Samples about etcd, if it runs on the cluster's own hosts."""
     votes = snapshot.votes
@@ -175,6 +203,8 @@ def _pgctl(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
         Sample("pgctl_job_info", "1 while a long job runs, which the label names", bool(job),
                labels={"job": job}),
         *_archive(view.server),
+        *_backups(snapshot),
+        *_exhaustion(snapshot),
         Sample("pgctl_start_failures", "Jobs that failed in a row",
                decision.memory.of(Retries).start_failures if decision else 0),
         Sample("pgctl_store_readable", "1 if the DCS could be read lately",

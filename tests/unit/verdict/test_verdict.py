@@ -61,6 +61,17 @@ def test_failing_archiving_and_paused_replay_degrade():
     assert (verdict.level, checks(verdict.problems)) == (Level.DEGRADED, ["replay b"])
 
 
+@pytest.mark.parametrize(
+    ("own", "why"),
+    [
+        ({"probe": {"failure": "disk", "why": "its disk hangs"}}, "a runs and does not serve: its disk hangs"),
+        ({"wraparound": {"xid_age": 2**31 - 9, "stopped": True}}, "a refuses writes to prevent transaction ID wraparound"),
+    ],
+)
+def test_a_primary_that_commits_nothing_is_down(own, why):
+    assert judge.judge(read(healthy(), own={"a": own})).headline == f"prod: down. No writes: {why}."
+
+
 def test_a_lost_etcd_member_is_a_problem_and_too_few_are_a_risk():
     votes = (EtcdStatus("a", ""), EtcdStatus("b", ""), EtcdStatus("c", "", "timed out"))
     verdict = judge.judge(read(healthy(), votes=votes))

@@ -13,7 +13,6 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import cluster as cluster_view
-from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
 
@@ -88,7 +87,6 @@ def show(
     if check and sys.stderr and sys.stderr.isatty():  # cron would send a mail for each; JSON and YAML have them too
         _warn(context, clusters)
     problems = [f"{verdict.scope}: {finding.problem}" for verdict in verdicts for finding in verdict.problems]
-    problems += [f"{cluster.scope}: {problem}" for cluster in clusters for problem in health.archive_problems(cluster)]
     return _judge(problems if check else ()), clusters[0]
 
 
