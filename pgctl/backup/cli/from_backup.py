@@ -203,6 +203,10 @@ class FromBackup(Origin):
 
 
 def _failed(why: str) -> PgctlError:
+    """The agent only names the file with pgBackRest's output, as any reader of its API sees that message."""
+    named = re.search(r'"(.*\.script\.log)"', why)
+    if named and (output := host.text_of(named[1])):
+        why = str(contents.failure(output.splitlines()))
     hint = (
         "`journalctl -u pgctl-agent` has more. Run the command again, if need be with an earlier --backup or another --to."
     )

@@ -27,6 +27,7 @@ from pgctl.primitives.units import show_bytes, show_count, show_seconds
 _SQL_WITHIN = 10.0
 _STALLED_AFTER = 90.0
 """Seconds. PostgreSQL itself pauses for 60 after three failures."""
+_FULL_BELOW = 64 * 1024**2
 _PERCENT = re.compile(r" (?:backup|restore) file .* (\d+)(?:\.\d+)?%\)")
 _ARCHIVER = """
 SELECT current_setting('archive_mode'), reset_val, coalesce(current_setting('archive_library', true), ''),
@@ -166,8 +167,16 @@ class PgBackRest:
                 raise ServerError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
             raise
         if not done.ok:
-            raise contents.failure([self.repository.scrubbed(line) for line in done.lines])
+            raise self._failure(done.lines)
         return lines
+
+    def _failure(self, lines: Sequence[str]) -> ServerError:
+        """For a write that a full disk cuts short pgBackRest names an earlier, unrelated errno."""
+        error, place = contents.failure([self.repository.scrubbed(line) for line in lines]), self.repository.location
+        with suppress(OSError):
+            if f"unable to write '{place}/" in error.detail and (free := shutil.disk_usage(place).free) < _FULL_BELOW:
+                return ServerError("the repository is full", detail=f"{place} has {show_bytes(free)} left")
+        return error
 
 
 class Archiver(NamedTuple):
