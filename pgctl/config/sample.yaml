@@ -175,6 +175,14 @@ bootstrap:
     # pause: false  # maintenance: touch nothing, do not fail over
     # member_slots_ttl: 1800  # how long the slot of a member that is gone is kept; 0: not at all
     # maximum_backup_age: 691200  # the last base backup is reported when it is older; 0: any age will do
+    # maximum_delay_on_syncnode: 3  # time a synchronous standby may take to confirm, then a faster one replaces it; 0: any
+    # failover_catchup_timeout: 10  # time a candidate has to fetch WAL from a member that may not be promoted; 0: it never does
+    # primary_probe_timeout: 30  # time a running primary may be unable to connect or commit, then it is restarted or replaced; 0: no probe
+    # backup_full_interval: 604800  # time between two full backups; 0: only on request
+    # backup_incremental_interval: 86400  # time between two incremental backups; 0: only on request
+    # backup_offset: 3600  # backups and restore tests are timed from so long after Sunday 00:00 UTC
+    # backup_retention: 1209600  # how far back a restore stays possible, rounded up to days
+    # restore_test_interval: 604800  # time between two restore tests; 0: only on request
     # notify: null  # where alerts go: `url`, a webhook, or `command`, a program
   initdb:
     - encoding: UTF8

@@ -18,6 +18,7 @@ from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, PendingParameter, ScheduledRestart, SettingsCopy
 from pgctl.model.sync import SyncState
+from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import merge
 
 READERS: dict[str, Callable[[str], object]] = {
@@ -231,6 +232,9 @@ MEMBERS = st.builds(
     receive_lsn=st.none() | LSNS,
     replay_lsn=st.none() | LSNS,
     replication_state=st.none() | TEXTS,
+    delayed_by=st.floats(0, 2**31),
+    unready_slots=SENTENCES,
+    upgrade=st.none() | st.builds(UpgradeProgress, TEXTS, *[st.integers(0, 2**53)] * 5),
     tags=TAGS,
     pending_restart=st.booleans(),
     pending_restart_reason=st.dictionaries(TEXTS, st.tuples(st.text(), st.text())).map(
