@@ -132,7 +132,8 @@ def test_a_deleted_segment_and_a_damaged_backup_are_found_and_replaced(build, re
     backup(cluster, "enable", repository)
     lost, _ = archive_all(cluster), archive_all(cluster)
     next(repository.rglob(f"{lost}-*")).unlink()
-    assert f"lacks WAL {lost}" in listing(cluster, code=1)["problems"][0]
+    # A problem, or a gap if the leader's own check and its backup have come first.
+    assert f"lacks WAL {lost}" in cluster.pgctl("backup", "list", timeout=LONG).stderr
     cluster.wait("a backup has passed the hole", lambda: state(cluster).gaps and not state(cluster).running, LONG)
     assert not listing(cluster)["problems"] and lost in cluster.pgctl("doctor").stdout
 

@@ -171,10 +171,11 @@ class PgBackRest:
         return lines
 
     def _failure(self, lines: Sequence[str]) -> ServerError:
-        """For a write that a full disk cuts short pgBackRest names an earlier, unrelated errno."""
+        """Of a full directory pgBackRest reports only an unrelated errno, or that WAL was not archived in time."""
         error, place = contents.failure([self.repository.scrubbed(line) for line in lines]), self.repository.location
         with suppress(OSError):
-            if f"unable to write '{place}/" in error.detail and (free := shutil.disk_usage(place).free) < _FULL_BELOW:
+            unwritten = not self.repository.is_bucket and re.search("unable to write|was not archived", error.detail)
+            if unwritten and (free := shutil.disk_usage(place).free) < _FULL_BELOW:
                 return ServerError("the repository is full", detail=f"{place} has {show_bytes(free)} left")
         return error
 

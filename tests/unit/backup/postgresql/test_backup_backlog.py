@@ -19,3 +19,14 @@ def test_a_stalled_archive_says_how_long_the_disk_lasts(tmp_path, monkeypatch):
 
     assert not error(60)
     assert error(300).endswith("for 5min: 2 files waiting (2 kB). At this rate the disk is full in 50min")
+
+
+def test_a_full_directory_is_named_as_such(monkeypatch):
+    tool = pgbackrest.PgBackRest(None, pgbackrest.Repository("/r", "", {}), None)
+    for said in (
+        "unable to write '/r/1': [2] No such file or directory",
+        "WAL segment 8 was not archived before the timeout",
+    ):
+        for free, message in ((0, "the repository is full"), (1 << 40, "pgBackRest failed")):
+            monkeypatch.setattr(pgbackrest.shutil, "disk_usage", lambda place, free=free: SimpleNamespace(free=free))
+            assert tool._failure([f"ERROR: [064]: {said}"]).message == message
