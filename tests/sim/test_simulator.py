@@ -204,6 +204,17 @@ def test_an_outage_of_the_dcs_beside_a_long_job_stops_no_primary() -> None:
 
 
 @pytest.mark.sim
+def test_a_foreign_timeline_stays_foreign_when_a_standby_streams_it() -> None:
+    """The former leader is promoted by hand while no member can acquire the lock, and its standbys still follow it."""
+    acts = (
+        Act(27.657, "end lease", "leader", 0.318, number=8.0),
+        Act(52.247, "foreign timeline", "leader", 0.438, number=30.0),
+    )
+    first = tuple(Act(0.018, "fail jobs", name, 5.959) for name in "bc")
+    outcome = run(31164, Plan(30.0, "", acts, mode=Mode.SYNCHRONOUS, primary_start_timeout=10.0, bootstrap_acts=first))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_foreign_timeline_is_recognized_after_a_power_cut_in_a_cluster_without_history() -> None:
     """No agent remembers the leader, whose key is gone; and only a promotion writes `/history`."""
     acts = (

@@ -97,9 +97,11 @@ def known_timelines(view: View) -> KnownTimelines | None:
     last = view.cluster or view.memory.cluster
     if last is None or last.upgrade.step == Step.UPGRADED:
         return None
-    members = (*last.members, *view.recall(Vacancy).known_members)
-    sent = [each for each in members if each.role in (Role.PRIMARY, Role.PROMOTED) or each.replication_state == "streaming"]
-    newest = max((each.timeline or 0 for each in sent), default=0)
+    led = view.recall(Vacancy).known_members
+    primaries = (each for each in (*last.members, *led) if each.role in (Role.PRIMARY, Role.PROMOTED))
+    # Without a leader a standby streams from another standby, whose timeline proves nothing.
+    streaming = (each for each in led or last.members if each.replication_state == "streaming")
+    newest = max((each.timeline or 0 for each in (*primaries, *streaming)), default=0)
     if not last.history.known and (newest or last.journal.reported.timeline) != 1:
         return None
     line = last.history.line if last.history.known else TimelineHistory(1)
