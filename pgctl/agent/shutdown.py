@@ -20,9 +20,10 @@ from pgctl.agent.driver import CALLBACK_WITHIN, Driver
 from pgctl.agent.services import Services
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
 from pgctl.dcs.store import Rejected
-from pgctl.ha.reporting import callbacks, member_key
+from pgctl.ha.reporting import callbacks, member_key, own_events
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
+from pgctl.ha.types.view import JobState
 from pgctl.model.server import ServerState
 from pgctl.model.server_config import StopMode
 from pgctl.primitives.errors import PgctlError
@@ -63,6 +64,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     show_progress()
     services.jobs.cancel("the agent ends")
     wait_for_job(_JOB_WITHIN)
+    last_job = services.jobs.latest()
     request_sync_release(services, driver, wait_for_change)
     stopped = _stop_server(services, driver, wait_for_job)
     if stopped is None:
@@ -73,7 +75,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     try:
         _hand_back(services, stopped)
         services.fence.disarm()
-        _publish(services, driver, stopped)
+        _publish(services, driver, stopped, last_job)
     except PgctlError as error:
         log.warning("the DCS was not notified that this agent stops: %s", error)
 
@@ -150,6 +152,11 @@ def _hand_back(services: Services, stopped: ServerState) -> None:
     )
 
 
-def _publish(services: Services, driver: Driver, stopped: ServerState) -> None:
-    view = replace(services.published_state.read().view, server=stopped, job=None)
+def _publish(services: Services, driver: Driver, stopped: ServerState, last_job: JobState | None) -> None:
+    """Writes the member key, with the event of a job whose end no cycle has seen. That of a handover gives its downtime."""
+    view = services.published_state.read().view
+    if view.running is not None:
+        now = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
+        view = replace(view, memory=view.memory.put(own_events.observe(now)))
+    view = replace(view, server=stopped, job=None)
     services.store.write_member(member_key.member(view), ttl=Seconds(driver.settings.ttl), budget=_BUDGET)

@@ -87,3 +87,14 @@ def test_after_a_switchover_that_failed(build: Build) -> None:
     finally:
         send_all(receivers, signal.SIGCONT)
     assert event.what == "start" and event.refused.least == event.refused.most
+
+
+def test_it_is_exact_after_the_leaders_agent_was_stopped(build: Build) -> None:
+    cluster = build(nodes=2).start()
+    cluster.signal_agent(cluster.wait_leader(), signal.SIGTERM)
+
+    def exact() -> bool:
+        shown = events.read_list(json.loads(cluster.pgctl("history", "--events", "-f", "json").stdout or "[]"))
+        return any(each.what == "switchover" and each.refused.least == each.refused.most for each in shown)
+
+    cluster.wait("the switchover has its exact downtime", exact)
