@@ -31,8 +31,9 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
         return fallback
     if not cluster.settings.pause and (able := [name for name, why in reading.blockers(cluster).items() if why is None]):
         return f"wait: {' or '.join(able)} can take over. If it does not: {reading.command('explain', '-v')}"
-    former = health.last_leader(cluster) or "the former primary"
-    back = f"start pgctl-agent on the host of {former}, which loses nothing"
+    synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
+    complete = " or ".join((health.last_leader(cluster) or "the former primary", *synchronous))
+    back = f"start pgctl-agent on the host of {complete}, which loses nothing"
     forced = election.of_answers(cluster, reading.statuses, FailoverRequest(None, None))
     names = election.eligible(forced, election.candidates(cluster, reading.statuses))
     if not names:

@@ -120,7 +120,8 @@ def _summary(reading: Reading, found: Verdict, level: Level) -> str:
     if level is Level.DEGRADED:
         first, *more = found.needs_person
         serves = "accepts writes" if found.writes.work else "runs"
-        return f"{who} {serves}, but {first.problem}{f' (and {len(more)} more)' if more else ''}."
+        problem = first.problem.replace(f"{first.member}: ", f"on {first.member}: ", 1) if first.member else first.problem
+        return f"{who} {serves}, but {problem}{f' (and {len(more)} more)' if more else ''}."
     since = leader_since(reading.known, leader.name) if reading.known and leader else None
     span = f" for {show_span((reading.now - since).total_seconds())}" if since else ""
     return f"{who}{span}{f', timeline {leader.timeline}' if leader and leader.timeline else ''}."

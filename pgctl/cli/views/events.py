@@ -26,6 +26,7 @@ _COLUMNS = (
     "Lost Transactions",
     "Poolers",
 )
+_NO_CAUSE = frozenset({"gone", "joined"})
 _INTERRUPTS_WRITES = LEADER_CHANGES - {"recorded", "bootstrap", "lead"}
 
 
@@ -54,13 +55,22 @@ def timelines(history: History, journal: Journal) -> Table:
     rows = []
     for line in history.lines:
         event = by_timeline.get(line.timeline + 1) or Event(line.timestamp, "promotion", target=line.leader)
-        time, why = _time(event), ", ".join(filter(None, (event.by and f"by {event.by}", event.why)))
+        time, why = _time(event), f"by {event.by}" if event.by else _cause(journal, event)
         story = f"{event.what} {_who(event)}".strip() + (f": {why}" if why else "")
         began = f"{time.astimezone(UTC):%Y-%m-%d %H:%M}" if time.year > 1 else event.at
         downtime = _range(event.refused) if event.refused else "unknown"
         lost = show_bytes(event.lost.size) if event.lost else "nothing" if event.what == "switchover" else "unknown"
         rows.append((str(line.timeline + 1), began, story, downtime, lost))
     return Table(("TL", "Began (UTC)", "How", "Downtime", "Lost"), tuple(rows), frozenset({0}), narrow=Narrow(prose=2))
+
+
+def _cause(journal: Journal, event: Event) -> str:
+    """Why a leader was replaced: by its own last word if it had one. A failover's own `why` is about the election."""
+    if event.what != "failover":
+        return event.why
+    before = [each for each in sorted(journal.events, key=_time) if _time(each) < _time(event)]
+    last = next((each for each in reversed(before) if each.member == event.source and each.what not in _NO_CAUSE), None)
+    return last.why if last is not None and last.what in ("demotion", "stop") else f"{event.source or 'the leader'} was lost"
 
 
 def _row(event: Event) -> tuple[str, ...]:

@@ -115,7 +115,7 @@ def read_only(cluster: FakeCluster, name: str) -> None:
 
 def changes(cluster: FakeCluster) -> None:
     """The event history knows how the last two timelines began."""
-    failover = {"what": "failover", "from": "a", "to": "b", "why": "the lease of a expired", "refused_s": [7.4, 9.1]}
+    failover = {"what": "failover", "from": "a", "to": "b", "refused_s": [7.4, 9.1]}
     switchover = {"what": "switchover", "from": "b", "to": "a", "by": "bob (from 10.0.0.7)", "refused_s": 0.3}
     events = [
         {"at": "2030-01-01T00:00:00+00:00", "timeline": 2, "lost_bytes": 8192, **failover},
