@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import socket
 import ssl
 import struct
@@ -117,3 +118,25 @@ def test_the_cron_line_on_each_host_restarts_every_server_once(build: Callable[.
         assert trio.server(name) != before[name]
         assert trio.log(name).count(" restart starts ") == 1
     trio.wait_healthy()
+
+
+@pytest.mark.slow
+@pytest.mark.expiry
+def test_a_reload_takes_effect_without_a_leader(build: Callable[..., Cluster]) -> None:
+    """The primary is lost, and the rows that a delayed standby holds back are wanted now."""
+    cluster = build(nodes=2).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+
+    def delay(value: str) -> None:
+        def change(document: dict[str, object]) -> None:
+            document["tags"] = {"nofailover": True}
+            section(document, "postgresql").setdefault("parameters", {})["recovery_min_apply_delay"] = value
+
+        edit(cluster.plan, standby, change)
+        cluster.signal_agent(standby, signal.SIGHUP)
+        cluster.wait(f"the delay is {value}", lambda: cluster.query(standby, "SHOW recovery_min_apply_delay") == [(value,)])
+
+    delay("1h")
+    cluster.lose_host(leader)
+    cluster.wait("there is no leader", lambda: cluster.leader() is None)
+    delay("0")

@@ -292,8 +292,14 @@ def cancel_for_reinit(view: View) -> Plan:
 
 
 def wait_ineligible(view: View) -> Plan:
-    blocker = candidates.own_blocker(view)
-    return replace(reconcile.following(view), reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
+    """The wait may be long, and a changed setting may end it, such as a removed recovery_min_apply_delay. So the
+    configuration is written even by an agent that knows no upstream, once the server's own is of no more use.
+    """
+    blocker, plan = candidates.own_blocker(view), reconcile.following(view)
+    leaderless_for = view.since(view.recall(Vacancy).since)
+    abandoned = leaderless_for > view.settings.ttl and view.server.replication_state != "streaming"
+    conf = reconcile.conf(view, upstreams.standby_conf(view)) if abandoned and view.memory.conf is None else ()
+    return reconcile.add(plan, *conf, reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
 
 
 def wait_for_rivals(view: View) -> Plan:
