@@ -39,6 +39,7 @@ def test_the_new_primary_archives_what_the_lost_one_had_not(build, tmp_path):
     cluster.lose_host(former)
     cluster.end_lease(former)
     cluster.wait_leader(other_than=former)
+    cluster.query(name, "CHECKPOINT")  # which gives the archiver duplicates
     last = fill_segment(name)
     cluster.wait("the archiver continues", (wal / last).exists)
 

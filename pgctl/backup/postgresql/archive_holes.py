@@ -6,6 +6,8 @@ archived. Without one, all is offered, oldest first, and refusals before the fir
 """
 
 import logging
+import os
+import signal
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import takewhile
@@ -19,6 +21,7 @@ from pgctl.postgresql import files
 from pgctl.postgresql.config import own_file, paths
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
+from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
 from pgctl.postgresql.wal.archive_backlog import Backlog, mark
 from pgctl.primitives.errors import ServerError
@@ -48,6 +51,18 @@ def unblock(instance: Instance, backlog: Backlog) -> None:
     given = [path for name in backlog.held if (path := mark(instance, name, "ready")).exists()]
     for path in given if given and archive_command(instance) else ():
         files.remove_if_there(path)
+        wake_archiver(instance)
+
+
+def wake_archiver(instance: Instance) -> None:
+    """After a file that it had to leave to the agent, the archiver would archive nothing for a minute.
+
+    The signal only sets a latch, also in a session that happens to have such a title. Source: PostgreSQL 15, pgarch.c.
+    """
+    for pid, title in postmasters.titles(postmasters.find(instance)).items():
+        if ": archiver" in title:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGUSR1)
 
 
 def fill(instance: Instance, backlog: Backlog, *, first: bool) -> Backlog:
@@ -122,6 +137,7 @@ def _offer(instance: Instance, name: str) -> bool:
         return accepted
     finally:
         files.remove_if_there(ready)
+        wake_archiver(instance)  # which may have taken the file too
 
 
 def _done(instance: Instance, name: str) -> None:
