@@ -29,7 +29,10 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     """Returns how the cluster gets a leader again, and what that costs."""
     if (fallback := upgrade_status.lost_primary(cluster)) is not None:
         return fallback
-    if not cluster.settings.pause and (able := [name for name, why in reading.blockers(cluster).items() if why is None]):
+    if cluster.settings.pause:
+        start, resume = reading.command("start"), reading.command("resume")
+        return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
+    if able := [name for name, why in reading.blockers(cluster).items() if why is None]:
         return f"wait: {' or '.join(able)} can take over. If it does not: {reading.command('explain', '-v')}"
     synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
     complete = " or ".join((health.last_leader(cluster) or "the former primary", *synchronous))

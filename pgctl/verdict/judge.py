@@ -154,7 +154,8 @@ def writes(reading: Reading) -> Writes:
         return Writes(True, f"the agent of {leader} does not answer, and its server does")
     status = reading.statuses.get(leader)
     if reading.cluster is not None and reading.cluster.leader is None:
-        return Writes(False, "there is no leader" + (f", and {leader} does not answer" if leader and _lost(status) else ""))
+        lost = f", and {leader} does not answer" if leader and _lost(status) else ""
+        return Writes(False, f"there is no leader{' in maintenance mode' if reading.cluster.settings.pause else ''}{lost}")
     if status is None or _lost(status):
         return Writes(False, f"{leader} does not answer" if leader else "no server runs as a primary")
     state = "read-only" if status.state == State.RUNNING else status.state

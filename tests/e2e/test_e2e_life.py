@@ -135,7 +135,9 @@ def test_pause_leaves_a_dead_server_alone_and_resume_takes_over(cluster: Cluster
     cluster.wait("the leader lock is released", lambda: cluster.leader() is None)
     cluster.clock.sleep(Seconds(3.0))  # three cycles: without a pause the first one would promote a standby
     assert not any(cluster.writable(name) for name in cluster.names)
-    explained = cluster.pgctl("explain").stdout.splitlines()
+    verdict, _, rest = cluster.pgctl("explain").stdout.partition("\n\n")
+    assert verdict.startswith("demo: down. No writes: there is no leader in maintenance mode")
+    explained = rest.splitlines()
     assert explained[0].startswith("The cluster is paused: ")
     assert explained[1].startswith("There is no leader, for ")
     done = cluster.pgctl("resume", "--wait")

@@ -60,7 +60,9 @@ def test_one_that_lags_leads_by_order_alone(cluster: Cluster) -> None:
     cluster.start_agent(late)
     cluster.wait("the lease is over", lambda: cluster.leader() is None)
     cluster.wait("the late one runs", lambda: (found := cluster.member(late)) is not None and found.state == State.RUNNING)
-    cluster.wait("the late one says why it does not lead", lambda: "behind" in cluster.pgctl("explain", late).stdout)
+    cluster.wait(
+        "the late one says why it does not lead", lambda: "behind" in cluster.pgctl("explain", late, "-f", "tsv").stdout
+    )
     assert cluster.leader() is None and not cluster.writable(late)
     done = cluster.pgctl("failover", "--candidate", late, "--force", "--no-wait")
     assert done.returncode == 0, done.stdout + done.stderr

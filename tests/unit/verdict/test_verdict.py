@@ -115,6 +115,12 @@ def test_without_an_eligible_standby_the_best_manual_failover_is_named():
     assert "`pgctl failover prod --candidate c`, which loses 20 MB" in judge.judge(read(cluster)).problems[0].remedy
 
 
+def test_a_stopped_cluster_is_to_be_started_not_failed_over():
+    verdict = judge.judge(read(site.cluster("b", "c", leader=None, settings=Settings(pause=True))))
+    assert "there is no leader in maintenance mode" in verdict.headline
+    assert verdict.problems[0].remedy.startswith("`pgctl start prod`")
+
+
 def test_no_standby_is_to_be_reinitialized_for_want_of_a_primary():
     cluster = site.changed(site.cluster("b", "c", leader=None), "b", replication_state=None)
     assert not any("reinit" in each.remedy for each in judge.judge(read(cluster)).problems)
