@@ -204,6 +204,12 @@ def test_an_outage_of_the_dcs_beside_a_long_job_stops_no_primary() -> None:
 
 
 @pytest.mark.sim
+def test_a_standby_takes_over_while_another_member_follows_with_a_new_major_version() -> None:
+    acts = (Act(11.934, "upgrade live", "leader", 2.412, "b", 15.0), Act(18.74, "lose host", "leader", 38.716))
+    outcome = run(32026, Plan(30.0, "", acts, mode=Mode.UPGRADE, primary_start_timeout=0.0, after=45.0))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_foreign_timeline_stays_foreign_when_a_standby_streams_it() -> None:
     """The former leader is promoted by hand while no member can acquire the lock, and its standbys still follow it."""
     acts = (

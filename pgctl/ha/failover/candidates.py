@@ -68,14 +68,19 @@ def _matters(view: View, member: Member) -> bool:
     if named and request is not None and request.restored_to:
         return True
     if not view.stored.synchronous:
-        return not member.tags.nofailover or _may_be_source(view)
+        return not member.tags.nofailover or _may_be_source(view, member)
     in_doubt = bool(view.server.to_recover) or own_data.stale(view) or own_data.unverified(view)
     possible = not member.tags.nofailover and (view.stored.leader is not None or named or in_doubt)
     return view.stored.sync.lists(member.name) or possible
 
 
-def _may_be_source(view: View) -> bool:
-    """Whether the WAL of a member that may not be promoted is of use (`catch_up`). A request does not wait for it."""
+def _may_be_source(view: View, member: Member) -> bool:
+    """Whether the WAL of a member that may not be promoted is of use (`catch_up`). A request does not wait for it.
+
+    A server of another major version has none of the cluster's WAL, and would be taken for a primary.
+    """
+    if view.stored.upgrade.apart(member.name):
+        return False
     requested = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
     return bool(view.settings.failover_catchup_timeout) and not requested and remote_primary.section(view) is None
 
