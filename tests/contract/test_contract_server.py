@@ -7,7 +7,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import server_log
+from pgctl.postgresql.sql import queries
 from pgctl.postgresql.wal import reserved_timelines
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
@@ -777,6 +778,22 @@ def test_an_unreadable_directory_says_why(alpha: Member) -> None:
     assert state.phase is Phase.UNREADABLE and "pg_control" in state.problem
     control.write_bytes(b"")
     assert alpha.look().phase is Phase.UNREADABLE
+
+
+def test_a_server_that_loses_its_data_while_it_is_queried_is_hung(alpha: Member, monkeypatch) -> None:
+    """It still accepts writes. Were it taken for down, the leader lock would be released beside it."""
+    control = Path(alpha.section.data_dir) / "global" / "pg_control"
+    read_state = queries.read_state
+
+    def without_pg_control(conn, deadline):
+        with suppress(FileNotFoundError):
+            control.rename(control.with_name("elsewhere"))
+        return read_state(conn, deadline)
+
+    monkeypatch.setattr(queries, "read_state", without_pg_control)
+    state = alpha.look()
+    control.with_name("elsewhere").rename(control)
+    assert state.phase is Phase.HUNG and state.postmaster is not None
 
 
 def test_a_custom_clone_method(alpha: Member, tmp_path: Path, pg_bindir: Path) -> None:

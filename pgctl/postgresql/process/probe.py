@@ -69,14 +69,18 @@ class Probe:
         """The WAL segment that a starting standby waits for, and since when."""
 
     def state(self, instance: Instance, budget: Seconds) -> ServerState:
-        """See `Server.probe`."""
+        """See `Server.probe`. A server that outlives its data is hung, whenever during the reading they went."""
         self._instance = instance
-        deadline = self._instance.after(budget)
+        found = self._read(instance.after(budget))
+        if found.phase in _NO_DATA and (postmaster := self.without_data(instance)):
+            problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" is gone or cannot be read'
+            return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem)
+        return found
+
+    def _read(self, deadline: Instant) -> ServerState:
+        instance = self._instance
         try:
             phase = phase_from_files(self._instance)
-            if phase in _NO_DATA and (postmaster := self.without_data(instance)):
-                problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" is gone or cannot be read'
-                return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem)
             if phase is Phase.EMPTY:
                 section, methods = instance.options.section, instance.options.create_replica_methods
                 return ServerState(
