@@ -6,7 +6,7 @@ from pgctl.ha.types.jobs import Clone, CopySlots, Job, Owns, Rebuild, Rewind, St
 from pgctl.ha.types.view import JobState, View
 from pgctl.primitives.units import Instant
 
-LONGEST_WAIT, LONGEST_WAIT_OF_STANDBY = 10.0, 60.0
+LONGEST_WAIT, LONGEST_WAIT_OF_STANDBY = 10.0, 30.0
 """Seconds between two attempts, in the end. A standby can wait: clients have a primary meanwhile."""
 NOT_BEGUN_WAIT = 2.0
 """Seconds until a clone or a rewind that could not begin is tried again, at first."""

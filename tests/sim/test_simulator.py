@@ -210,6 +210,14 @@ def test_a_standby_takes_over_while_another_member_follows_with_a_new_major_vers
     assert not outcome.violations, shorter(outcome)
 
 
+@pytest.mark.sim
+def test_a_standby_that_failed_to_start_many_times_is_back_soon_after_the_fault() -> None:
+    """The pause changes the settings, which brings one more attempt forward, and doubles the wait again."""
+    acts = (Act(43.055, "full disk", LEADER, 44.734), Act(86.683, "pause", "c", 0.376))
+    outcome = run(32079, Plan(5.0, "", acts, mode=Mode.PAUSE))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_foreign_timeline_stays_foreign_when_a_standby_streams_it() -> None:
     """The former leader is promoted by hand while no member can acquire the lock, and its standbys still follow it."""
     acts = (
