@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import struct
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -395,6 +396,24 @@ def test_a_stop_escalates_when_its_time_is_over(alpha: Member) -> None:
     control = alpha.server.stop(StopMode.SMART, deadline=soon(0.5))
     assert CLOCK.now() - begun > 0.4
     assert control is not None and control.state == "in production"
+    assert alpha.look().phase is Phase.DOWN
+
+
+def test_a_stop_that_drains_lets_a_login_finish(alpha: Member, monkeypatch) -> None:
+    """libpq would not try its next host. This client sends its startup packet only when the shutdown has begun."""
+    monkeypatch.setattr(postmasters, "_LOGIN_WITHIN", PATIENCE)
+    postmaster, pid_file = alpha.look().postmaster, Path(alpha.section.data_dir, "postmaster.pid")
+    with socket.create_connection(("127.0.0.1", alpha.section.port), PATIENCE) as client, ThreadPoolExecutor() as pool:
+        client.sendall(struct.pack("!ii", 8, 80877103))  # SSLRequest
+        assert client.recv(1) == b"N"
+        stopped = pool.submit(alpha.server.stop, StopMode.IMMEDIATE, deadline=soon(), drain=True)
+        wait_for(lambda: not postmasters.serves(pid_file, postmaster), what="the shutdown")
+        startup = struct.pack("!i", 196608) + b"user\0postgres\0\0"
+        client.sendall(struct.pack("!i", len(startup) + 4) + startup)
+        assert client.recv(1) == b"R"  # it is asked for its password
+        client.close()
+        alpha.look()  # as the next cycle, which closes the agent's session
+        stopped.result()
     assert alpha.look().phase is Phase.DOWN
 
 

@@ -34,6 +34,8 @@ _AFTER_KILL = 5.0
 _SLICE_MS = 5
 """Milliseconds between two checks of pg_control and `cancelled` during a stop."""
 _START_SLACK = 3.0
+_LOGIN_WITHIN = 1.0
+"""Seconds in which a client connects, finds that the server is read-only, and leaves."""
 _LATELY, _READ_WITHIN = 0.01, 0.5
 
 
@@ -261,6 +263,24 @@ def stop(
             return
         log.error("the server did not end %s after the immediate stop: killing it", show_seconds(_AFTER_IMMEDIATE))
         kill_tree(instance, postmaster)
+    finally:
+        os.close(fd)
+
+
+def drain(instance: Instance) -> None:
+    """Begins a smart shutdown, and gives the clients that are just connecting a moment to leave.
+
+    libpq tries the next host of its list if a server refuses it, but fails if the server ends the connection in the middle
+    of the login. So the stop of a standby would be an error for a client that only looks for the primary.
+    """
+    if (postmaster := find(instance)) is None or (fd := open_fd(postmaster)) is None:
+        return
+    begun, until = instance.clock.now(), instance.after(_LOGIN_WITHIN)
+    try:
+        _send(fd, SIGNALS[StopMode.SMART])
+        while instance.clock.now() < until and not exited(fd, _SLICE_MS):
+            if not serves(instance.pid_file, postmaster) and not started_since(postmaster, Instant(begun - _LOGIN_WITHIN)):
+                return
     finally:
         os.close(fd)
 

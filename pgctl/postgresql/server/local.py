@@ -308,6 +308,7 @@ class Server:
         on_safe: Callable[[ControlData], None] | None = None,
         on_signal: Callable[[], None] = run.ignore,
         meanwhile: Callable[[], None] = run.ignore,
+        drain: bool = False,
     ) -> ControlData | None:
         """Stops the server, if it runs, and returns the content of pg_control. Raises ServerError.
 
@@ -316,6 +317,7 @@ class Server:
 
         `on_signal` is called just before the server stops accepting connections. `on_safe` is called once the shutdown
         checkpoint is written, even if the archiver and walsenders still run. `meanwhile` is called again and again.
+        `drain` is for a server that accepts no writes: clients that are just trying it get a second to finish.
         """
         if stranded := self._state.probe.without_data(self._instance):
             on_signal()
@@ -327,6 +329,8 @@ class Server:
         if mode is not StopMode.IMMEDIATE:
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         on_signal()
+        if drain:
+            postmasters.drain(self._instance)
         postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile)
         self._state.problem = ""
         return controldata.read(self._instance)

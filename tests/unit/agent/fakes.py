@@ -326,6 +326,7 @@ class FakeServer(Server):
         on_safe: Callable[[ControlData], None] | None = None,
         on_signal: Callable[[], None] = lambda: None,
         meanwhile: Callable[[], None] = lambda: None,
+        drain: bool = False,
     ) -> ControlData | None:
         on_signal()
         meanwhile()

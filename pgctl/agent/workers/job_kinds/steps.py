@@ -130,13 +130,15 @@ class Steps:
 
     # --- stopping -----------------------------------------------------------------------------------------------------
 
-    def shut_down(self, within: float, meanwhile: Callable[[], None] = lambda: None) -> None:
+    def shut_down(self, within: float, meanwhile: Callable[[], None] = lambda: None, *, drain: bool = False) -> None:
         """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
-        self.server.stop(StopMode.FAST, deadline=self.after(within), on_signal=self.cut_off, meanwhile=meanwhile)
+        self.server.stop(
+            StopMode.FAST, deadline=self.after(within), on_signal=self.cut_off, meanwhile=meanwhile, drain=drain
+        )
 
-    def stop_at_once(self) -> None:
+    def stop_at_once(self, *, drain: bool = False) -> None:
         """Stops the server immediately, as its data is no longer needed."""
-        self.server.stop(StopMode.IMMEDIATE, deadline=self.after(10.0))
+        self.server.stop(StopMode.IMMEDIATE, deadline=self.after(10.0), drain=drain)
 
     @contextmanager
     def clients_waiting(self, wanted: bool = True) -> Iterator[None]:
