@@ -218,6 +218,18 @@ def test_a_standby_that_failed_to_start_many_times_is_back_soon_after_the_fault(
     assert not outcome.violations, shorter(outcome)
 
 
+@pytest.mark.sim
+def test_a_candidate_that_waits_out_a_lock_delay_is_not_passed_over() -> None:
+    """It has the most WAL, and has had no member key since the power cut."""
+    acts = (
+        Act(20.749, "power cut", "b", 1.82),
+        Act(21.337, "end lease", "b", 1.522),
+        Act(22.227, "elect store", LEADER, 6.502),
+    )
+    outcome = run(33174, Plan(15.0, "", acts))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_foreign_timeline_stays_foreign_when_a_standby_streams_it() -> None:
     """The former leader is promoted by hand while no member can acquire the lock, and its standbys still follow it."""
     acts = (

@@ -84,6 +84,14 @@ def acquire_lock(view: View) -> Plan:
 
 
 def take_over(view: View) -> Plan:
+    """Takes over, as a member that the others know. They ask only those with a key, so without one it would be passed over
+    while the DCS refuses the lock, as during a lock delay of Consul.
+    """
+    plan = _acquire_and_promote(view)
+    return plan if view.stored.member(view.me) else replace(plan, effects=(*reconcile.publish(view), *plan.effects))
+
+
+def _acquire_and_promote(view: View) -> Plan:
     """Acquires the leader lock and promotes the server. Creates the slots for the future standbys before they connect. No
     member of a standby cluster is promoted.
     """
