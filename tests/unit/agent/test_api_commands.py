@@ -162,6 +162,7 @@ def test_cancelling_is_an_order_without_body() -> None:
     [
         (None, LEADERLESS, 503, "Cluster has no leader, can not reinitialize"),
         (None, LEADER, 503, "I am the leader, can not reinitialize"),
+        (None, snapshot(primary(), cluster(None), leads=True), 503, "I am the leader, can not reinitialize"),
         (None, BLIND, 503, "the DCS cannot be read: connection refused"),
         ({"force": "perhaps"}, REPLICA, 400, "force should be true or false"),
     ],

@@ -49,10 +49,10 @@ def reinitialize(change: ChangeRequest) -> AcceptedCommand:
     dashed = {name.replace("-", "_"): value for name, value in body.items()}
     checked = {"force": flag(dashed, "force"), "from_leader": flag(dashed, "from_leader")}
     cluster = cluster_of(change)
+    if cluster.leader_name == change.snapshot.view.me or change.snapshot.lease.left(change.now) > 0:  # the lease is newer
+        raise Refused(503, "I am the leader, can not reinitialize")
     if cluster.leader is None:
         raise Refused(503, "Cluster has no leader, can not reinitialize")
-    if cluster.leader.name == change.snapshot.view.me:
-        raise Refused(503, "I am the leader, can not reinitialize")
     return accepted(change, checked)
 
 
