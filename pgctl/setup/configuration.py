@@ -1,6 +1,6 @@
 """Writes a host's configuration files as a person would, and adapts one host's file for another. Pure."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pgctl.config.sections import StoreSection
@@ -203,6 +203,21 @@ def with_store_host(text: str, address: str, layout: Layout) -> str:
 def with_store_hosts(text: str, hosts: tuple[str, ...]) -> str:
     """Replaces `etcd3.hosts`."""
     return yaml_edit.put(text, ("etcd3", "hosts"), hosts)
+
+
+def without_secrets(text: str) -> str:
+    """The file for a dry run to show."""
+    for path in _secrets(yaml_edit.read(text)):
+        text = yaml_edit.put(text, path, "SECRET")
+    return text
+
+
+def _secrets(mapping: Section) -> Iterator[tuple[str, ...]]:
+    for key, value in mapping.items():
+        if str(key).endswith(("password", "token", "auth_data")):
+            yield (key,)
+        elif isinstance(value, Mapping):
+            yield from ((key, *path) for path in _secrets(value))
 
 
 def store_hosts(text: str) -> tuple[str, ...]:

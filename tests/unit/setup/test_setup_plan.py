@@ -99,6 +99,12 @@ def test_what_a_host_lacks_is_said_at_once():
     plan.check(HOST)
 
 
+def test_a_dry_run_on_a_member_shows_no_password():
+    member = MEMBER._replace(store=dcs_url.section("consul://127.0.0.1?token=sesame", {}))
+    written = configuration.agent_file(member, LAYOUT, lambda: "sesame")
+    assert configuration.without_secrets(written) == written.replace("sesame", "SECRET") != written
+
+
 def test_a_dry_run_shows_every_file_and_command():
     shown = "".join(map(steps.show, plan.first_host(MEMBER, HOST, LAYOUT, "scope: prod")))
     for part in (

@@ -83,6 +83,7 @@ def setup(
     origin.choose(wanted, text)
     if text:
         member = first_host.read_member(text)
+        text = configuration.without_secrets(text) if dry_run else text
     else:
         ask = not (yes or dry_run)
         member = first_host.choose(context, here, first_host.Wanted(**wanted), ask=ask, read_only=dry_run)
