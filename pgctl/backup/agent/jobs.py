@@ -58,7 +58,7 @@ def _restore(steps: Steps, job: Recover, line: TimelineHistory) -> None:
     server = steps.server
     wanted = _choose_backup(server, job, line)
     steps.tell_state(State.CREATING_REPLICA)
-    steps.stop_at_once(drain=True)
+    steps.stop_at_once()
     if steps.cancelled():
         raise ServerError("the recovery was cancelled")
     server.require(Operation.REMOVE)

@@ -317,7 +317,7 @@ class Server:
 
         `on_signal` is called just before the server stops accepting connections. `on_safe` is called once the shutdown
         checkpoint is written, even if the archiver and walsenders still run. `meanwhile` is called again and again.
-        `drain` is for a server that accepts no writes: clients that are just trying it get a second to finish.
+        Clients that are just trying a standby get a second to finish; `drain` gives that to those of any server.
         """
         if stranded := self._state.probe.without_data(self._instance):
             on_signal()
@@ -329,7 +329,7 @@ class Server:
         if mode is not StopMode.IMMEDIATE:
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         on_signal()
-        if drain:
+        if drain or probe.phase_from_files(self._instance) is Phase.STANDBY:
             postmasters.drain(self._instance)
         postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile)
         self._state.problem = ""

@@ -65,7 +65,7 @@ def unpublish(steps: Steps, _job: UnpublishUpgrade) -> None:
 
 def build(steps: Steps, job: BuildUpgrade) -> None:
     steps.server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
-    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN), drain=True)
+    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN))
     live_upgrade(steps.server, partial(_report, steps)).build(job.conf, job.source, job.to, steps.after(_BUILD_WITHIN))
 
 
@@ -137,7 +137,7 @@ def drop_copy(steps: Steps, _job: DropUpgradeCopy) -> None:
 
 
 def change_over(steps: Steps, job: ChangeOver) -> str:
-    steps.stop_at_once(drain=True)
+    steps.stop_at_once()
     kept = live_upgrade(steps.server).change_over()
     started = steps.start_standby(job.conf)
     return "; ".join(filter(None, (f"the former version's data are kept in {kept}", started)))

@@ -25,7 +25,7 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     keep = job.own_wal and server.check_set_aside(required=not job.ordered)
     if job.own_wal and not job.former and job.source is not None:
         steps.note_own_wal(job.source)
-    steps.stop_at_once(drain=True)
+    steps.stop_at_once(drain=True)  # it may be the subscriber of an upgrade
     if steps.cancelled():
         raise ServerError("reinitializing was cancelled")
     reason = f"{job.rule}: {job.why}"
