@@ -67,9 +67,11 @@ def _so_far(view: View) -> Outage:
     cut_off = job.cut_off if job is not None else None
     if job is not None and cut_off is not None and last.served and view.began(last.refused_since) >= job.started:
         return Outage(cut_off, cut_off)
+    # A postmaster that hangs does not act on a signal, and its sessions commit until it is killed.
+    stopped = job.ended_at if job is not None and cut_off is not None else None
     known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or last.served)
     promoting = job.started if job is not None and isinstance(job.job, Promote) else None
-    since = last.refused_since or cut_off or promoting or (view.now if known_down else None)
+    since = last.refused_since or stopped or promoting or (view.now if known_down else None)
     if since is None or view.another_leads:
         return last
     accepted_at = last.accepted_at if last.failed_probe else _last_accepted(view, last.accepted_at, since)

@@ -7,7 +7,7 @@ from pgctl.ha import update_memory
 from pgctl.ha.reporting import own_events
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import StartJob
-from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
+from pgctl.ha.types.jobs import Promote, Restart, StartPrimary, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
 from pgctl.model.cluster import Leader, Revision
@@ -85,8 +85,13 @@ def test_a_primary_that_was_waiting_for_its_disk_and_has_written_since_was_servi
 
 def test_the_stop_of_a_primary_that_hangs_is_not_where_the_downtime_began():
     agent = Agent().sees(70, Phase.PRIMARY).sees(99, Phase.HUNG)
-    agent.does(Stop(), 101, Phase.DOWN, cut_off=100)
-    assert agent.does(StartPrimary(), 103) == Refused(3, 33)
+    agent.does(Stop(), 130, Phase.DOWN, cut_off=100)
+    assert agent.does(StartPrimary(), 133) == Refused(3, 63)
+
+
+def test_the_restart_of_a_primary_that_hangs_has_an_upper_bound():
+    agent = Agent().sees(70, Phase.PRIMARY).sees(99, Phase.HUNG)
+    assert agent.does(Restart(conf=StartPrimary().conf), 133, Phase.HUNG, cut_off=100) == Refused(0, 63)
 
 
 def test_only_a_handover_makes_the_next_leaders_range_exact():
