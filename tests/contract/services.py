@@ -240,9 +240,15 @@ def joined(member: Etcd, directory: Path, name: str, *, learner: bool = False) -
         node.start()
         if not learner:
             wait_for(node.healthy, what=f"{node.url} to be healthy")
+            # A node publishes its name by a proposal of its own, which may be applied after it reports that it is healthy.
+            wait_for(lambda: all(name in _names(each) for each in (member, node)), what=f"{name} to be listed")
         yield node
     finally:
         node.kill()
+
+
+def _names(member: Etcd) -> list[str | None]:
+    return [one.get("name") for one in listed(member.post("/v3/cluster/member/list", {}))]
 
 
 def leave(member: Etcd, name: str) -> None:
