@@ -303,6 +303,13 @@ class Cluster:
         self.wait(f"a leader other than {other_than}", reached, timeout)
         return found[-1]
 
+    def wait_replayed(self, leader: str) -> None:
+        """Until every standby has replayed what `leader` has written by now."""
+        ((end,),) = self.query(leader, "SELECT pg_current_wal_lsn()")
+        done = f"SELECT pg_last_wal_replay_lsn() >= '{end}'"
+        for name in self.replicas():
+            self.wait(f"{name} has replayed all", lambda name=name: self.query(name, done) == [(True,)])
+
     def connect(self, name: str, database: str = "postgres", *, timeout: int = 3, password: str = "") -> Connection:
         """An autocommit session on one member's server. Raises psycopg2.OperationalError."""
         node = self.plan.node(name)

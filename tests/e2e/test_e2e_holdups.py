@@ -28,18 +28,11 @@ NEVER_FORCED = {"primary_stop_timeout": 600}
 REPLAY_WAITS = "SELECT wait_event_type || wait_event FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 
-def replayed(cluster: Cluster, leader: str) -> None:
-    ((end,),) = cluster.query(leader, "SELECT pg_current_wal_lsn()")
-    for name in cluster.replicas():
-        done = f"SELECT pg_last_wal_replay_lsn() >= '{end}'"
-        cluster.wait(f"{name} has replayed all", lambda name=name, done=done: cluster.query(name, done) == [(True,)])
-
-
 @contextmanager
 def report(cluster: Cluster, leader: str, standby: str, conflict: str = "Lock") -> Iterator[int]:
     """A transaction on the standby that its replay waits for; yields its pid."""
     cluster.query(leader, "CREATE TABLE old AS SELECT generate_series(1, 1000) AS id")
-    replayed(cluster, leader)
+    cluster.wait_replayed(leader)
     with closing(cluster.connect(standby)) as session:
         session.cursor().execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM old")
         for statement in ["TRUNCATE old"] if conflict == "Lock" else ["DELETE FROM old", "VACUUM old"]:
@@ -120,7 +113,7 @@ def test_a_failover_ends_reports_on_the_candidate_and_where_strict_commits_wait(
     cluster.wait("both are synchronous", lambda: len(cluster.read().sync.standbys) == 2)
     cluster.query(leader, "CREATE TABLE also (id int)")
     with closing(cluster.connect(other)) as session:
-        replayed(cluster, leader)
+        cluster.wait_replayed(leader)
         session.cursor().execute("BEGIN; SELECT * FROM also")
         with report(cluster, leader, one, "Snapshot"):
             cluster.query(leader, "TRUNCATE also")
@@ -154,7 +147,7 @@ def test_a_delayed_standby_is_no_problem_after_a_switchover_and_streams_again(bu
         cluster.wait("the delay is set", lambda: cluster.query(delayed, "SHOW recovery_min_apply_delay") == [(time,)])
 
     cluster.query(leader, "CREATE TABLE precious AS SELECT 1 AS id")
-    replayed(cluster, leader)
+    cluster.wait_replayed(leader)
     delay("1h")
     cluster.query(leader, "DELETE FROM precious")
     assert "not yet streaming" not in switch_to(cluster, candidate)

@@ -78,6 +78,7 @@ def test_nobody_is_shut_out_while_passwords_are_changed(build: Callable[..., Clu
         for name, role in ROLES.items():
             pair.query(leader, f"ALTER ROLE {role} PASSWORD $${NEW[name]}$$")
             pair.plan = replace(pair.plan, passwords={**pair.plan.passwords, name: NEW[name]})
+        pair.wait_replayed(leader)
         break_sessions(pair)
 
         assert [logins(pair, name) for name in pair.names] == [[], []]
