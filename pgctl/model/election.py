@@ -190,7 +190,9 @@ def stored_status(member: Member) -> PeerStatus:
 def _of_member(election: Election, member: PeerStatus, data: Verdict) -> Iterator[Blocker]:
     """What keeps a member out however much WAL it has."""
     cluster, recovery_target = election.cluster, election.request.restored_to if election.request else ""
-    if not member.reachable:
+    if not member.reachable and _switching_primary(election) and member.state in (State.STARTING, State.RESTARTING):
+        yield Blocker(Reason.NOT_STREAMING, f"is {member.state}")
+    elif not member.reachable:
         yield Blocker(Reason.UNREACHABLE, f"does not answer ({member.problem})" if member.problem else "does not answer")
     if recovery_target:
         # Restored data carries the tag nofailover, which only prevents an automatic failover to it.
@@ -240,8 +242,8 @@ def _of_replication(election: Election, member: PeerStatus, data: Verdict) -> It
     unknown = member.reachable and member.timeline is None and settings.standby_cluster is None
     if unknown and settings.check_timeline and election.request is None:
         yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
-    if election.request is not None and election.request.switchover and election.leader and election.leader.primary:
-        yield from _of_streaming(cluster, election.leader, member)
+    if (primary := _switching_primary(election)) is not None:
+        yield from _of_streaming(cluster, primary, member)
 
 
 def _of_slots(election: Election, member: PeerStatus) -> Iterator[Blocker]:
@@ -291,6 +293,12 @@ def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> I
     # If the primary cannot be asked, the standby's word does until the final positions are compared.
     if not connected and not (leader.senders is None and health.is_streaming(stored)):
         yield Blocker(Reason.NOT_STREAMING, "does not stream from the leader")
+
+
+def _switching_primary(election: Election) -> PeerStatus | None:
+    """The primary that is asked for a switchover. It still runs, so it can wait for a standby."""
+    request, leader = election.request, election.leader
+    return leader if request is not None and request.switchover and leader is not None and leader.primary else None
 
 
 def _is_led(election: Election, member: PeerStatus) -> bool:

@@ -256,3 +256,29 @@ def test_a_full_etcd_is_named_with_its_fix(build: Build, monkeypatch: pytest.Mon
     checked, doctor = cluster.pgctl("list", "--check"), cluster.pgctl("doctor")
     assert checked.returncode == doctor.returncode == 1
     assert "NOSPACE" in checked.stderr and "NOSPACE" in doctor.stdout and "alarm disarm" in doctor.stdout
+
+
+@pytest.mark.slow
+def test_a_leader_whose_agent_stops_waits_for_a_standby_that_restarts(build: Build, tmp_path: Path) -> None:
+    """Otherwise it leaves the leader lock to expire, and writes wait for a ttl."""
+    gate = tmp_path / "gate"
+    waits = {"restore_command": f"while [ -e {gate} ]; do sleep 0.05; done; false"}
+    cluster = build({"postgresql": {"recovery_conf": waits}}, nodes=2).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    gate.touch()
+    with cluster.begin("restart", standby, "--force") as restart:
+        cluster.wait("it is down", lambda: "starting up" in refusal(cluster, standby))
+        cluster.signal_agent(leader, signal.SIGTERM)
+        cluster.wait("the leader decides", lambda: "lead.65" in (log := cluster.log(leader)) or "no switchover" in log)
+        gate.unlink()
+        restart.communicate(timeout=60)
+    assert "no switchover" not in cluster.log(leader)
+    assert cluster.wait_leader(other_than=leader) == standby and "lead.70" in cluster.log(leader)
+
+
+def refusal(cluster: Cluster, name: str) -> str:
+    try:
+        cluster.connect(name).close()
+    except psycopg2.OperationalError as error:
+        return str(error)
+    return ""

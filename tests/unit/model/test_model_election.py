@@ -11,7 +11,7 @@ from pgctl.model.election import Election, Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Tags
+from pgctl.model.member import State, Tags
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import WalSender
 from pgctl.model.settings import Settings, SyncMode
@@ -97,6 +97,16 @@ def test_a_switchover_goes_by_what_the_primary_knows_of_its_standby():
     held = ELECTIONS["switchover"]
     assert reason(held._replace(leader=primary(b=END)), member(lsn=FAR)) is None
     assert reason(held._replace(leader=primary()), member()) is Reason.NOT_STREAMING
+
+
+@pytest.mark.parametrize(
+    ("state", "waited_for"), [(State.STARTING, True), (State.RESTARTING, True), (State.STOPPED, False), ("", False)]
+)
+def test_only_a_switchover_waits_for_a_standby_whose_server_is_coming_up(state, waited_for):
+    silent = PeerStatus("b", False, state=state)
+    assert not any(election.eligible(held, [silent]) for held in ELECTIONS.values())
+    waiting = [name for name, held in ELECTIONS.items() if election.eligible(held, [silent], election.CATCHING_UP)]
+    assert waiting == (["switchover"] if waited_for else [])
 
 
 def test_a_member_outside_the_failsafe_topology_waits_until_that_is_void():
