@@ -56,7 +56,7 @@ SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncS
 @pytest.mark.parametrize(
     ("view", "why"),
     [
-        (leading(state=State.STARTING), "b does not answer (its server is starting)"),
+        (leading(state=State.STARTING), "b is starting"),
         (leading(walsender=sender(AT, "catchup")), "b does not stream from the leader"),
         (leading(walsender=replace(sender(AT - preferred.MOST_BEHIND - 1), flush_lsn=AT)), "b has 1.0 MB to replay"),
         (leading(**SYNCHRONOUS), "b is not synchronous"),
