@@ -103,14 +103,17 @@ def test_the_next_life_of_an_agent_keeps_the_promise(tmp_path: Path) -> None:
     assert (found.until, found.ping.name) == (NOW + 30, "a")
 
 
-@pytest.mark.parametrize("change", [b"", b"\xff", b"another boot"])
-def test_after_a_boot_or_a_torn_write_nothing_is_known(tmp_path: Path, change: bytes) -> None:
+@pytest.mark.parametrize("spoiled", [0, 1, 16], ids=["empty", "torn", "another boot"])
+def test_after_a_boot_or_a_torn_write_nothing_is_known(tmp_path: Path, spoiled: int) -> None:
     """So an agent that finds no record does not stand for a ttl, where the mode is on; the next one finds one."""
     record = PromiseFile(str(tmp_path))
     accept(cell(record))
     path = tmp_path / failsafe_promise.FILE
     data = path.read_bytes()
-    path.write_bytes(data[:8] + change + data[8 + len(change) :] if change else b"")
+    # Inverted, as any fixed value could be part of this machine's boot id.
+    path.write_bytes(
+        data[:8] + bytes(255 - byte for byte in data[8 : 8 + spoiled]) + data[8 + spoiled :] if spoiled else b""
+    )
     own = cell(record)
     assert own.read() == Promise(NOW)
     assert own.begin_attempt(NOW) is None
