@@ -35,6 +35,7 @@ OBSERVERS: tuple[Observer, ...] = (
     wanted.observe,
     logical.observe,
     lost.observe,
+    downtime.observe_commits,
     downtime.observe,
     own_events.observe,
 )

@@ -389,6 +389,20 @@ def test_a_frozen_server_hangs_and_the_look_does_not(alpha: Member) -> None:
     assert alpha.look_until(Phase.PRIMARY).phase is Phase.PRIMARY
 
 
+def test_a_frozen_postmaster_counts_as_closed_only_when_it_acts_on_the_signal(alpha: Member) -> None:
+    """Its sessions commit until then, so the write downtime has not begun."""
+    pid, seen = alpha.look().postmaster.pid, []
+    os.kill(pid, signal.SIGSTOP)
+
+    def thaw() -> None:
+        if "thawed" not in seen:
+            seen.append("thawed")
+            os.kill(pid, signal.SIGCONT)
+
+    alpha.server.stop(StopMode.FAST, deadline=None, on_closed=lambda: seen.append("closed"), meanwhile=thaw)
+    assert seen == ["thawed", "closed"]
+
+
 def test_a_stop_escalates_when_its_time_is_over(alpha: Member) -> None:
     """A smart stop waits for sessions for ever, unless it is given a deadline."""
     alpha.look()

@@ -21,6 +21,8 @@ UNNOTICED = 15.0
 """Seconds for which a primary may seem well and commit nothing. One that is quiet for longer counts as idle."""
 WIDEST = 600.0
 """Seconds between the bounds, beyond which the upper one says nothing: the cluster was idle."""
+QUIET = 1.0
+"""Seconds without a commit, after which the primary may have stalled."""
 
 
 class Outage(NamedTuple):
@@ -32,6 +34,25 @@ class Outage(NamedTuple):
     """The server here was a healthy primary when it last ran."""
     failed_probe: bool = False
     """It ran and did not serve, so WAL that it wrote meanwhile does not show that a new client could commit."""
+
+
+class Commits(NamedTuple):
+    """The commits that this standby has replayed, by the calendar time of the primary."""
+
+    last: float | None = None
+    quiet: bool = False
+    """No other one has followed it for a while."""
+    acknowledged: float | None = None
+    """The last one, unless that ended a silence: a primary that stalled may send a commit, and be lost before it answers."""
+
+
+def observe_commits(view: View) -> Commits:
+    known, (replayed, _) = view.recall(Commits), json_values.timestamp(view.server.replay_timestamp)
+    if replayed is None:
+        return Commits()
+    last = replayed.timestamp()
+    acknowledged = known.acknowledged if last == known.last else known.last if known.quiet else last
+    return Commits(last, view.wall - last > QUIET, acknowledged)
 
 
 def observe(view: View) -> Outage:
@@ -67,11 +88,9 @@ def _so_far(view: View) -> Outage:
     cut_off = job.cut_off if job is not None else None
     if job is not None and cut_off is not None and last.served and view.began(last.refused_since) >= job.started:
         return Outage(cut_off, cut_off)
-    # A postmaster that hangs does not act on a signal, and its sessions commit until it is killed.
-    stopped = job.ended_at if job is not None and cut_off is not None else None
     known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or last.served)
     promoting = job.started if job is not None and isinstance(job.job, Promote) else None
-    since = last.refused_since or stopped or promoting or (view.now if known_down else None)
+    since = last.refused_since or cut_off or promoting or (view.now if known_down else None)
     if since is None or view.another_leads:
         return last
     accepted_at = last.accepted_at if last.failed_probe else _last_accepted(view, last.accepted_at, since)
@@ -85,8 +104,8 @@ def _last_accepted(view: View, known: Instant | None, refused_since: Instant) ->
         written = _instant(view, server.wal_written_at)
         idle = known is not None and written < known - UNNOTICED
         return known if idle or written > refused_since else written
-    if (commit := json_values.timestamp(server.replay_timestamp)[0]) is not None:
-        committed = _instant(view, commit.timestamp())
+    if (commit := observe_commits(view).acknowledged) is not None:
+        committed = _instant(view, commit)
         return committed if known is None else max(known, committed)
     return known
 

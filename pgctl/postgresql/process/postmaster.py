@@ -245,17 +245,31 @@ def stop(
     on_safe: Callable[[ControlData], None] | None = None,
     postmaster: Postmaster | None = None,
     meanwhile: Callable[[], None] = run.ignore,
+    on_closed: Callable[[], None] = run.ignore,
 ) -> None:
-    """Signals this postmaster or that of the data directory, and calls `meanwhile` until it is gone. Raises ServerError."""
+    """Signals this postmaster or that of the data directory, and calls `meanwhile` until it is gone. Raises ServerError.
+
+    `on_closed` is called once, when it has acted on the signal or is gone. The sessions of one that hangs still commit.
+    """
     postmaster = postmaster or find(instance)
-    if (fd := open_fd(postmaster)) is None:
+    if postmaster is None or (fd := open_fd(postmaster)) is None:
+        on_closed()
         return
+    closed = False
+
+    def watch() -> None:
+        nonlocal closed
+        if not closed and not serves(instance.pid_file, postmaster):
+            closed = True
+            on_closed()
+        meanwhile()
+
     if mode is not StopMode.IMMEDIATE and _recovers_from_crash(instance, postmaster):
         log.info("the server recovers from a crash, and has nothing to finish: an immediate stop")
         mode = StopMode.IMMEDIATE
     try:
         _send(fd, SIGNALS[mode])
-        if _wait_for_exit(instance, fd, deadline, on_safe, meanwhile):
+        if _wait_for_exit(instance, fd, deadline, on_safe, watch):
             return
         log.warning("the server did not stop before the deadline: an immediate stop follows")
         _send(fd, signal.SIGQUIT)
@@ -265,6 +279,8 @@ def stop(
         kill_tree(instance, postmaster)
     finally:
         os.close(fd)
+        if not closed:
+            on_closed()
 
 
 def drain(instance: Instance) -> None:

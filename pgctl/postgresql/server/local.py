@@ -306,7 +306,7 @@ class Server:
         *,
         deadline: Instant | None,
         on_safe: Callable[[ControlData], None] | None = None,
-        on_signal: Callable[[], None] = run.ignore,
+        on_closed: Callable[[], None] = run.ignore,
         meanwhile: Callable[[], None] = run.ignore,
         drain: bool = False,
     ) -> ControlData | None:
@@ -315,23 +315,24 @@ class Server:
         When the deadline passes an immediate stop follows, and five seconds later SIGKILL for all its processes. Without a
         deadline it waits until the server is gone or the job is cancelled.
 
-        `on_signal` is called just before the server stops accepting connections. `on_safe` is called once the shutdown
+        `on_closed` is called when the server begins to disconnect its clients. `on_safe` is called once the shutdown
         checkpoint is written, even if the archiver and walsenders still run. `meanwhile` is called again and again.
         Clients that are just trying a standby get a second to finish; `drain` gives that to those of any server.
         """
         if stranded := self._state.probe.without_data(self._instance):
-            on_signal()
-            postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=stranded)
+            postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=stranded, on_closed=on_closed)
             return None
         if not self.is_running():
             return controldata.read(self._instance)
         self.require(Operation.STOP)
         if mode is not StopMode.IMMEDIATE:
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
-        on_signal()
         if drain or probe.phase_from_files(self._instance) is Phase.STANDBY:
+            on_closed()
             postmasters.drain(self._instance)
-        postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile)
+            postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile)
+        else:
+            postmasters.stop(self._instance, mode, deadline, on_safe, meanwhile=meanwhile, on_closed=on_closed)
         self._state.problem = ""
         return controldata.read(self._instance)
 

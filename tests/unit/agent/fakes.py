@@ -324,11 +324,11 @@ class FakeServer(Server):
         *,
         deadline: Instant | None,
         on_safe: Callable[[ControlData], None] | None = None,
-        on_signal: Callable[[], None] = lambda: None,
+        on_closed: Callable[[], None] = lambda: None,
         meanwhile: Callable[[], None] = lambda: None,
         drain: bool = False,
     ) -> ControlData | None:
-        on_signal()
+        on_closed()
         meanwhile()
         self._do(f"stop {mode}")
         self.stop_deadline = deadline

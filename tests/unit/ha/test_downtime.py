@@ -7,7 +7,7 @@ from pgctl.ha import update_memory
 from pgctl.ha.reporting import own_events
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import StartJob
-from pgctl.ha.types.jobs import Promote, Restart, StartPrimary, Stop
+from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
 from pgctl.model.cluster import Leader, Revision
@@ -50,6 +50,18 @@ def test_a_stream_from_a_lost_host_is_no_sign_of_a_commit():
     assert agent.does(Promote(), 109, noticed=3) == Refused(1, 9)
 
 
+def test_a_commit_that_ends_a_silence_may_never_have_been_acknowledged():
+    def reported(*seen):
+        agent = Agent()
+        for now, last in seen:
+            agent.sees(now, Phase.STANDBY, "a", replay_timestamp=commit(last))
+        return agent.sees(108, Phase.STANDBY, None, replay_timestamp=commit(100)).does(Promote(), 109)
+
+    assert reported((97, 93), (104, 100)) == Refused(1, 16)
+    assert reported((97, 97), (104, 100)) == Refused(1, 9)
+    assert reported((94, 90), (98, 98), (102, 100)) == Refused(1, 9)
+
+
 def test_the_failover_of_an_idle_cluster_has_no_upper_bound():
     for last in None, commit(-1000):
         assert Agent().sees(108, Phase.STANDBY, None, replay_timestamp=last).does(Promote(), 109) == Refused(1, None)
@@ -85,13 +97,8 @@ def test_a_primary_that_was_waiting_for_its_disk_and_has_written_since_was_servi
 
 def test_the_stop_of_a_primary_that_hangs_is_not_where_the_downtime_began():
     agent = Agent().sees(70, Phase.PRIMARY).sees(99, Phase.HUNG)
-    agent.does(Stop(), 130, Phase.DOWN, cut_off=100)
-    assert agent.does(StartPrimary(), 133) == Refused(3, 63)
-
-
-def test_the_restart_of_a_primary_that_hangs_has_an_upper_bound():
-    agent = Agent().sees(70, Phase.PRIMARY).sees(99, Phase.HUNG)
-    assert agent.does(Restart(conf=StartPrimary().conf), 133, Phase.HUNG, cut_off=100) == Refused(0, 63)
+    agent.does(Stop(), 101, Phase.DOWN, cut_off=100)
+    assert agent.does(StartPrimary(), 103) == Refused(3, 33)
 
 
 def test_only_a_handover_makes_the_next_leaders_range_exact():

@@ -54,7 +54,7 @@ def stop(steps: Steps, job: Stop) -> str:
         control = server.stop(
             job.mode,
             deadline=steps.after(job.timeout) if job.timeout > 0 else None,
-            on_signal=steps.cut_off,
+            on_closed=steps.cut_off,
             on_safe=lambda _: steps.wake(),
             # A stop without a checkpoint has no time for a query.
             meanwhile=steps.ending_slow_receivers(job.candidate) if job.checkpoint else lambda: None,

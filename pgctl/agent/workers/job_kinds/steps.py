@@ -133,7 +133,7 @@ class Steps:
     def shut_down(self, within: float, meanwhile: Callable[[], None] = lambda: None, *, drain: bool = False) -> None:
         """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
         self.server.stop(
-            StopMode.FAST, deadline=self.after(within), on_signal=self.cut_off, meanwhile=meanwhile, drain=drain
+            StopMode.FAST, deadline=self.after(within), on_closed=self.cut_off, meanwhile=meanwhile, drain=drain
         )
 
     def stop_at_once(self, *, drain: bool = False) -> None:
