@@ -115,6 +115,8 @@ def listed(names: Sequence[str]) -> str:
 SUBSCRIPTION = "pgctl_upgrade"
 """The name of the subscription that a live upgrade creates."""
 OWN = "c.oid >= 16384 AND c.relnamespace <> 'information_schema'::regnamespace"
+NAME = "(c.relnamespace::regnamespace || '.' || quote_ident(c.relname))"
+"""By the query's snapshot. A cast to regclass gives a bare number for a table that a client has dropped meanwhile."""
 OWN_TABLES = f"FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = '{{}}' AND {OWN}"
 HAS_DATA = f"""SELECT 'yes', ''
 WHERE EXISTS (SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence = 'p' AND {OWN})"""
@@ -178,7 +180,7 @@ WHERE database = current_database() AND prepared <= now() - make_interval(secs =
     ),
     Kind(
         "reg-column", "columns that hold numbers of catalog entries, which change", Way.BOTH, "pg_upgrade refuses them.",
-        f"""SELECT quote_ident(a.attname) || ' of ' || c.oid::regclass, format_type(a.atttypid, NULL)
+        f"""SELECT quote_ident(a.attname) || ' of ' || {NAME}, format_type(a.atttypid, NULL)
 FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
 WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'm') AND {OWN}
   AND a.atttypid IN ('regcollation'::regtype, 'regconfig'::regtype, 'regdictionary'::regtype, 'regnamespace'::regtype,
@@ -263,14 +265,14 @@ WHERE s ~* '^default_transaction_read_only=(of|f|n|0)'
     ),
     Kind(
         "forced-policy", "tables whose policies hold for the owner, too", Way.LIVE, "Their changes are not replicated.",
-        f"SELECT c.oid::regclass::text, '' {OWN_TABLES.format('p')} AND relrowsecurity AND relforcerowsecurity ORDER BY 1",
+        f"SELECT {NAME}, '' {OWN_TABLES.format('p')} AND relrowsecurity AND relforcerowsecurity ORDER BY 1",
         "meanwhile, for each: {}", "ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY",
         "the table's owner sees and changes all rows, such as those of other tenants",
         "ALTER TABLE {name} FORCE ROW LEVEL SECURITY",
     ),
     Kind(
         "unlogged", "unlogged tables", Way.LIVE, "They are empty afterwards, as after a failover.",
-        f"SELECT c.oid::regclass::text, '' {OWN_TABLES.format('u')} ORDER BY 1",
+        f"SELECT {NAME}, '' {OWN_TABLES.format('u')} ORDER BY 1",
         "where the content is needed: {}", "ALTER TABLE {name} SET LOGGED", stops=False,
     ),
 )  # fmt: skip

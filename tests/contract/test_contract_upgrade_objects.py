@@ -241,6 +241,11 @@ def test_the_check_finds_what_replication_would_stop_at(tmp_path: Path, pg_bindi
         assert found["inheriting"] == {"public.child": "public.parent", "public.parent": "public.parent"}
         assert found["reg-column"] == {'"F" of public.called': "regproc", "rights of public.called": "aclitem[]"}
         assert found["followed"] == {"yes": ""} and found["open-transaction"] == {}
+        with closing(psycopg2.connect(dsn(alpha, "postgres"))) as session, session.cursor() as cursor:
+            cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+            run(alpha, "DROP TABLE public.no_key CASCADE")
+            cursor.execute(catalogs.QUERIES["replica-identity"])
+            assert dict(cursor.fetchall()) == found["replica-identity"], "a table dropped meanwhile keeps its name"
 
 
 def test_a_slot_and_a_prepared_transaction_that_came_meanwhile_are_named(pair: tuple[Member, Member]) -> None:

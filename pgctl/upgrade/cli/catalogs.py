@@ -3,13 +3,13 @@
 Source: PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
 """
 
-from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KEY, KINDS, OWN, OWN_TABLES
+from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KEY, KINDS, NAME, OWN, OWN_TABLES
 
 _OWN_COLUMNS = f"""FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
 WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND {OWN} AND a.attnum > 0 AND NOT a.attisdropped"""
 
 QUERIES = {
-    "replica-identity": f"""SELECT c.oid::regclass::text, '' {OWN_TABLES.format("p")}
+    "replica-identity": f"""SELECT {NAME}, '' {OWN_TABLES.format("p")}
   AND c.relreplident <> 'f' AND NOT {HAS_KEY} ORDER BY 1""",
     # Without a key the subscriber compares whole rows with equality operators. Types such as json have none, nor have
     # their domains and arrays.
@@ -24,19 +24,19 @@ incomparable AS (
     SELECT FROM pg_opclass o JOIN pg_am m ON m.oid = o.opcmethod
     WHERE m.amname IN ('btree', 'hash') AND o.opcdefault AND (o.opcintype = t.oid OR EXISTS (
       SELECT FROM pg_cast WHERE (castsource, casttarget, castmethod, castcontext) = (t.oid, o.opcintype, 'b', 'i')))))
-SELECT c.oid::regclass::text, string_agg(quote_ident(attname) || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum)
+SELECT {NAME}, string_agg(quote_ident(attname) || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum)
 {_OWN_COLUMNS} AND a.attgenerated = '' AND a.atttypid IN (SELECT type FROM incomparable)
   AND NOT {HAS_KEY} AND NOT (c.relreplident = 'f' AND {KEY.format("indisprimary")})
-GROUP BY c.oid ORDER BY 1""",
-    "generated": f"""SELECT DISTINCT c.oid::regclass::text,
+GROUP BY 1 ORDER BY 1""",
+    "generated": f"""SELECT DISTINCT {NAME},
   CASE WHEN {KEY.format("indisprimary")} THEN 'has a primary key' END
 {_OWN_COLUMNS} AND a.attgenerated <> '' AND NOT {HAS_KEY} ORDER BY 1""",
     # Generated values are not sent, so a key that includes one identifies no row on the subscriber.
-    "generated-keys": f"""SELECT c.oid::regclass::text, string_agg(quote_ident(attname), ', ' ORDER BY attnum)
+    "generated-keys": f"""SELECT {NAME}, string_agg(quote_ident(attname), ', ' ORDER BY attnum)
 {_OWN_COLUMNS} AND a.attgenerated <> '' AND EXISTS (
   SELECT FROM pg_index i WHERE i.indrelid = c.oid AND a.attnum = ANY (i.indkey)
   AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END)
-GROUP BY c.oid ORDER BY 1""",
+GROUP BY 1 ORDER BY 1""",
     # A column for a key must be added to the table at the top of the inheritance tree.
     "inheriting": """WITH RECURSIVE above AS (
   SELECT c.oid AS member, c.oid AS top FROM pg_class c

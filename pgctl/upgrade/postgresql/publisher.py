@@ -21,7 +21,7 @@ from pgctl.postgresql.sql.connection import Connection, QueryFailed, accepting
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KINDS, OWN_TABLES, listed
+from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KINDS, NAME, OWN_TABLES, listed
 from pgctl.upgrade.postgresql import sessions
 from pgctl.upgrade.postgresql.sessions import Open
 
@@ -35,8 +35,8 @@ _CONFIRMED = "SELECT min(confirmed_flush_lsn) FROM pg_replication_slots WHERE st
 _END_CLIENTS = """SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND NOT starts_with(application_name, 'pgctl ')"""
 _PHYSICAL = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
-_TABLES = f"SELECT c.oid::regclass::text, c.relreplident = 'f' OR {HAS_KEY} {OWN_TABLES.format('p')}"
-_UNPUBLISHED = f"""SELECT c.oid::regclass::text {OWN_TABLES.format("p")} AND NOT EXISTS (
+_TABLES = f"SELECT {NAME}, c.relreplident = 'f' OR {HAS_KEY} {OWN_TABLES.format('p')}"
+_UNPUBLISHED = f"""SELECT {NAME} {OWN_TABLES.format("p")} AND NOT EXISTS (
   SELECT FROM pg_publication p LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
   WHERE p.pubname = '{PUBLICATION}' AND (p.puballtables OR r.prrelid IS NOT NULL))"""
 _EXISTS = f"SELECT 1 FROM pg_publication WHERE pubname = '{PUBLICATION}'"
