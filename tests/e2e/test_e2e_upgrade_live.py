@@ -179,6 +179,7 @@ def test_somebody_can_take_over_at_every_moment(ready: Cluster, to: int) -> None
         copy = Path(ready.plan.data_dir(ready.plan.node(second)) + ".upgrade")
         ready.wait("it copies the new version", lambda: any(copy.glob("data/.pgctl-clone-*/base")), 120)
         ready.lose_host(leader)
+        ready.end_lease(leader)  # it would outlast the patience with replication, which then is the reason
         assert ready.wait_leader(other_than=leader) == second
         said = command.communicate(timeout=200)[0]
     assert command.returncode == 1 and f"{second} became the leader" in said, said + ready.last_words(40)
