@@ -28,7 +28,8 @@ def lost_primary(cluster: Cluster) -> str | None:
     if cluster.member(plan.leader) is None or not (plan.open or plan.keeper):
         return None
     how = "by itself" if plan.unclaimed else f"by `pgctl upgrade --back`, which loses what only {plan.first} has"
-    return f"{plan.first} is lost with PostgreSQL {plan.to}. The cluster falls back to {plan.leader} {how}"
+    lost = f"{plan.first} is lost with PostgreSQL {plan.to}"
+    return f"{lost}. Unless a standby takes over within seconds, the cluster falls back to {plan.leader} {how}"
 
 
 def note(cluster: Cluster) -> str | None:

@@ -121,7 +121,8 @@ def test_an_operator_falls_back_after_it_accepted_writes(ready: Cluster, to: int
     for lost in sorted(set(ready.names) - {leader}, key=lambda name: name == first(ready)):
         ready.lose_host(lost)
         ready.end_lease(lost)
-    ready.wait("explain names the command", lambda: "--back" in ready.pgctl("explain", leader).stdout)
+    assert "--back" in ready.pgctl("explain", leader).stdout
+    ready.wait("no standby has taken over in time", lambda: "may have accepted writes" in ready.log(leader))
     assert ready.leader() is None
     done = ready.pgctl("upgrade", "--back", "--force", timeout=200)
     assert done.returncode == 0 and ready.wait_leader() == leader, done
