@@ -11,7 +11,7 @@
 #
 # Needs root, network namespaces, overlay mounts and cgroup v2. Nothing outside can be reached from these hosts, nor they from
 # there. What they share, a Debian, is made once, in some minutes, and kept in the cache; STATE=DIR names another place for it.
-# HOSTS=NAME gives another three, apart from these.
+# HOSTS=NAME gives another three, apart from these. All three mount the same /srv, which outlives a wipe.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -67,7 +67,7 @@ power() { # N
     ! init_of "$1" >/dev/null || return 0
     ip -n $tag-switch link set "port$1" up
     disk=$disks/$1 group=$groups/$tag-$1
-    mkdir -p "$group" "$disk/over/etc" "$disk/work" "$disk/root"
+    mkdir -p "$group" "$disks/shared" "$disk/over/etc" "$disk/work" "$disk/root"
     echo "db$1" >"$disk/over/etc/hostname"
     printf '127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 db%s\n' "$1" >"$disk/over/etc/hosts" # as Debian's installer has it
     cat >"$disk/boot.sh" <<'END'
@@ -80,6 +80,7 @@ exec nsenter --net="/run/netns/$4" unshare --mount --pid --uts --ipc --cgroup --
     mount -o bind,ro proc/sys proc/sys
     mount -t sysfs -o ro sysfs sys
     mount -t cgroup2 cgroup2 sys/fs/cgroup
+    mount --bind "$2/../shared" srv
     mount -t tmpfs -o mode=755 tmpfs run
     mount -t tmpfs -o mode=755 tmpfs dev
     mkdir dev/pts dev/shm .old

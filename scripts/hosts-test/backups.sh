@@ -1,29 +1,33 @@
 # Backups in a bucket: the primary is lost during one, a table is fetched back, and the cluster is rebuilt after all hosts are lost.
-need_s3
+# With $directory they are there instead.
 (cd "$place" && apt-get download -qq pgbackrest 2>/dev/null)
-mkdir -p "$place/objects/backups"
-openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=s3 -addext subjectAltName=DNS:s3 -keyout "$place/s3.key" -out "$place/s3.crt" 2>/dev/null
-bucket="s3://backups/prod --endpoint s3:9000 --ca-file s3.crt --key-id KEY --secret-file secret"
+repository=${directory:-s3://backups/prod --endpoint s3:9000 --ca-file s3.crt --key-id KEY --secret-file secret}
 
+serve_s3() {
+    need_s3
+    mkdir -p "$place/objects/backups"
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=s3 -addext subjectAltName=DNS:s3 -keyout "$place/s3.key" -out "$place/s3.crt" 2>/dev/null
+    nsenter --net="/run/netns/pgctl-${HOSTS:-host}-switch" "$(cache_directory)/rclone" serve s3 --config= --addr "$(endpoint 254 9000)" \
+        --cert "$place/s3.crt" --key "$place/s3.key" --auth-key KEY,SECRET "$place/objects" >"$place/s3.log" 2>&1 &
+    s3=$!
+    trap '[ $? != 0 ] && [ -n "${KEEP:-}" ] || stop; kill $s3 $writer; rm -rf "$place"' EXIT
+}
 name_s3() { on "$1" "echo '$(address 254) s3' >>/etc/hosts"; }
 equip() { # N
     install "$1" "$place"/pgbackrest_*.deb
-    on "$1" 'umask 077 && echo SECRET >secret && cat >s3.crt' <"$place/s3.crt"
+    [ -n "${directory:-}" ] || on "$1" 'umask 077 && echo SECRET >secret && cat >s3.crt' <"$place/s3.crt"
     name_s3 "$1"
 }
 count() { sql "$1" "select count(*) from $2" shop; }
 
 make_cluster "--cluster shop"
-nsenter --net="/run/netns/pgctl-${HOSTS:-host}-switch" "$(cache_directory)/rclone" serve s3 --config= --addr "$(endpoint 254 9000)" \
-    --cert "$place/s3.crt" --key "$place/s3.key" --auth-key KEY,SECRET "$place/objects" >"$place/s3.log" 2>&1 &
-s3=$!
-trap '[ $? != 0 ] && [ -n "${KEEP:-}" ] || stop; kill $s3 $writer; rm -rf "$place"' EXIT
+if [ -n "${directory:-}" ]; then on 1 "install -d -o postgres $directory"; else serve_s3; fi
 on 1 pgctl doctor | grep "shop has no backups"
 for n in 1 2; do equip $n; done
-refused "db3 cannot use .* pgBackRest is not installed" on 1 "pgctl backup enable $bucket"
+refused "db3 cannot use .* pgBackRest is not installed" on 1 "pgctl backup enable $repository"
 equip 3
 write
-on 1 "pgctl edit-config --force -p statement_timeout=1h -s restore_test_interval=0 >/dev/null && pgctl backup enable $bucket" >"$place/enable"
+on 1 "pgctl edit-config --force -p statement_timeout=1h -s restore_test_interval=0 >/dev/null && pgctl backup enable $repository" >"$place/enable"
 cat "$place/enable"
 passphrase=$(sed -n 's/^    \([^ ]*\)$/\1/p' "$place/enable")
 
@@ -58,9 +62,9 @@ for n in 1 2 3; do scripts/hosts.sh crash $n; done
 kill "$writer"
 writer=
 for n in 1 2 3; do scripts/hosts.sh wipe $n && install $n && equip $n; done
-refused "the passphrase is wrong" on 1 "echo wrong | pgctl setup --yes --from-backup $bucket --passphrase-file -"
+refused "the passphrase is wrong" on 1 "echo wrong | pgctl setup --yes --from-backup $repository --passphrase-file -"
 echo "$passphrase" | on 1 'cat >passphrase'
-set_up "--from-backup $bucket --passphrase-file passphrase"
+set_up "--from-backup $repository --passphrase-file passphrase"
 beside "psql -qXAtc 'select n from rows' '$url'" | sort >"$place/found"
 is "what is lost of the rows from 70 s before" "$(comm -23 "$place/acknowledged" "$place/found")" ""
 say "$(wc -l <"$place/found") of $(wc -l <"$place/written") rows are back"
