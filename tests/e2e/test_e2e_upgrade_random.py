@@ -221,7 +221,8 @@ def test_upgrades_that_are_disturbed_at_random(
     while more():
         made = Cluster(str(tmp_path / f"cluster{rounds}"), settings=SETTINGS, bin_dir=str(bin_dir))
         with prepare_live(made, monkeypatch).running() as cluster:
-            cluster.query(cluster.wait_leader(), SCHEMA)
+            cluster.query(leader := cluster.wait_leader(), SCHEMA)
+            cluster.wait_replayed(leader)  # the application's role
             words: tuple[str, ...] = ("--to", str(to))
             while more():
                 rounds, drawn = rounds + 1, Round.draw(dice)
