@@ -83,10 +83,10 @@ class ReadingComparison:
         if last is not None and last.revision == since:
             self._before = {key: item.revision for key, item in last.items.items()}
 
-    def tell(self, now: Mapping[str, Revision] | None) -> None:
-        """Compares the current revisions with the last. None means unknown: anything may change until the next reading."""
+    def tell(self, now: Mapping[str, Revision]) -> None:
+        """Compares the current revisions with the last."""
         before, self._before = self._before, now
-        if before is None or now is None:
+        if before is None:
             self._changed(frozenset())
         elif before != now:
             self._changed(frozenset(key for key, _ in before.items() ^ now.items()))

@@ -182,24 +182,23 @@ def test_old_news_never_give_a_lead_that_was_renewed(namespace: Namespace, middl
     assert namespace.notes("prod-leader")["leader"] == "a"
 
 
-def test_a_watch_whose_place_was_compacted_says_that_anything_may_have_changed(alone: Namespace) -> None:
-    store, server = alone.open(), alone.server
+def test_a_watch_whose_place_was_compacted_reports_what_it_missed_and_continues(alone: Namespace) -> None:
+    store, other, server = alone.open(), alone.open(), alone.server
+    applied(other.put("sync", '{"leader": "a"}', budget=SOON))
     since = store.snapshot(budget=SOON).revision
-    for number in range(5):
-        applied(store.put("config", str(number), budget=SOON))
-    revision = int(store.snapshot(budget=SOON).revision)
-    server.etcd.post("/v3/kv/compaction", {"revision": str(revision), "physical": True})
+    applied(other.put("config", "{}", budget=SOON))
+    server.ask("DELETE", f"{alone.path}/configmaps/prod-sync")
+    server.etcd.post("/v3/kv/compaction", {"revision": str(other.snapshot(budget=SOON).revision), "physical": True})
     server.kill_api()
     server.start_api()
     wait_for(server.healthy, within=60, what="the server")
-    heard: list[frozenset[str]] = []
-    thread = threading.Thread(target=lambda: store.watch(Revision(since), heard.append, budget=Seconds(120)))
+    server.namespace("unrelated")  # etcd is now ahead of the server's cache of ConfigMaps
+    heard: set[str] = set()
+    thread = threading.Thread(target=lambda: store.watch(since, heard.update, budget=Seconds(120)))
     thread.start()
-    wait_for(lambda: frozenset() in heard, within=60, what="the loss to be told")
-    other, before = alone.open(), len(heard)
-    applied(other.put("failover", "{}", budget=SOON))
-    # It may come with the first reading after the loss, of which nothing is known either.
-    wait_for(lambda: any("failover" in keys or not keys for keys in heard[before:]), within=60, what="a later change")
+    wait_for(lambda: heard == {"config", "sync"}, what="the missed changes")
+    applied(alone.open().put("failover", "{}", budget=SOON))
+    wait_for(lambda: "failover" in heard, what="a later change")
     store.close()
     thread.join()
 

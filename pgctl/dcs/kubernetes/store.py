@@ -129,7 +129,7 @@ class KubernetesStore(Store):
         return outcome
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        watch = KubernetesWatch(self._client, self._objects.observed, self._clock)
+        watch = KubernetesWatch(self._client, self._objects, self._clock)
         self._watches.add(watch)
         try:
             if not self._closed:

@@ -1,10 +1,11 @@
 """Watches a cluster in Kubernetes: one stream for each resource, and a timer for the leader lock's expiry.
 
 Each stream has its own thread, because streams cannot be polled. The caller's thread waits for their events and for the next
-expiry. If a stream's version is too old for the server (410), anything may have changed. The stream then restarts from the
-current state of all objects.
+expiry. If a stream's version is too old for the server (410), its objects are listed, and it continues from that list.
+A stream without a version would not do: it omits what was deleted meanwhile, and a server on an old etcd may refuse it.
 """
 
+import contextlib
 import json
 import queue
 import threading
@@ -12,7 +13,7 @@ from functools import partial
 
 from pgctl.dcs.kubernetes import objects
 from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal, Throttled
-from pgctl.dcs.kubernetes.observed import ObservedCluster
+from pgctl.dcs.kubernetes.objects import KubernetesObjects
 from pgctl.dcs.store import ReadingComparison
 from pgctl.dcs.streams import OPEN_WITHIN, Opened, Streams
 from pgctl.model.cluster import Revision
@@ -26,14 +27,14 @@ _GONE = 410
 class KubernetesWatch:
     """One call of `store.Store.watch`. `close` ends it from any thread."""
 
-    def __init__(self, client: KubernetesClient, observed: ObservedCluster, clock: Clock) -> None:
+    def __init__(self, client: KubernetesClient, cluster: KubernetesObjects, clock: Clock) -> None:
         self._client = client
-        self._layout = observed.layout
-        self._observed = observed
+        self._objects = cluster
+        self._layout = cluster.layout
+        self._observed = cluster.observed
         self._clock = clock
         self._streams = Streams("Kubernetes", clock)
-        self._news: queue.SimpleQueue[bool] = queue.SimpleQueue()
-        """True after a known change, False if anything may have changed."""
+        self._news: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._error: StoreUnreachable | None = None
 
     def run(self, since: Revision, comparison: ReadingComparison, budget: Seconds) -> None:
@@ -43,13 +44,10 @@ class KubernetesWatch:
         readers = [threading.Thread(target=self._read, args=(each, since, budget), daemon=True) for each in resources]
         for reader in readers:
             reader.start()
-        known = True
         while not self._streams.closed.is_set() and self._error is None and (now := self._clock.now()) < end:
-            comparison.tell({key: stored.revision for key, stored in self._observed.keys(now).items()} if known else None)
-            try:
-                known = self._news.get(timeout=min(end, self._observed.next_end(now)) - now)
-            except queue.Empty:  # a leader lock has expired, or the watch is over
-                known = True
+            comparison.tell({key: stored.revision for key, stored in self._observed.keys(now).items()})
+            with contextlib.suppress(queue.Empty):  # a leader lock has expired, or the watch is over
+                self._news.get(timeout=min(end, self._observed.next_end(now)) - now)
         for reader in readers:  # a stream that an unresponsive server never opened may fail after the end of the budget
             if self._error is None and not self._streams.closed.is_set():
                 reader.join(2 * OPEN_WITHIN)
@@ -58,7 +56,7 @@ class KubernetesWatch:
 
     def close(self) -> None:
         self._streams.close()
-        self._news.put(True)
+        self._news.put(None)
 
     def _read(self, resource: str, since: Revision, budget: Seconds) -> None:
         """A thread that follows one resource. Its error ends the watch."""
@@ -66,18 +64,19 @@ class KubernetesWatch:
             self._streams.follow(since, partial(self._begin, resource), partial(self._note, resource), budget=budget)
         except StoreUnreachable as error:
             self._error = error
-            self._news.put(True)
+            self._news.put(None)
 
     def _begin(self, resource: str, at: Revision, timeout: Seconds) -> Opened:
         path = objects.list_path(self._client.namespace, resource, self._layout)
-        place = f"&resourceVersion={at}" if at else ""
         end = Instant(self._clock.now() + timeout)
+        if lost := not at:
+            at = Revision(self._objects.read_all(resource, end))
+            self._news.put(None)
         try:
-            return Opened("", self._client.stream(f"{path}&watch=1&allowWatchBookmarks=true{place}", end), at)
+            return Opened("", self._client.stream(f"{path}&watch=1&allowWatchBookmarks=true&resourceVersion={at}", end), at)
         except KubernetesRefusal as error:
-            if error.code != _GONE:
+            if error.code != _GONE or lost:
                 raise
-            self._news.put(False)
             return self._begin(resource, Revision(0), timeout)
         except Throttled as error:  # the server is overloaded, and says how long to wait
             self._streams.closed.wait(error.after)
@@ -93,7 +92,6 @@ class KubernetesWatch:
         if kind == "ERROR":
             if document.get("code") != _GONE:
                 raise NoReply("Kubernetes ended the watch", detail=str(document.get("message")))
-            self._news.put(False)
             return Revision(0)
         metadata = objects.metadata_of(document, resource)
         if kind == "DELETED":
@@ -101,5 +99,5 @@ class KubernetesWatch:
         elif kind != "BOOKMARK":
             self._observed.note(metadata, self._clock.now())
         if kind != "BOOKMARK":
-            self._news.put(True)
+            self._news.put(None)
         return max(at, Revision(metadata.version))

@@ -15,7 +15,6 @@ LAST = Snapshot({"leader": Item("a", Revision(3)), "sync": Item("", Revision(4))
         (5, [{"leader": 6, "sync": 4}, {"leader": 6, "sync": 4}], [{"leader"}]),
         (5, [{"leader": 3}, {"leader": 3, "config": 9}], [{"sync"}, {"config"}]),
         (4, [{"leader": 3, "sync": 4}, {"leader": 3}], [set(), {"sync"}]),  # what was there then is not known
-        (5, [None, {"leader": 3}, {}], [set(), set(), {"leader"}]),  # continuity was lost
     ],
 )
 def test_what_differs_from_one_reading_to_the_next_is_told(since, readings, told):
