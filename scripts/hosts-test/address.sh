@@ -59,6 +59,7 @@ make_holder() { # N
     for each in 1 2 3; do on $each systemctl start pgctl-keepalived; done
 }
 settled() { healthy "$1" >/dev/null && await on "$1" "pgctl doctor | grep 'no errors'"; }
+timeouts() { grep -c 'Query read timeout' "$place/errors-node" || true; }
 is_off() { ! on "$1" true; }
 
 fetch
@@ -125,12 +126,14 @@ for n in ${ROUNDS:-1 2 3}; do
     settled $other
 
     make_leader "$n"
-    [ "$n" = 3 ] || make_holder "$n"
+    make_holder $((n == 3 ? other : n))
     all_write "that" >/dev/null
     say "host $n loses its power as the primary; the address is on host $(holder)"
+    before=$(timeouts)
     scripts/hosts.sh crash "$n"
     await led_by_another "$n"
     all_write "the promotion" "$(on "$(with_role $other Leader)" 'stat -c %.3Y /var/lib/postgresql/data/pg_wal/*.history | sort | tail -n 1')"
+    [ "$n" != 3 ] || is "the number of statements that the proxies left to the client's timeout" $(($(timeouts) - before)) 0
     scripts/hosts.sh power "$n"
     settled $other
 done

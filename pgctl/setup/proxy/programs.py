@@ -101,7 +101,8 @@ def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
         return "\n    ".join(f"server {name} {place} {options.format(name)}" for name, place in places.items())
 
     hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
-    checked = servers(f"check port {site.rest_port} check-ssl rise 1 on-marked-down shutdown-sessions")
+    # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
+    checked = servers(f"check port {site.rest_port} check-ssl rise 1 on-marked-down shutdown-sessions tcp-ut 30s")
     clients = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
@@ -159,7 +160,7 @@ backend primary
     # an agent is slow. Agents wait for checks that are this frequent. No check watches sessions from before a reload:
     # tcp-ut ends them.
     http-check expect error-status L7OKC status 200
-    {hop} inter 250ms fall 10 tcp-ut 30s
+    {hop} inter 250ms fall 10
     {checked}
     # Without a primary a new client waits: this server does not exist, and is tried again each second.
     retries 30
@@ -167,8 +168,8 @@ backend primary
 
 backend pooled
     # PgBouncer does not see the network, so a silent primary is noticed here.
-    {hop} tcp-ut 5s
-    {servers("track primary/{}")}
+    {hop}
+    {servers("track primary/{} tcp-ut 5s")}
     retries 30
     {waiting}
 
@@ -176,7 +177,7 @@ backend standbys
     balance leastconn
     option httpchk OPTIONS /replica
     http-check expect error-status L7OKC status 200
-    {hop} inter 1s fall 3 tcp-ut 30s
+    {hop} inter 1s fall 3
     {checked}
 
 # From the HAProxy of any host to this host's server, which sees the client's own address.

@@ -149,6 +149,13 @@ def test_the_certificate_gains_the_names_that_clients_use_once_and_loses_none(la
     assert "192.0.2.1" in ca.names_in(services.certify(proxy._replace(virtual_address=""), "db2", layout, Wall(2e9)))
 
 
+def test_each_connection_to_a_member_has_its_own_user_timeout(layout):
+    """HAProxy 2.6 ignores one in default-server, and a statement to a lost host then waits for a quarter of an hour."""
+    (file,) = programs.files(programs.HAPROXY, THREE, SITE, layout)
+    lines = [line for line in file.text.splitlines() if line.startswith("    server db3 ")]
+    assert [line.partition(" tcp-ut ")[2] for line in lines] == ["30s", "5s", "30s"]
+
+
 @needs_haproxy
 @pytest.mark.parametrize(
     "proxy", [THREE, Proxy({"db2": "2001:db8::2"}), Proxy({"db2": "2001:db8::2"}, "2001:db8::50", True)]
