@@ -112,7 +112,8 @@ def _level(reading: Reading, found: Verdict) -> Level:
 
 def _summary(reading: Reading, found: Verdict, level: Level) -> str:
     if level is Level.UNKNOWN:
-        return "Neither the DCS nor any agent answers."
+        unasked = "The DCS does not answer. To see whether writes work, run this on a host with a running agent."
+        return "Neither the DCS nor any agent answers." if reading.answers else unasked
     if level is Level.DOWN:
         return "The standby cluster has no leader." if _follows(reading) else f"No writes: {found.writes.why}."
     leader = found.writes.primary or _standby_leader(reading)

@@ -135,9 +135,16 @@ class Reading:
 
     @property
     def at_failure(self) -> Mapping[str, PeerStatus]:
-        """The statuses as an election would see them: the leader's position is its last one in the DCS."""
-        leader = self.cluster.leader_name if self.cluster else None
-        return {name: replace(each, lsn=Lsn(0)) if name == leader else each for name, each in self.statuses.items()}
+        """The statuses as an election would see them, a `ttl` after the leader has failed.
+
+        The leader's position is then its last one in the DCS, and the promises of failsafe mode have ended.
+        """
+        if self.cluster is None or (leader := self.cluster.leader_name) is None:
+            return self.statuses
+        return {
+            name: replace(each, lsn=Lsn(0)) if name == leader else replace(each, failsafe=False)
+            for name, each in self.statuses.items()
+        }
 
     def blockers(self, cluster: Cluster) -> Mapping[str, Blocker | None]:
         """For each standby, why it could not take over if the leader failed now."""

@@ -215,8 +215,13 @@ def _login(plan: Plan, role: str, username: str) -> dict[str, str]:
 
 
 def ctl_document(plan: Plan) -> dict[str, object]:
-    """Returns the command line's configuration for this cluster."""
-    return {"scope": plan.scope, **store_section(plan), "ctl": {"authentication": _login(plan, "restapi", "pgctl")}}
+    """Returns the command line's configuration for this cluster. It names an agent to ask while the DCS is unavailable."""
+    return {
+        "scope": plan.scope,
+        **store_section(plan),
+        "restapi": {"connect_address": f"127.0.0.1:{plan.nodes[0].rest_port}"},
+        "ctl": {"authentication": _login(plan, "restapi", "pgctl")},
+    }
 
 
 def pgpass_text(plan: Plan) -> str:

@@ -90,6 +90,17 @@ def test_without_the_dcs_the_members_say_whether_writes_work():
     assert headline(healthy(), "abc") == "prod: unknown. Neither the DCS nor any agent answers."
 
 
+def test_agents_that_were_not_asked_are_not_said_to_be_down():
+    reading = replace(read(None, seen=healthy(), store_error=StoreUnreachable("could not reach etcd")), answers=())
+    assert judge.judge(reading).headline.startswith("prod: unknown. The DCS does not answer. To see whether writes work, ")
+
+
+def test_promises_that_are_left_from_a_dcs_outage_prevent_no_failover():
+    reading = read(healthy())
+    verdict = judge.judge(replace(reading, answers=tuple(replace(each, failsafe=True) for each in reading.answers)))
+    assert (verdict.level, verdict.failover.candidates) == (Level.HEALTHY, ("b", "c"))
+
+
 def test_a_lost_primary_counts_before_its_lease_ends():
     assert judge.judge(read(healthy(), lost="a")).headline == "prod: down. No writes: a does not answer."
     assert judge.judge(read(healthy(), lost="a", listening=True)).level is Level.DEGRADED
