@@ -58,8 +58,8 @@ def line_at(
 ) -> TimelineHistory | None:
     """The history that has all WAL of the timeline that served at the target; None if its history file is gone.
 
-    It goes on to the last timeline that followed without a recovery, as the last segment of each is archived only as the
-    first of the next. `history_of` reads a history file.
+    It continues to the last timeline that followed without a recovery, as the last segment of each is archived only as
+    the first of the next. `history_of` reads a history file.
     """
     present = history_of(goal.present.timeline) or goal.present
     served = [*goal.served, *(Serving(each.timeline, each.ended) for each in backups if catalog.on_line(each, present))]
