@@ -40,7 +40,7 @@ network() {
     ip -n $tag-switch link add br0 type bridge
     ip -n $tag-switch link set br0 up
     ip -n $tag-switch address add 10.24.5.254/24 dev br0
-    ip -n $tag-switch address add fd00:24:5::fe/64 dev br0 nodad
+    ip -n $tag-switch address add fd00:24:5::254/64 dev br0 nodad
     for n in 1 2 3; do
         ip netns add $tag-$n
         ip link add eth0 netns $tag-$n type veth peer name port$n netns $tag-switch
