@@ -2,7 +2,8 @@
 
 Invariant. The downtime in an event is exact, or a range that contains it. It is exact only if the agent itself stopped a
 primary that was serving. Otherwise it began between the last sign of a commit and the first sign of the failure. A
-connection that still streams is no sign of a commit, as it outlives a lost host by many seconds.
+connection that still streams is no sign of a commit, as it outlives a lost host by many seconds. A commit from before
+this agent watched may have ended a stall, so it counts as UNNOTICED earlier.
 """
 
 from dataclasses import replace
@@ -51,8 +52,10 @@ def observe_commits(view: View) -> Commits:
     if replayed is None:
         return Commits()
     last = replayed.timestamp()
-    acknowledged = known.acknowledged if last == known.last else known.last if known.quiet else last
-    return Commits(last, view.wall - last > QUIET, acknowledged)
+    quiet = view.wall - last > QUIET
+    if known.last is None and quiet:
+        return Commits(last, quiet, last - UNNOTICED)
+    return Commits(last, quiet, known.acknowledged if last == known.last else known.last if known.quiet else last)
 
 
 def observe(view: View) -> Outage:

@@ -46,7 +46,8 @@ def commit(at):
 
 def test_a_stream_from_a_lost_host_is_no_sign_of_a_commit():
     streaming = {"replication_state": "streaming", "replay_timestamp": commit(100)}
-    agent = Agent().sees(106, Phase.STANDBY, "a", **streaming).sees(108, Phase.STANDBY, None, **streaming)
+    agent = Agent().sees(98, Phase.STANDBY, "a", replay_timestamp=commit(98))
+    agent.sees(106, Phase.STANDBY, "a", **streaming).sees(108, Phase.STANDBY, None, **streaming)
     assert agent.does(Promote(), 109, noticed=3) == Refused(1, 9)
 
 
@@ -60,6 +61,10 @@ def test_a_commit_that_ends_a_silence_may_never_have_been_acknowledged():
     assert reported((97, 93), (104, 100)) == Refused(1, 16)
     assert reported((97, 97), (104, 100)) == Refused(1, 9)
     assert reported((94, 90), (98, 98), (102, 100)) == Refused(1, 9)
+
+
+def test_an_agent_that_starts_after_a_power_cut_cannot_know_whether_the_primary_had_stalled():
+    assert Agent().sees(138, Phase.STANDBY, None, replay_timestamp=commit(100)).does(Promote(), 139) == Refused(1, 54)
 
 
 def test_the_failover_of_an_idle_cluster_has_no_upper_bound():
