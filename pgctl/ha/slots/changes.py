@@ -184,8 +184,9 @@ def _notes(view: View, want: dict[str, WantedSlot], gone: tuple[str, ...]) -> It
             yield f"permanent slot {name} has the name of a member's slot: it is not kept, give it another name"
     for name in wanted_slots.unusable(view):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
+    known = {*want, *by_slot, *wanted_slots.permanent(view)}  # a member that may not be promoted keeps only some of them
     for slot in view.server.slots:
-        if slot.name in gone and slot.name not in want:
+        if slot.name in gone and slot.name not in known:
             yield (
                 f"replication slot {slot.name} belongs to no member and no setting: it is dropped; "
                 "to keep such a slot, name it in slots or ignore_slots"
