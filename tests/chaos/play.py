@@ -127,6 +127,10 @@ class Judge:
         cluster, state = self._cluster, self._cluster.read()
         if state is None or (leader := state.leader_name) is None:
             return
+        if cluster.query(leader, "SHOW wal_level") != [("logical",)]:
+            say("  the leader was started while a person had removed its wal_level: restart")
+            cluster.pgctl("restart", "--pending", "--force")
+            return
         if "feed" in state.status.lost_slots and (found := cluster.query(leader, clients.SOUND)) != [(True,)]:
             say("  the logical slot is lost: its consumer begins again")
             cluster.consumer.since = None
