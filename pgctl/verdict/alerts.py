@@ -108,7 +108,7 @@ def body(alert: Alert) -> dict[str, object]:
 
     It is a code block without backquotes or `<`, so that no name or message becomes markup, a link or a mention.
     """
-    inert = alert.text.replace("`", "'").replace("<", "\N{SINGLE LEFT-POINTING ANGLE QUOTATION MARK}")
+    inert = alert.text.replace("`", "'").replace("<", "\u2039")  # an angle quotation mark
     return {"text": f"```\n{inert}\n```", "pgctl": {"event": alert.kind, "cluster": alert.cluster, "message": alert.text}}
 
 
