@@ -58,10 +58,10 @@ def cluster(build: Build) -> Cluster:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item):
-    """The report of a failure has the end of each agent's log, for CI keeps no files."""
+    """The report of a failure has the end of each agent's log, and of Kubernetes' API server, for CI keeps no files."""
     report = yield
     if report.failed and (place := getattr(item, "funcargs", {}).get("tmp_path")):
-        for log in sorted(place.glob("*/*/agent.log")):
+        for log in sorted((*place.glob("*/*/agent.log"), *place.rglob("apiserver.log"))):
             lines = log.read_text(encoding="utf-8", errors="replace").splitlines()
             report.sections.append((str(log.relative_to(place)), "\n".join(lines[-60:])))
     return report
