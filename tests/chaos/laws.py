@@ -125,22 +125,24 @@ def true_downtime(
 ) -> Iterable[Verdict]:
     """A reported downtime is within a second of what a client measured, or is a range that contains that.
 
-    Each event comes with its time by the client's clock. It answers for its own part only: not for an outage that another
-    event shares, or that ended at another time because of a fault on its member, such as a frozen agent or a hanging disk.
+    Each event comes with its time by the client's clock, and is compared with the longest outage in the time that it names.
+    It answers for its own part only: not for an outage that another event shares, or that ended at another time because of a
+    fault on its member, such as a frozen agent or a hanging disk.
     """
     reports = [(at, event, event.refused) for at, event in events if event.refused is not None]
     for at, event, (least, most) in reports:
-        near = (each for each in outages if each.begin < at and at - CLOSE < each.end)
+        near = (each for each in outages if each.begin < at and at - max(least, CLOSE) < each.end)
         if (outage := max(near, key=lambda each: each.end - each.begin, default=None)) is None:
             continue
         shortest, longest = outage.earliest_end - outage.begin, outage.end - outage.begin
         if least <= longest + CLOSE and (most is None or shortest - CLOSE <= most):
             continue
         shared = any(outage.begin < other < at for other, _, _ in reports)
-        elsewhen = outage.earliest_end > at + CLOSE or longest < CLOSE
-        hindered = any(one.member == event.member and one.begin < outage.end and at - CLOSE < one.end for one in taken)
+        elsewhen = outage.earliest_end > at + CLOSE or outage.end < at - CLOSE or longest < CLOSE
+        until = max(at, outage.end)
+        hindered = any(one.member == event.member and one.begin < until and at - CLOSE < one.end for one in taken)
         if not (shared or (elsewhen and hindered)):
-            void = any(since < outage.end and until > at - max(least, longest) for since, until in stalls)
+            void = any(since < outage.end and end > at - max(least, longest) for since, end in stalls)
             said = f"{least} s" if least == most else f"{least} to {most} s"
             what = f"the {event.what} at {event.at} reports {said} of write downtime, and a client measured {longest:.1f} s"
             yield Verdict(what, (event.member,), void)

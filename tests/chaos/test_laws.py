@@ -135,6 +135,12 @@ def test_a_downtime_may_be_close_or_a_range_around_the_truth(reported):
     assert untrue(reported, 9.3) == []
 
 
+def test_an_event_that_is_recorded_late_is_compared_with_the_outage_that_it_reports():
+    assert untrue((5.2, 21.6), 20.4, at=101.2) == []
+    assert untrue((5.2, 18.0), 20.4, at=101.2) == [False]
+    assert untrue((21.6, 21.6), 20.4, at=101.2) == [False]
+
+
 def test_only_a_fault_on_its_member_excuses_an_event_at_another_time():
     for at, reported in (95.0, (4, 4)), (105.0, (14, 14)):
         assert untrue(reported, 9, at=at) == [False]
