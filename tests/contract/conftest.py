@@ -15,7 +15,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.store import Store
 from pgctl.primitives.clock import SystemClock
 from tests.contract import services_kubernetes
-from tests.contract.kubernetes_namespace import Namespace
+from tests.contract.kubernetes_namespace import SOON, Namespace
 from tests.contract.kubernetes_proxy import KubernetesProxy, between
 from tests.contract.launchers import EVERY, LAUNCHERS, Server
 from tests.contract.proxy import Proxy, proxy
@@ -173,7 +173,9 @@ def backend_of(section: StoreSection) -> Backend:
 
 
 @pytest.fixture
-def namespace(servers: Servers) -> Iterator[Namespace]:
+def namespace(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> Iterator[Namespace]:
+    # An agent leaves labels and Services to its next renewal after a second. Tests renew once, also on a slow server.
+    monkeypatch.setattr("pgctl.dcs.kubernetes.store._AROUND_WITHIN", SOON)
     server = servers.get("kubernetes")
     assert isinstance(server, KubeApi)
     found = Namespace(server)

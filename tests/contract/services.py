@@ -279,4 +279,7 @@ def in_processes(programs: Sequence[str], arguments: Sequence[str]) -> list[str]
         subprocess.Popen([sys.executable, "-c", program, *arguments], stdout=subprocess.PIPE, text=True, env=environment)
         for program in programs
     ]
-    return [process.communicate(timeout=60)[0] for process in running]
+    with contextlib.ExitStack() as stack:  # what is left after a timeout would fail a later test with its warning
+        for process in running:
+            stack.callback(stack.enter_context(process).kill)
+        return [process.communicate(timeout=60)[0] for process in running]
