@@ -10,9 +10,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pgctl
+from pgctl.cli.demo import host
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import Cluster
 from tests.e2e.writer import Writer
+from tests.versions import beside_others
 
 
 def options(purpose: str | None, *, count: int, ttl: int = 10) -> argparse.Namespace:
@@ -45,8 +47,9 @@ def compile_modules() -> None:
 def running(chosen: argparse.Namespace) -> Iterator[Cluster]:
     """A cluster as asked for, streaming; stopped and removed afterwards."""
     compile_modules()
+    bin_dir, settings = str(beside_others(Path(host.find_postgres()))), timing(chosen.ttl)
     with tempfile.TemporaryDirectory(prefix="pgctl-bench-") as directory:
-        cluster = Cluster(f"{directory}/cluster", nodes=chosen.nodes, dcs=chosen.dcs, settings=timing(chosen.ttl))
+        cluster = Cluster(f"{directory}/cluster", nodes=chosen.nodes, dcs=chosen.dcs, settings=settings, bin_dir=bin_dir)
         with cluster.running():
             yield cluster
 

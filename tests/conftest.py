@@ -17,7 +17,7 @@ import hypothesis
 import pytest
 
 from tests.contract import services, services_kubernetes
-from tests.versions import later_version
+from tests.versions import beside_others, later_version, side_by_side
 
 TESTS = Path(__file__).parent
 
@@ -219,12 +219,11 @@ def _installed() -> dict[int, Path]:
     if named := os.environ.get("PGCTL_PG_BINDIR"):
         return {_major(Path(named)): Path(named)}
     in_path = [Path(found).resolve().parent] if (found := shutil.which("postgres")) else []
-    beside = sorted(Path(versions).glob("*/bin")) if (versions := os.environ.get("PGCTL_PG_VERSIONS")) else []
     packaged = sorted([*Path("/usr/lib/postgresql").glob("*/bin"), *Path("/usr").glob("pgsql-*/bin")])
     by_major: dict[int, Path] = {}
-    for place in (*in_path, *beside, *packaged):
+    for place in (*in_path, *side_by_side(), *packaged):
         if os.access(place / "postgres", os.X_OK):
-            by_major.setdefault(_major(place), next((link for link in beside if link.samefile(place)), place))
+            by_major.setdefault(_major(place), beside_others(place))
     return by_major
 
 

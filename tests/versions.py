@@ -1,5 +1,6 @@
 """Several versions of PostgreSQL on this host, beside the one that the tests run with."""
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -7,6 +8,16 @@ from pathlib import Path
 from pgctl.postgresql import programs
 
 NEWEST = 19
+
+
+def side_by_side() -> list[Path]:
+    """The binaries of each version that `make services` has put beside the others."""
+    return sorted(Path(versions).glob("*/bin")) if (versions := os.environ.get("PGCTL_PG_VERSIONS")) else []
+
+
+def beside_others(bin_dir: Path) -> Path:
+    """The same binaries, by a path beside which an agent finds the later versions."""
+    return next((link for link in side_by_side() if link.samefile(bin_dir)), bin_dir)
 
 
 def later_version(bin_dir: Path | str) -> int:
