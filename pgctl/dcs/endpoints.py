@@ -1,14 +1,20 @@
 """Sends a request to one of several equivalent servers, under one deadline. The caller supplies the I/O.
 
 The errors of `net` tell whether a request was sent, and so whether it may go to the next server.
+
+A watch stays with the server that gets the requests. A stream from a lost host is as silent as one without changes, so only
+a request notices the loss. A watch that stayed behind would miss the end of the leader lock.
 """
 
+import threading
 from collections.abc import Callable, Sequence
 from typing import TypeVar
+from weakref import WeakKeyDictionary
 
 from pgctl.dcs import retry
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.net import Stream
 from pgctl.primitives.units import Instant, Seconds
 
 T = TypeVar("T")
@@ -29,6 +35,8 @@ class Endpoints:
         self._given = self._urls = tuple(urls)
         self._find = find
         self._lost = not urls
+        self._streams: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
+        self._streams_lock = threading.Lock()
 
     @property
     def urls(self) -> tuple[str, ...]:
@@ -50,7 +58,21 @@ class Endpoints:
 
     def distrust(self, url: str) -> None:
         """Puts `url` last."""
-        self._urls = (*(known for known in self._urls if known != url), url)
+        self._urls = tuple(sorted(self._urls, key=lambda known: known == url))
+
+    def open_stream(self, begin: Callable[[str, Seconds], Stream], *, budget: Seconds) -> tuple[str, Stream]:
+        """Like `ask`, and returns the server too. The stream is closed once another server answers the requests."""
+        url, stream = self.ask(lambda url, timeout: (url, begin(url, timeout)), budget=budget, repeatable=True)
+        with self._streams_lock:
+            self._streams[stream] = url
+        return url, stream
+
+    def _close_streams_left_behind(self) -> None:
+        with self._streams_lock:
+            for stream, url in tuple(self._streams.items()):
+                if url not in self._urls[:1]:
+                    del self._streams[stream]
+                    stream.close()
 
     def until_answered(self, call: Callable[[str, Seconds], T], end: Instant, *, repeatable: bool) -> T:
         """Returns `call(url, timeout)` for the first server that answers, in as many rounds as time allows.
@@ -85,7 +107,7 @@ class Endpoints:
         for tried, url in enumerate(self._urls):
             left = deadline - self._clock.now()
             try:
-                return call(url, Seconds(left / (len(self._urls) - tried) if repeatable else left))
+                answer = call(url, Seconds(left / (len(self._urls) - tried) if repeatable else left))
             except NotSent as error:
                 failure = error
             except NoReply as error:
@@ -93,6 +115,9 @@ class Endpoints:
                     self.distrust(url)
                     raise
                 failure = error
+            else:
+                self._close_streams_left_behind()
+                return answer
             self.distrust(url)
         self._lost = True
         raise failure or NotSent("no server is configured")

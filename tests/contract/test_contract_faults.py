@@ -12,15 +12,17 @@ from functools import partial
 
 import pytest
 
+from pgctl.dcs import streams
 from pgctl.dcs.store import Applied, Rejected, Store
 from pgctl.model.cluster import Revision
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.contract import services
-from tests.contract.conftest import LEASES, BreakableBackend, served
+from tests.contract.conftest import LEASES, BreakableBackend, backend_of, served
 from tests.contract.launchers import EVERY
 from tests.contract.services import PATIENCE, wait_for
+from tests.contract.test_contract_store import watching
 
 pytestmark = pytest.mark.contract
 
@@ -133,6 +135,23 @@ def test_a_short_watch_of_a_frozen_server_fails(breakable: BreakableBackend) -> 
         fails(lambda: store.watch(since, lambda keys: None, budget=Seconds(0.2)), StoreUnreachable)
     finally:
         breakable.server.signal(signal.SIGCONT)
+
+
+@pytest.mark.parametrize("breakable", ["etcd3", "etcd"], indirect=True)
+def test_a_watch_follows_the_requests_away_from_a_lost_host(
+    breakable: BreakableBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(streams, "_LIFE", 3600.0)
+    hosts = [f"127.0.0.1:{port}" for port in (breakable.proxy.port, breakable.server.port)]
+    store, other = backend_of(breakable.direct.section._replace(options={"hosts": hosts})).open(), breakable.direct.open()
+    with watching(store, store.snapshot(budget=SOON).revision) as heard:
+        other.put("status", "0", budget=SOON)
+        heard.wait("status")
+        store.snapshot(budget=SOON)
+        breakable.proxy.deaf = True
+        other.put("config", "1", budget=SOON)
+        settled(lambda: store.snapshot(budget=TO_SEND))
+        heard.wait("config")
 
 
 @every_lease

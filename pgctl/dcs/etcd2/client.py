@@ -140,12 +140,12 @@ class Etcd2Client:
         start = {"waitIndex": str(since + 1)} if since else {}
         query = urlencode({"wait": "true", "recursive": "true", **start})
 
-        def begin(url: str, timeout: Seconds) -> tuple[str, Stream]:
+        def begin(url: str, timeout: Seconds) -> Stream:
             target = f"{url}/v2/keys{quote(directory)}?{query}"
-            return url, self._http.stream("GET", target, headers=self._headers(), timeout=timeout)
+            return self._http.stream("GET", target, headers=self._headers(), timeout=timeout)
 
         try:
-            return self._endpoints.ask(begin, budget=timeout, repeatable=True)
+            return self._endpoints.open_stream(begin, budget=timeout)
         except (NotSent, NoReply) as error:
             raise StoreUnreachable("etcd cannot be watched", detail=str(error)) from error
 

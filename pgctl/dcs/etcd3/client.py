@@ -90,7 +90,7 @@ class Etcd3Client:
     def stream(self, path: str, body: Document, *, budget: Seconds) -> tuple[str, Stream]:
         """Opens a stream, in one round over the endpoints. Returns the endpoint too. Raises StoreUnreachable."""
         try:
-            return self._endpoints.ask(partial(self._open_stream, path, body), budget=budget, repeatable=True)
+            return self._endpoints.open_stream(partial(self._open_stream, path, body), budget=budget)
         except (NotSent, NoReply, Refusal) as error:
             raise StoreUnreachable("etcd cannot be watched", detail=str(error)) from error
 
@@ -116,7 +116,7 @@ class Etcd3Client:
             self._confirmed[member] = max(sent, self.confirmed(member))
         return answer
 
-    def _open_stream(self, path: str, body: Document, url: str, timeout: Seconds) -> tuple[str, Stream]:
+    def _open_stream(self, path: str, body: Document, url: str, timeout: Seconds) -> Stream:
         deadline = Instant(self._clock.now() + timeout)
         target, headers = self._address_and_headers(url, path, deadline)
         stream = self._http.stream(
@@ -126,7 +126,7 @@ class Etcd3Client:
             stream.close()
             self._token = ""
             raise NoReply(f"{url} answered a watch with status {stream.status}")
-        return url, stream
+        return stream
 
     def _address_and_headers(self, url: str, path: str, deadline: Instant) -> tuple[str, Mapping[str, str]]:
         """Prepares a call. The call itself has not been sent yet, so every failure is NotSent."""

@@ -110,7 +110,7 @@ class KubernetesClient:
 
         def ask() -> Stream:
             try:
-                return self._endpoints.ask(partial(self._start, path), budget=self._left(end), repeatable=True)
+                return self._endpoints.open_stream(partial(self._start, path), budget=self._left(end))[1]
             except Throttled:
                 raise
             except (NotSent, NoReply) as error:
@@ -248,7 +248,8 @@ class KubernetesClient:
         if urls and set(urls) | {service} != set(self._endpoints.urls):
             tls = self._access.tls  # servers behind a service are called by their addresses
             self._http = Http(replace(tls, check_host=False), clock=self._clock) if tls else self._http
-            self._endpoints = Endpoints("Kubernetes", [*urls, service], self._clock)
+            self._endpoints.give([*urls, service])
+            self._endpoints.distrust(service)
 
 
 def server_urls(endpoints: Document) -> list[str]:
