@@ -7,13 +7,13 @@ sql 1 'create table rows (n int); grant all on rows to shop' shop
 
 # A session on each host, so that no client's timeout is part of the figure. Each prints the time of its commits.
 clients() {
-    rm -f "$place"/commits? && touch "$place/running"
+    rm -f "$place"/commits? "$place"/errors? && touch "$place/running"
     for n in 1 2 3; do
         while [ -e "$place/running" ]; do echo "insert into rows values (1) returning extract(epoch from now());" && sleep 0.1; done |
             beside "psql -qXAt '$url$(endpoint $n 5432)/shop?keepalives_idle=2&keepalives_interval=1&keepalives_count=3&tcp_user_timeout=5000'" >"$place/commits$n" 2>"$place/errors$n" &
     done
 }
-connected() { for n in 1 2 3; do [ -s "$place/commits$n" ] || [ -s "$place/errors$n" ] || return; done; }
+connected() { for n in 1 2 3; do [ -s "$place/commits$n" ] || grep -qs read-only "$place/errors$n" || return; done; }
 committed_after() { [ "$(sort -n "$place"/commits? | tail -n 1 | cut -d . -f 1)" -gt "$1" ]; }
 etcd_leader() {
     for n in 1 2 3; do
@@ -31,6 +31,8 @@ for _ in $(seq "${ROUNDS:-3}"); do
         lost=$(with_role 1 "$role")
         clients
         await connected
+        # The worst moment is right after a renewal of the lease, so the rounds must not all fall on the same one.
+        sleep "$(shuf -i 0-3 -n 1).$(shuf -i 0-9 -n 1)"
         scripts/hosts.sh crash "$lost"
         await committed_after $(($(date +%s) + 1))
         rm "$place/running"
