@@ -93,9 +93,9 @@ class Setting(NamedTuple):
 
 _DEFAULTS = Settings()
 NEW_CLUSTER: Mapping[str, object] = {"ttl": 10, "loop_wait": 4, "retry_timeout": 3, "failsafe_mode": True}
-"""The settings of a new cluster whose configuration gives none. With them a lost host is replaced within ten seconds, and an
-outage of the DCS does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and for
-members that run Patroni.
+"""The settings of a new cluster whose configuration gives none. With them a lost host is replaced in about ten seconds, and
+an outage of the DCS does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and
+for members that run Patroni.
 """
 
 TABLE: tuple[Setting, ...] = (

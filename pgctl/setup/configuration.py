@@ -17,6 +17,11 @@ ETCD_SETTINGS = {"pre-vote": True, "snapshot-count": 100}
 """What the etcd of an earlier release's host gets too. Without pre-vote a returning member unseats the leader of etcd 3.4.
 etcd 3.6 needs a snapshot, and by default a cluster that writes this little has none for weeks.
 """
+TIMING = {"ttl": 9, "loop_wait": 3}
+"""A lost host costs at most ten seconds: the lease, half a second until etcd notices its end, and the promotion.
+
+The lease is renewed in every cycle, so it has at least `ttl - loop_wait` left for a stall: as much as with NEW_CLUSTER.
+"""
 _OF_WITNESS = ("protocol", "cacert", "cert", "key")
 
 
@@ -40,7 +45,7 @@ class Member(NamedTuple):
 
 def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) -> str:
     """`pgctl.yaml` of the first host."""
-    begin = {**settings.NEW_CLUSTER, "synchronous_mode": member.synchronous}
+    begin = {**settings.NEW_CLUSTER, **TIMING, "synchronous_mode": member.synchronous}
     first = "".join(f"    {name}: {inline(value)}\n" for name, value in begin.items())
     hba = "".join(f"        - {inline(line)}\n" for line in member.pg_hba)
     tls = f"sslcert: {layout.certificate}, sslkey: {layout.key}"
@@ -73,6 +78,10 @@ postgresql:
   authentication:  # the certificate tells other servers that this host is a member
     superuser: {{username: {member.superuser}, password: {inline(new_password())}, {tls}}}
     replication: {{username: replicator, password: {inline(new_password())}, {tls}}}
+
+watchdog:
+  mode: automatic  # used if there is one
+  safety_margin: 4  # its time-out is ttl minus this, and must be at least 5 s
 
 bootstrap:  # what the cluster began with. Its settings today: pgctl show-config, pgctl edit-config
   dcs:

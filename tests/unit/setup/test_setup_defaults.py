@@ -3,7 +3,9 @@
 import pytest
 import yaml
 
-from pgctl.model import memory_limits
+from pgctl.agent.fencing import watchdog
+from pgctl.config.sections import WatchdogSection
+from pgctl.model import memory_limits, settings
 from pgctl.postgresql.config import hba
 from pgctl.postgresql.config.hba import Login
 from pgctl.setup import defaults, plan
@@ -17,6 +19,13 @@ OUTSIDE = "198.51.100.7"
 def test_replication_is_synchronous_and_not_strict_unless_turned_off():
     on, off = (yaml.safe_load(text(MEMBER._replace(synchronous=each)))["bootstrap"]["dcs"] for each in (True, False))
     assert (on["synchronous_mode"], off["synchronous_mode"], "synchronous_mode_strict" in on) == (True, False, False)
+
+
+def test_the_lease_leaves_a_second_of_ten_for_the_promotion_and_suits_a_watchdog():
+    file = yaml.safe_load(text(MEMBER))
+    begin, corrections = settings.read(file["bootstrap"]["dcs"])
+    assert (begin.ttl, corrections) == (9, ())
+    assert watchdog.wanted(WatchdogSection(**file["watchdog"]), begin.ttl) >= watchdog.SHORTEST
 
 
 @pytest.mark.parametrize(
