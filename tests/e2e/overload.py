@@ -19,6 +19,7 @@ import psycopg2
 from psycopg2.extensions import connection as Connection
 
 from pgctl.model.settings import NEW_CLUSTER
+from pgctl.setup.configuration import TIMING
 from tests import process
 from tests.e2e.cluster import Cluster
 
@@ -159,7 +160,7 @@ def play(cluster: Cluster, minutes: float, each: float) -> None:
 @click.option("--dcs", default="etcd3", show_default=True)
 @click.option("--timeout", default=30, show_default=True, help="primary_probe_timeout; a trouble lasts twice as long.")
 def main(minutes: float, dcs: str, timeout: int) -> None:
-    settings = {**NEW_CLUSTER, **STRICT, "primary_probe_timeout": timeout}
+    settings = {**NEW_CLUSTER, **TIMING, **STRICT, "primary_probe_timeout": timeout}  # the shorter default lease
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:  # on a disk, which /tmp may not be
         cluster = Cluster(f"{directory}/cluster", nodes=2, dcs=dcs, settings=settings)
         with cluster.running():
