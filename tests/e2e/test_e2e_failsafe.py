@@ -70,6 +70,7 @@ def test_the_primary_leads_on_without_the_store(failsafe: Cluster, number: signa
         stop_store(failsafe, number)
         failsafe.wait("every member knows", lambda: all(active(failsafe, name) for name in failsafe.names))
         listed = failsafe.pgctl("list")  # with the command line's own file, which names an agent
+        on_host = failsafe.pgctl("list", on=leader)
         failsafe.clock.sleep(Seconds(2 * TTL))
         bring_store_back(failsafe, number)
         failsafe.wait("the store names the leader again", lambda: failsafe.leader() == leader)
@@ -77,6 +78,7 @@ def test_the_primary_leads_on_without_the_store(failsafe: Cluster, number: signa
         writer.wait_more(20)
     note(f"store {number.name} in failsafe mode", writer)
     assert listed.returncode == 4 and leader in listed.stdout
+    assert on_host.returncode == 4 and leader in on_host.stdout
     assert f"Primary {leader} accepts writes" in listed.stderr
     assert writer.failed == 0
     assert {one.member for one in writer.acknowledged} == {leader}
