@@ -241,6 +241,18 @@ def test_a_foreign_timeline_stays_foreign_when_a_standby_streams_it() -> None:
     assert not outcome.violations, shorter(outcome)
 
 
+@pytest.mark.parametrize(("mode", "count"), [(Mode.SYNCHRONOUS, 2), (Mode.LOGICAL, 1)])
+def test_a_promotion_that_skips_the_claimed_number_is_not_foreign(mode, count) -> None:
+    """The new primary loses its lease before it has written `/history`."""
+    acts = (
+        Act(20.501, "foreign timeline", "c", 24.637, other="b", number=30.0),
+        Act(89.327, "switchover", "c", 4.4, other="b", number=30.0),
+        Act(90.0, "end lease", "c", 1.79, other="c", number=30.0),
+    )
+    outcome = run(50136, Plan(30.0, "", acts, mode=mode, count=count))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_foreign_timeline_is_recognized_after_a_power_cut_in_a_cluster_without_history() -> None:
     """No agent remembers the leader, whose key is gone; and only a promotion writes `/history`."""
     acts = (

@@ -41,7 +41,7 @@ def why(view: View) -> str | None:
     streamed = any(each.replication_state == "streaming" for each in own)
     if known is None or led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
         return None
-    if (server.timeline or 0) > known.newest:
+    if (server.timeline or 0) > known.newest and not _opened_under_own_claim(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
     if server.history is None or timelines.agree(server.history, known.line):
         return None
@@ -49,3 +49,13 @@ def why(view: View) -> str | None:
     other = next(switch for switch in server.history.switches if left.get(switch.timeline, switch.lsn) != switch.lsn)
     places = f"at {lsns.show(other.lsn)}, and the cluster at {lsns.show(left[other.timeline])}"
     return f"left timeline {other.timeline} {places}"
+
+
+def _opened_under_own_claim(view: View) -> bool:
+    """Whether the timeline here is from this member's promotion, which `/history` does not show yet.
+
+    A claim is only the lowest number that a promotion may get: PostgreSQL skips those that the archive has.
+    """
+    claim, history = view.stored.timeline_claim, view.server.history
+    unrecorded = claim.member == view.me and claim.timeline > view.stored.history.timeline
+    return unrecorded and (history is None or all(switch.timeline < claim.timeline for switch in history.switches))
