@@ -2,6 +2,7 @@
 
 import json
 import signal
+import subprocess
 import time
 from collections.abc import Callable
 from datetime import datetime
@@ -72,6 +73,34 @@ def test_after_a_power_cut(build: Build) -> None:
         cluster.start_agent(name)
 
     assert reported(cluster, cut).what == "start"
+
+
+def test_after_two_power_cuts_with_no_commit_between(build: Build) -> None:
+    """The start between them has written WAL, which must not count as the last commit."""
+    cluster = build(nodes=1).start()
+    (name,) = cluster.names
+    cluster.query(name, "CREATE TABLE last_commit ()")
+    begun = time.time()
+    cluster.lose_host(name)
+    time.sleep(AWAY)
+    single = [
+        f"{cluster.plan.bin_dir}/postgres",
+        "--single",
+        "-D",
+        cluster.plan.data_dir(cluster.plan.node(name)),
+        "postgres",
+    ]
+    recovered = subprocess.run(single, input=b"COPY (SELECT) TO PROGRAM 'kill -9 $PPID'\n", capture_output=True, timeout=60)
+    assert recovered.returncode == -signal.SIGKILL, recovered
+    cluster.start_agent(name)
+
+    def starts() -> list[Event]:
+        shown = events.read_list(json.loads(cluster.pgctl("history", "--events", "-f", "json").stdout or "[]"))
+        return [event for event in shown if event.refused and datetime.fromisoformat(event.at).timestamp() > begun]
+
+    cluster.wait("the event", lambda: bool(starts()), 120)
+    event = starts()[-1]
+    assert event.refused.most is None or event.refused.most >= datetime.fromisoformat(event.at).timestamp() - begun - 1
 
 
 def test_after_a_switchover_that_failed(build: Build) -> None:

@@ -43,9 +43,14 @@ def size(instance: Instance) -> int:
 
 
 def last_write(instance: Instance) -> float | None:
-    """When a stopped server last wrote to a segment, in seconds since 1970; None if unknown."""
+    """When a stopped server last wrote to a segment, in seconds since 1970; None if unknown.
+
+    Also None if it wrote none after pg_control: a start and a checkpoint write both, and are no sign of a commit.
+    """
     with suppress(OSError):
-        return max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=None)
+        last = max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=0.0)
+        if last > (instance.data_dir / "global" / "pg_control").stat().st_mtime:
+            return last
     return None
 
 

@@ -1,5 +1,6 @@
 """The timeline that a running standby is on, by its WAL files."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,16 @@ def test_a_segment_that_a_rewind_left_tells_no_timeline(instance: Instance) -> N
     (wal / "00000002.history").write_text("1\t0/3000108\tno recovery target specified\n", encoding="utf-8")
     assert segments.timeline_at(instance, Lsn(0x301AEC8)) == 2
     assert segments.timeline_at(instance, Lsn(0x3000100)) == 1
+
+
+@pytest.mark.parametrize(("control", "expected"), [(900, 1000), (1000, None), (1001, None)])
+def test_the_wal_of_a_start_is_no_sign_of_a_commit(instance, control, expected):
+    for name, written in ("pg_wal/000000010000000000000003", 1000), ("global/pg_control", control):
+        path = instance.data_dir / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+        os.utime(path, (written, written))
+    assert segments.last_write(instance) == expected
 
 
 def test_the_files_that_follow_each_other_end_before_a_gap(instance: Instance) -> None:
