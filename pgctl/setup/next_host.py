@@ -62,12 +62,23 @@ def port_of(server: Mapping[str, Any]) -> int:
 
 
 def join_etcd(
-    name: str, address: str, layout: Layout, clock: Clock, start: Step = plan.START_ETCD, stop: Step = plan.STOP_ETCD
+    name: str,
+    address: str,
+    layout: Layout,
+    clock: Clock,
+    start: Step = plan.START_ETCD,
+    stop: Step = plan.STOP_ETCD,
+    *,
+    via: str,
 ) -> tuple[EtcdMember, ...]:
-    """Makes this host's etcd a voting member, and returns all members. Raises PgctlError."""
+    """Makes this host's etcd a voting member, and returns all members. Raises PgctlError.
+
+    `via` is the member that the user has named. The file of a host that returns may name none that is left.
+    """
     options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
     own = addresses.join(address, configuration.CLIENT_PORT)
-    options["hosts"] = [each for each in options.get("hosts", ()) if each != own]
+    named = addresses.join(contact.place_of(via)[0], configuration.CLIENT_PORT)
+    options["hosts"] = [each for each in dict.fromkeys((*options.get("hosts", ()), named)) if each != own]
     url, data = configuration.peer_url(address), f"{layout.etcd_data}/member"
     with closing(EtcdMembers(options, clock)) as others:
         with _answering(

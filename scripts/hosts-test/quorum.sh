@@ -23,6 +23,8 @@ all_there
 say "they come back after all, one after the other, and join again"
 for n in 1 $other; do
     scripts/hosts.sh power "$n"
+    # Host 1 was lost before it had heard of the one that is left.
+    [ "$n" != 1 ] || on 1 "sed -i '/^  hosts:/s/:.*/: [\"$(endpoint 1 2379)\", \"$(endpoint $other 2379)\"]/' /etc/pgctl/pgctl.yaml"
     join "$n" "$(on "$left" pgctl token new)"
 done
 healthy "$left"

@@ -52,7 +52,9 @@ class EtcdHost:
         self.worker.run([*certificates, File(self.layout.configuration, text)])
 
     def join(self):
-        return next_host.join_etcd(self.name, self.address, self.layout, SystemClock(), self.start, self.end)
+        return next_host.join_etcd(
+            self.name, self.address, self.layout, SystemClock(), self.start, self.end, via=ADDRESSES["db1"]
+        )
 
     def stop(self):
         if self.pid.exists():
@@ -102,6 +104,15 @@ def hand_over(one, member):
                 return members.leader_id() == member.id
 
         services.wait_for(moved, what=f"{member.name} to be etcd's leader")
+
+
+def test_a_host_whose_file_names_no_member_that_is_left_asks_the_one_that_the_user_names(two):
+    first, second = two
+    join_both(first, second)
+    text = configuration.with_store_hosts(host.text_of(second.layout.configuration), (f"{first.address}:1",))
+    second.worker.run([File(second.layout.configuration, text)])
+    second.start = Command(("true",))
+    assert {member.name for member in second.join()} == {"db1", "db2"}
 
 
 def test_a_join_that_fails_leaves_no_learner(two):

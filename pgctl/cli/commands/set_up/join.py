@@ -74,7 +74,7 @@ def join(
         plan.check(here)
         host.Worker(layout).run(plan.prepare_etcd(here))
         etcd_program.check(chosen, configuration.section(text, "etcd3"), context.clock)
-        members = next_host.join_etcd(chosen, own, layout, context.clock)
+        members = next_host.join_etcd(chosen, own, layout, context.clock, via=member)
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
     if not configuration.section(text, "postgresql"):
         return
