@@ -149,8 +149,9 @@ class Host:
             send_all(pids, signal.SIGCONT)
 
     def kill(self, words: str) -> None:
-        """kill -9, to the first of these."""
-        send_all(self.processes(words)[:1], signal.SIGKILL)
+        """kill -9, to the first of these. A child of the booting shell has its words too, and its death ends the boot."""
+        lines = ((pid, _command_line(pid)) for pid in self.processes(words))
+        send_all([pid for pid, line in lines if words in line and not line.startswith("sh ")][:1], signal.SIGKILL)
 
     def _tree(self) -> list[int]:
         """All; the first two are the machine itself."""
