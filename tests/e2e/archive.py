@@ -44,7 +44,7 @@ class PgBackRest:
     def __init__(self, directory):
         for name in ("repo", "log", "lock"):
             (directory / name).mkdir(parents=True)
-        self.file = directory / "pgbackrest.conf"
+        self.file, self.has_stanza = directory / "pgbackrest.conf", directory / "has-stanza"
         self.file.write_text(
             f"[global]\nrepo1-path={directory}/repo\nlog-path={directory}/log\nlock-path={directory}/lock\n"
             f"log-level-console=warn\narchive-timeout=20\n[demo]\npg1-path=/nowhere\n"
@@ -76,6 +76,7 @@ class PgBackRest:
         for words in (["stanza-create"], ["--type=full", "--start-fast", "backup"]):
             done = subprocess.run(self.call(*server, *words), env=environment, capture_output=True, text=True, timeout=90)
             assert done.returncode == 0, done
+            self.has_stanza.touch()
         ended = int(time.time())
         cluster.wait("another second begins, as pgBackRest counts whole ones", lambda: int(time.time()) > ended)
 

@@ -55,7 +55,9 @@ def test_asynchronous_pgbackrest_gets_them_too_and_a_recovery_crosses_the_switch
     backrest = archive.PgBackRest(tmp_path / "archive")
     settings = backrest.settings
     push = backrest.call('--pg1-path="$PWD"', '--spool-path="$PWD.spool"', "--archive-async", "archive-push", "%p")
-    settings["postgresql"]["parameters"]["archive_command"] = f"test ! -e ../away && {' '.join(push)}"
+    # An asynchronous push and stanza-create need the same lock, and a push that loses it waits for all of archive-timeout.
+    ready = f"test -e {backrest.has_stanza} && test ! -e ../away"
+    settings["postgresql"]["parameters"]["archive_command"] = f"{ready} && {' '.join(push)}"
     cluster = build(nodes=2, settings=settings)
     for name in cluster.names:
         edit(cluster.plan, name, partial(open_socket, cluster.plan.path(name)))
