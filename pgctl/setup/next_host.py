@@ -1,6 +1,6 @@
 """The steps of `pgctl join`. Each continues from what an interrupted run has left."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -111,7 +111,17 @@ def join_etcd(
                     others.remove(mine, _ANSWER_WITHIN)
                     Worker(layout).run([stop])
             raise
-        return others.list()
+        members = others.list()
+    _name_voters(members, own, layout)
+    return members
+
+
+def _name_voters(members: Sequence[EtcdMember], own: str, layout: Layout) -> None:
+    """Makes `etcd3.hosts` name the present members. This host's etcd comes last, as it may not serve clients yet."""
+    text = host.required_text(layout.configuration)
+    hosts = (*(each.host for each in members if not each.learner and each.host != own), own)
+    if set(configuration.store_hosts(text)) != set(hosts):
+        Worker(layout).run([File(layout.configuration, configuration.with_store_hosts(text, hosts))])
 
 
 def _check_voters(options: Mapping[str, object], clock: Clock) -> None:

@@ -113,6 +113,9 @@ def test_a_host_whose_file_names_no_member_that_is_left_asks_the_one_that_the_us
     second.worker.run([File(second.layout.configuration, text)])
     second.start = Command(("true",))
     assert {member.name for member in second.join()} == {"db1", "db2"}
+    assert configuration.store_hosts(host.text_of(second.layout.configuration)) == tuple(
+        f"{each.address}:2379" for each in two
+    )
 
 
 def test_a_join_that_fails_leaves_no_learner(two):
