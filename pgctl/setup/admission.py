@@ -149,9 +149,14 @@ def name_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
     if own.source != layout.configuration or not voters or any(voter.problem for voter in voters):
         return
     with suppress(PgctlError):
-        text = host.required_text(own.source)
-        if set(configuration.store_hosts(text)) != set(hosts):
-            host.Worker(layout).run([File(own.source, configuration.with_store_hosts(text, hosts))])
+        write_etcd_hosts(layout, hosts)
+
+
+def write_etcd_hosts(layout: Layout, hosts: tuple[str, ...]) -> None:
+    """Sets `etcd3.hosts` in this host's file, unless it names the same ones. Raises PgctlError."""
+    text = host.required_text(layout.configuration)
+    if set(configuration.store_hosts(text)) != set(hosts):
+        host.Worker(layout).run([File(layout.configuration, configuration.with_store_hosts(text, hosts))])
 
 
 def layout_of(own: Configuration) -> Layout:

@@ -1,6 +1,6 @@
 """The steps of `pgctl join`. Each continues from what an interrupted run has left."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -9,7 +9,7 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, configuration, contact, etcd_members, host, plan
-from pgctl.setup.admission import Request
+from pgctl.setup.admission import Request, write_etcd_hosts
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
 from pgctl.setup.facts import Host
 from pgctl.setup.host import Worker
@@ -112,16 +112,9 @@ def join_etcd(
                     Worker(layout).run([stop])
             raise
         members = others.list()
-    _name_voters(members, own, layout)
+    voters = (each.host for each in members if not each.learner and each.host != own)
+    write_etcd_hosts(layout, (*voters, own))  # this host's etcd comes last, as it may not serve clients yet
     return members
-
-
-def _name_voters(members: Sequence[EtcdMember], own: str, layout: Layout) -> None:
-    """Makes `etcd3.hosts` name the present members. This host's etcd comes last, as it may not serve clients yet."""
-    text = host.required_text(layout.configuration)
-    hosts = (*(each.host for each in members if not each.learner and each.host != own), own)
-    if set(configuration.store_hosts(text)) != set(hosts):
-        Worker(layout).run([File(layout.configuration, configuration.with_store_hosts(text, hosts))])
 
 
 def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
