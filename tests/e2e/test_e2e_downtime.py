@@ -23,12 +23,16 @@ AWAY = 4.0
 """Seconds that a fault lasts: much longer than the step that ends it."""
 
 
+def history(cluster: Cluster):
+    return events.read_list(json.loads(cluster.pgctl("history", "--events", "-f", "json").stdout or "[]"))
+
+
 def reported(cluster: Cluster, fault: Callable[[], object]) -> Event:
     """The event that ends the fault's outage, checked against a client."""
     pulse = Pulse()
 
     def since(begun: float) -> list[tuple[float, Event]]:
-        shown = events.read_list(json.loads(cluster.pgctl("history", "--events", "-f", "json").stdout or "[]"))
+        shown = history(cluster)
         offset = time.time() - time.monotonic()
         timed = ((datetime.fromisoformat(event.at).timestamp() - offset, event) for event in shown if event.refused)
         return [(at, event) for at, event in timed if at > begun]
@@ -95,7 +99,7 @@ def test_after_two_power_cuts_with_no_commit_between(build: Build) -> None:
     cluster.start_agent(name)
 
     def starts() -> list[Event]:
-        shown = events.read_list(json.loads(cluster.pgctl("history", "--events", "-f", "json").stdout or "[]"))
+        shown = history(cluster)
         return [event for event in shown if event.refused and datetime.fromisoformat(event.at).timestamp() > begun]
 
     cluster.wait("the event", lambda: bool(starts()), 120)
@@ -123,7 +127,7 @@ def test_it_is_exact_after_the_leaders_agent_was_stopped(build: Build) -> None:
     cluster.signal_agent(cluster.wait_leader(), signal.SIGTERM)
 
     def exact() -> bool:
-        shown = events.read_list(json.loads(cluster.pgctl("history", "--events", "-f", "json").stdout or "[]"))
+        shown = history(cluster)
         return any(each.what == "switchover" and each.refused.least == each.refused.most for each in shown)
 
     cluster.wait("the switchover has its exact downtime", exact)
