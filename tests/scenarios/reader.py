@@ -4,6 +4,7 @@
 host b  bootstrap  nofailover  priority 2  [unwatched]   this member and its tags; a watchdog is required and unusable
 cluster  ttl 30  pause  optime 0/5000000  timeline 3  initialize 7000000000000000001|none
         timeline 3 promoted a  [claim b]         who was promoted last by `/history`; b has claimed the next timeline
+        [nohistory]                              there is no `/history`
         remote 10.9.9.9  [slot s]  archive       a standby cluster: its remote primary, by stream or by archive
 cluster  failsafe a,b  |  cluster  unreadable  [known]     whom `/failsafe` names;  no DCS, but what it held last
 leader a [leased]                              the key is on this member's lease; no line: there is no leader
@@ -304,7 +305,7 @@ def cluster(draft: Draft, words: Words) -> None:
         initialize=initialize,
         config=None if words.flag("noconfig") else {},
         status=Status(words.lsn("optime") or Lsn(0)),
-        history=History(lines, True),
+        history=History() if words.flag("nohistory") else History(lines, True),
         timeline_claim=TimelineClaim(timeline + 1, claimer) if (claimer := words.value("claim")) else TimelineClaim(),
         sync=SyncState(standbys.split(",")[0], tuple(standbys.split(",")[1:])) if standbys else SyncState(),
         failsafe={name: "http://10.0.0.1:8008/patroni" for name in words.value("failsafe").split(",") if name} or None,

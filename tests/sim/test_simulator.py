@@ -253,6 +253,19 @@ def test_a_promotion_that_skips_the_claimed_number_is_not_foreign(mode, count) -
     assert not outcome.violations, shorter(outcome)
 
 
+def test_a_foreign_timeline_is_recognized_if_the_first_promotion_never_reached_the_history() -> None:
+    acts = (
+        Act(24.254, "switchover", "leader", 27.86, other="b", number=8.0),
+        Act(24.677, "gone member", "leader", 7.79),
+        Act(29.051, "lose host", "leader", 16.06, other="a"),
+        Act(30.831, "cut store", "c", 5.14, number=15.0),
+        Act(30.875, "foreign timeline", "c", 19.5, number=15.0),
+        Act(36.404, "cut store from all", "c", 34.48, number=30.0),
+    )
+    outcome = run(51159, Plan(30.0, "", acts, mode=Mode.FAILSAFE))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_foreign_timeline_is_recognized_after_a_power_cut_in_a_cluster_without_history() -> None:
     """No agent remembers the leader, whose key is gone; and only a promotion writes `/history`."""
     acts = (

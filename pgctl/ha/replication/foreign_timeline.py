@@ -31,7 +31,7 @@ def keep_out(view: View) -> View:
 
 def why(view: View) -> str | None:
     """What is wrong with its timelines, as the end of a sentence; None if nothing is known to be."""
-    known, server = upstreams.known_timelines(view), view.server
+    server = view.server
     led = view.cluster is None or view.cluster.leader is not None
     own = (
         each
@@ -39,11 +39,12 @@ def why(view: View) -> str | None:
         if each.name == view.me and each.timeline in (None, server.timeline)
     )
     streamed = any(each.replication_state == "streaming" for each in own)
-    if known is None or led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
+    if led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
         return None
-    if (server.timeline or 0) > known.newest and not _opened_under_own_claim(view):
+    known, newest = upstreams.known_timelines(view), upstreams.newest_timeline(view)
+    if newest is not None and (server.timeline or 0) > newest and not _opened_under_own_claim(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
-    if server.history is None or timelines.agree(server.history, known.line):
+    if known is None or server.history is None or timelines.agree(server.history, known.line):
         return None
     left = {switch.timeline: switch.lsn for switch in known.line.switches}
     other = next(switch for switch in server.history.switches if left.get(switch.timeline, switch.lsn) != switch.lsn)

@@ -13,6 +13,7 @@ from pgctl.ha.sync import next_step
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import addresses
+from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.server_config import KnownTimelines, ServerConfig, Upstream
 from pgctl.model.timeline import TimelineHistory
@@ -97,15 +98,28 @@ def known_timelines(view: View) -> KnownTimelines | None:
     last = view.cluster or view.memory.cluster
     if last is None or last.upgrade.step == Step.UPGRADED:
         return None
+    seen = _newest_in_use(view, last)
+    if not last.history.known and (seen or last.journal.reported.timeline) != 1:
+        return None
+    line = last.history.line if last.history.known else TimelineHistory(1)
+    return KnownTimelines(line, max(line.timeline, last.timeline_claim.timeline, seen))
+
+
+def newest_timeline(view: View) -> int | None:
+    """The highest timeline that a leader may have opened, if known. A claim bounds it even without `/history`."""
+    if known := known_timelines(view):
+        return known.newest
+    cluster, claimed = view.stored, view.stored.timeline_claim.timeline
+    return max(claimed, _newest_in_use(view, cluster)) if claimed and cluster.upgrade.step != Step.UPGRADED else None
+
+
+def _newest_in_use(view: View, last: Cluster) -> int:
+    """The highest timeline in the key of a leader, or of a standby that streams; 0 if there is none."""
     led = view.recall(Vacancy).known_members
     primaries = (each for each in (*last.members, *led) if each.role in (Role.PRIMARY, Role.PROMOTED))
     # Without a leader a standby streams from another standby, whose timeline proves nothing.
     streaming = (each for each in led or last.members if each.replication_state == "streaming")
-    newest = max((each.timeline or 0 for each in (*primaries, *streaming)), default=0)
-    if not last.history.known and (newest or last.journal.reported.timeline) != 1:
-        return None
-    line = last.history.line if last.history.known else TimelineHistory(1)
-    return KnownTimelines(line, max(line.timeline, last.timeline_claim.timeline, newest))
+    return max((each.timeline or 0 for each in (*primaries, *streaming)), default=0)
 
 
 def _upstream(view: View) -> Upstream | None:
