@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Self
 
 import psycopg2
+import urllib3
 from psycopg2.extensions import connection as Connection
 
 from pgctl.cli.demo import files, host
@@ -25,6 +26,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
 from pgctl.model import health
+from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster as State
 from pgctl.model.member import Member
 from pgctl.primitives.clock import SystemClock
@@ -288,6 +290,22 @@ class Cluster:
 
     def _healthy(self, wanted: frozenset[str]) -> bool:
         return (state := self.read()) is not None and health.complete(state, wanted)
+
+    def wait_settled(self) -> None:
+        """Waits until every agent shows all standbys as streaming and near the primary's position.
+
+        The DCS is a cycle behind the servers, and an agent a cycle behind the DCS. Each clone switches to a new WAL segment,
+        so in a cluster that has just become healthy, that is a lag of 16 MB.
+        """
+        leader, pairs = self.wait_leader(), len(self.names) * (len(self.names) - 1)
+
+        def settled() -> bool:
+            ((near,),) = self.query(leader, "SELECT pg_current_wal_lsn() - '0/80000'")
+            shown = (urllib3.request("GET", f"http://127.0.0.1:{node.rest_port}/cluster").json() for node in self.plan.nodes)
+            streaming = (member for each in shown for member in each["members"] if member["state"] == "streaming")
+            return sum(lsns.parse(member["replay_lsn"]) >= near for member in streaming) == pairs
+
+        self.wait("every agent knows that the standbys have caught up", settled)
 
     def wait_leader(self, other_than: str | None = None, timeout: float = PATIENCE) -> str:
         """Waits until a member other than that one holds the lease and its server is writable; returns its name."""

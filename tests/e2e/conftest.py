@@ -52,8 +52,10 @@ def build(request: pytest.FixtureRequest, tmp_path: Path, bin_dir: Path, timing:
 
 @pytest.fixture
 def cluster(build: Build) -> Cluster:
-    """A healthy cluster of three."""
-    return build().start()
+    """A healthy cluster of three, whose agents know that."""
+    made = build().start()
+    made.wait_settled()
+    return made
 
 
 @pytest.hookimpl(wrapper=True)
