@@ -60,6 +60,7 @@ from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import ServerError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
+from pgctl.rest import schema
 
 log = logging.getLogger(__name__)
 
@@ -194,8 +195,8 @@ class Driver:
             case ShowView():
                 return services.published_state.set_view(request.view)
             case AskPeers():
-                budget = self._budget(self._answer_within())
-                return services.client.status(request.members, budget=budget, optional=request.optional)
+                budget, path = self._budget(self._answer_within()), schema.DETAILED if request.current else None
+                return services.client.status(request.members, budget=budget, optional=request.optional, path=path)
             case AskMembers():
                 return leadership.ask_members(self._services, request, self._budget(self._answer_within()))
             case ReadUpstreamHistory(upstream, replayed):

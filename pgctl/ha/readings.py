@@ -40,7 +40,7 @@ def peers(view: View) -> AskPeers | None:
         return switchover.members_to_ask(view)
     restarting = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     if (where is Situation.LAME or restarting) and own_data.unverified(view):
-        return AskPeers(candidates.electorate(view))
+        return AskPeers(candidates.electorate(view), current=True)
     request = view.stored.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None

@@ -43,7 +43,7 @@ class PeerStatus:
     holdups: tuple[str, ...] = ()
     """Its clients that would hold up a switchover, in words."""
     up_to_date: bool = True
-    """False: a pgctl member that has not yet seen that the leader is gone, so its positions may be older than that."""
+    """False: its positions are from a cycle in which there was a leader, so it may have received more WAL since."""
     final: bool = False
     """`lsn` is the end of all WAL that it has, and was read when there was no leader any more."""
     last_promotion: History = History()
@@ -53,7 +53,7 @@ class PeerStatus:
     failsafe: bool = False
     """It is the leader in failsafe mode, or has promised such a leader not to take over."""
     live: bool = True
-    """The positions were queried for this answer, as Patroni does. Otherwise they are from pgctl's last probe."""
+    """It queries its positions for every answer, as Patroni does."""
     identifier: str = ""
     """The system identifier of its data; empty where it does not say."""
     restored_to: str = ""
@@ -74,6 +74,11 @@ class PeerStatus:
 
     def senders_to(self, name: str) -> tuple[WalSender, ...]:
         return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))
+
+    @property
+    def outdated(self) -> bool:
+        """Whether it has reported a position that is only a lower bound."""
+        return self.reachable and not self.up_to_date
 
     @property
     def position(self) -> Lsn:

@@ -158,6 +158,7 @@ class Positions(NamedTuple):
     replay_lsn: Lsn | None = None
     replay_timestamp: str | None = None
     replay_paused: bool = False
+    timeline: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,9 +262,14 @@ class ServerState:
     def running(self) -> bool:
         return self.phase in RUNNING
 
+    def reported(self, positions: Positions) -> bool:
+        """Whether the positions are of this start and role of the server."""
+        return (self.phase, self.postmaster and self.postmaster.start_time) == (positions.phase, positions.start_time)
+
     def at(self, positions: Positions) -> "ServerState":
-        """The state with newer positions; unchanged if these are of another start or role of the server."""
-        start_time = self.postmaster.start_time if self.postmaster else None
-        if (self.phase, start_time) != (positions.phase, positions.start_time):
+        """The state with newer positions, if it has reported them."""
+        if not self.reported(positions):
             return self
+        # A standby may stream a later timeline than it replays.
+        positions = positions._replace(timeline=max(positions.timeline or 0, self.timeline or 0) or None)
         return replace(self, **{name: value for name, value in positions._asdict().items() if name != "start_time"})

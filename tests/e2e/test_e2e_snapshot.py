@@ -4,9 +4,12 @@ import shutil
 import signal
 
 import pytest
+import urllib3
 
-from tests.e2e.cluster import Cluster
+from tests.contract.proxy import proxy
+from tests.e2e.cluster import START, Cluster
 from tests.e2e.conftest import Build
+from tests.e2e.editing import edit
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.expiry]
 
@@ -50,6 +53,29 @@ def test_a_leader_that_is_back_within_its_lease_lets_a_standby_with_more_wal_lea
     cluster.start_agent(leader)
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
     cluster.wait_healthy()
+
+
+def test_so_it_does_if_the_standby_has_had_no_cycle_since_the_lost_commits(build: Build) -> None:
+    cluster = build(nodes=2, settings={"ttl": 300, "retry_timeout": 120})
+    leader, standby = cluster.names
+    status = f"http://127.0.0.1:{cluster.plan.node(standby).rest_port}/patroni"
+    cluster.start_store()
+    cluster.start_agent(leader)
+    cluster.wait_leader(timeout=START)
+    with proxy(cluster.plan.server.ports[0]) as way:
+        edit(cluster.plan, standby, lambda file: file.update(etcd3={"host": f"127.0.0.1:{way.port}", "use_proxies": True}))
+        cluster.start_agent(standby)
+        cluster.wait_healthy(START)
+        way.deaf = True
+        cluster.wait(
+            "its cycle waits for the DCS", lambda: urllib3.request("GET", status).json()["pgctl"]["looked_age_s"] > 2
+        )
+        lose_commits(cluster, leader)
+        cluster.start_agent(leader)
+        cluster.wait("the leader decides", lambda: " lame." in cluster.log(leader))
+        way.deaf = False
+        way.cut()
+        assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)], cluster.last_words()
 
 
 def test_so_does_one_that_started_its_server_while_the_store_was_away(build: Build) -> None:

@@ -288,7 +288,8 @@ class DriverModel:
         wait = budget if silent else self._world.random.uniform(0.002, 0.05)
         sent_after = self._world.random.uniform(0.001, 0.02)
         found: list[PeerStatus] = []
-        self._world.at(sent_after, lambda: found.extend(self._node.ask(name) for name, _ in request.members))
+        answers = (self._node.ask(name, current=request.current) for name, _ in request.members)
+        self._world.at(sent_after, lambda: found.extend(answers))
         self._agent.later(max(wait, sent_after + 0.001), lambda: reply(tuple(found)))
 
     def _history(self, name: str) -> Any:

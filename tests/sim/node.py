@@ -215,14 +215,14 @@ class Node:
         other = self.peers.get(name)
         return other is None or not other.host_up or other.frozen or not self.world.linked(self.name, name)
 
-    def ask(self, name: str) -> PeerStatus:
+    def ask(self, name: str, *, current: bool = False) -> PeerStatus:
         other = self.peers.get(name)
         agent = None if other is None or self.silent(name) or not other.alive else other.agent
         if other is None or agent is None or agent.shown is None:
             unserved = other is not None and not self.silent(name) and not other.alive
             return PeerStatus(name, False, problem="no answer", unserved=unserved)
         server, cluster = agent.shown.server, agent.shown.cluster
-        if failover_requests.handover_near(agent.shown) and (now := agent.driver.look()).phase is server.phase:
+        if (current or failover_requests.handover_near(agent.shown)) and (now := agent.driver.look()).phase is server.phase:
             server = now  # its positions, which are asked for then
         tags, withdrawn = (
             agent.shown.host.tags,
@@ -240,7 +240,7 @@ class Node:
             wal_end=awaited.own_end(agent.shown),
             tags=tags._replace(nofailover=True) if withdrawn else tags,
             watchdog_failed=bool(agent.shown.host.watchdog_error),
-            up_to_date=cluster is None or cluster.leader is None,
+            up_to_date=cluster is None or cluster.leader is None or (current and server is not agent.shown.server),
             identifier=server.system_identifier or "",
             failsafe=agent.failsafe_active,
             withdrawn=candidates.withdrawn(agent.shown) or "",

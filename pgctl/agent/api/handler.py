@@ -49,6 +49,8 @@ _HANDED_ON_AT_ONCE = 3
 _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
+_POSITIONS_WITHIN = Seconds(0.5)
+"""Less than another member waits for the answer: a slow server must not make its agent seem gone."""
 BECOMING_PRIMARY = 0.5
 """Seconds for which a check for the primary waits while this server becomes it: less than a load balancer's timeout."""
 _FOR_METRICS, _FOR_HANDOVER = 0.1, 0.02
@@ -146,8 +148,7 @@ class RequestHandler:
             finally:
                 self._handing_on.release()
         if (good_for := self._positions_good_for(request)) is not None:
-            with suppress(Refused):  # the last positions will do
-                yield from self._in("positions", partial(self._renew_positions, good_for), _PATIENCE)
+            request = yield from self._with_positions(request, good_for)
         if request.asks_for_primary:
             yield from self._await_primary()
         if request.asks_members:
@@ -221,6 +222,13 @@ class RequestHandler:
             return _FOR_METRICS
         near = request.endpoint == schema.STATUS and failover_requests.handover_near(self._published_state.last_view)
         return _FOR_HANDOVER if near else None
+
+    def _with_positions(self, request: HttpRequest, good_for: float) -> Steps[HttpRequest]:
+        """Has the positions renewed, and notes whether that succeeded in time. If not, the answer has the last ones."""
+        oldest = self.clock.now() - good_for
+        with suppress(Refused):
+            yield from self._in("positions", partial(self._renew_positions, good_for), _POSITIONS_WITHIN)
+        return replace(request, current=self._published_state.positions_at >= oldest)
 
     def _renew_positions(self, good_for: float) -> None:
         """Reads the server's positions again, if it answered in the last cycle. One query serves all waiting clients."""

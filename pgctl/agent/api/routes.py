@@ -1,7 +1,7 @@
 """Routes a request to the function that returns its reply, or a command for the queue. Pure: no DCS, no SQL, no wait.
 
 Everything that is read comes from the published state, so a slow DCS or a stuck server never slows a health check. For
-`/metrics`, and for `/patroni` before a switchover, `handler` first renews the WAL positions.
+`/metrics`, and for `/patroni` with details or before a switchover, `handler` first renews the WAL positions.
 HEAD and OPTIONS are answered as GET on every path, without the body.
 """
 
@@ -48,6 +48,8 @@ class HttpRequest:
     """The other members' answers, if `asks_members`."""
     may: str = ""
     """What its sender may do: `operate`, `read` or `log in`."""
+    current: bool = False
+    """Whether the published WAL positions were renewed for it."""
     known: Routes = field(default_factory=lambda: table.ROUTES, repr=False, compare=False)
     """The routes that change something: those of the core, and of the agent's features."""
 
@@ -93,7 +95,7 @@ class HttpRequest:
 
     @cached_property
     def detailed(self) -> bool:
-        """Whether another member asks for the details that its overview shows."""
+        """Whether another member asks for current positions, and for the details that an overview shows."""
         return self.endpoint == schema.STATUS and parse_bool(self.query.get("detail")) is True
 
     @cached_property
@@ -137,7 +139,7 @@ def _health(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
 
 
 def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
-    return _json(200, api_status.status(snapshot, now, detailed=request.detailed))
+    return _json(200, api_status.status(snapshot, now, detailed=request.detailed, current=request.current))
 
 
 def _unread(snapshot: AgentSnapshot) -> Reply:

@@ -77,8 +77,11 @@ def state(snapshot: AgentSnapshot, now: Instant) -> str:
     return member_key.state(snapshot.view)
 
 
-def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> dict[str, object]:
-    """The body of `/patroni` and of every health check; `detailed`: for people who look at the cluster."""
+def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, current: bool = False) -> dict[str, object]:
+    """The body of `/patroni` and of every health check.
+
+    `detailed`: for people who look at the cluster. `current`: the WAL positions were read for this answer.
+    """
     view, server = snapshot.view, snapshot.view.server
     body: dict[str, object] = {"state": state(snapshot, now), "role": role(snapshot, now)}
     if answering(server):
@@ -116,6 +119,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False) -> 
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),
         **({"may_lead_in_s": round(ineligible_for, 3)} if ineligible_for else {}),
         **(_detail(snapshot, now) if detailed else {}),
+        **({"current_lsn": True} if detailed and current else {}),
     }
     return body
 

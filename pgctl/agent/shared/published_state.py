@@ -120,6 +120,12 @@ class PublishedState:
         self._positions = positions, at
 
     @property
+    def positions_at(self) -> Instant:
+        """When the published WAL positions were read."""
+        view, (positions, read_at) = self.last_view, self._positions
+        return max(view.now, read_at) if positions is not None and view.server.reported(positions) else view.now
+
+    @property
     def last_view(self) -> View:
         """The view that was published last."""
         return self._snapshot.view

@@ -9,7 +9,8 @@ prevents it from coming up and taking over; one that does not report it holds up
 Where `/sync` says who may be promoted there is no wait, for such a member has every commit that was acknowledged
 (`sync.planner`). If its data has become stale since, it waits for each member that has more by any sign, and does not hold
 the lease meanwhile. A last leader whose host has just started cannot know whether its data is complete. So it waits for the
-synchronous standbys, unless a member answers that had all WAL of which the DCS knows.
+synchronous standbys, unless a member answers that had all WAL of which the DCS knows. Nor does it keep the leader lock on
+the word of a member that cannot tell its current position: without a leader, every member probes its server again.
 
 The last leader is also waited for while its host is up and its agent is not, if this agent has seen no leader yet either:
 both have just started, as after a power cut. If only an agent has ended, the others have seen it as the leader, and take
@@ -53,7 +54,7 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     elif view.stored.synchronous and _lacks_witness(view):
         may_have_more = _unheard_synchronous
     elif view.stored.synchronous or view.leads:
-        return ()
+        may_have_more = _outdated
     else:
         may_have_more = _ahead
     asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
@@ -61,8 +62,14 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     return tuple(
         peer
         for peer in (*view.peers, *without_key)
-        if candidates.worth_waiting_for(view, peer) and may_have_more(view, peer) and _time_left(view, peer) > 0
+        if may_have_more(view, peer) or _outdated(view, peer)
+        if candidates.worth_waiting_for(view, peer) and _time_left(view, peer) > 0
     )
+
+
+def _outdated(view: View, peer: PeerStatus) -> bool:
+    """Whether the leader's data may be stale, and that member's answer is too old to show it."""
+    return peer.outdated and view.leads and own_data.unverified(view)
 
 
 def _lacks_witness(view: View) -> bool:

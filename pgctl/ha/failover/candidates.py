@@ -89,7 +89,7 @@ def unaware_members(view: View) -> tuple[str, ...]:
     """Members that answered, but have not probed their server since the leader vanished; none after the grace."""
     if vacancy.duration(view) > HEARING_GRACE:
         return ()
-    return tuple(peer.name for peer in view.peers or () if peer.reachable and not peer.up_to_date)
+    return tuple(peer.name for peer in view.peers or () if peer.outdated)
 
 
 # --- this member ------------------------------------------------------------------------------------------------------

@@ -87,7 +87,7 @@ def needs_new_timeline(view: View) -> bool:
     On the same timeline that member would have other WAL at the same positions, and neither PostgreSQL nor pg_rewind looks
     for that.
     """
-    heard = {view.me, *(peer.name for peer in view.peers or () if peer.position)}
+    heard = {view.me, *(peer.name for peer in view.peers or () if peer.position and not peer.outdated)}
     unheard = any(member.name not in heard and member.role != Role.UNINITIALIZED for member in view.stored.members)
     crashed = view.server.control is not None and not view.server.control.cleanly_stopped
     return stale(view) or (unverified(view) and crashed and unheard)

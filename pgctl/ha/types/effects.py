@@ -80,10 +80,13 @@ class ReadJobOwnership(Request[Owns]):
 class AskPeers(Request[tuple[PeerStatus, ...]]):
     """Status of members, all at once, each by its api_url; answers in the order of `members`.
 
-    Members in `optional` are not waited for once all others have answered, so that a dead leader causes no delay."""
+    Members in `optional` are not waited for once all others have answered, so that a dead leader causes no delay.
+    `current`: each queries its server for the answer, as the positions of its last cycle will not do.
+    """
 
     members: tuple[tuple[str, str], ...]
     optional: frozenset[str] = frozenset()
+    current: bool = False
 
 
 class FindMissingWal(Request[str]):

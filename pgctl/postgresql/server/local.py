@@ -46,7 +46,7 @@ from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import physical as physical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.postgresql.wal import archive, cluster_timelines
+from pgctl.postgresql.wal import archive, cluster_timelines, segments
 from pgctl.postgresql.wal import timeline_history as timeline_histories
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
@@ -197,10 +197,14 @@ class Server:
         """
         session = self._state.probe.session
         if session is not None:
-            return queries.read_positions(session, self._instance.after(Seconds(max(budget, _ANSWER))))
-        deadline = self._instance.after(budget)
-        with connection.local(self.configured(), "metrics", deadline, timeout=budget) as conn:
-            return queries.read_positions(conn, deadline)
+            found = queries.read_positions(session, self._instance.after(Seconds(max(budget, _ANSWER))))
+        else:
+            deadline = self._instance.after(budget)
+            with connection.local(self.configured(), "metrics", deadline, timeout=budget) as conn:
+                found = queries.read_positions(conn, deadline)
+        if found.phase is Phase.STANDBY and found.lsn:
+            return found._replace(timeline=segments.timeline_at(self._instance, found.lsn))
+        return found
 
     def activity(self, budget: Seconds) -> str:
         """What a stop would interrupt, in words: a backup or a long transaction; empty if nothing. Raises ServerError."""

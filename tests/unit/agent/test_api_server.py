@@ -940,6 +940,20 @@ def test_a_leader_that_hands_over_is_told_the_position_of_the_moment(timed: Site
     assert received(timed) == newest
 
 
+@pytest.mark.parametrize("server", ["answers", "fails", "was restarted"])
+def test_details_say_whether_the_positions_are_current(timed: Site, server: str) -> None:
+    newest = Lsn(snapshots.END + 100)
+    found = Positions(Phase.STANDBY, start_time() if server == "answers" else "later", newest, newest, newest, timeline=9)
+    timed.services.server.positions = refuse_positions if server == "fails" else lambda _: found
+    view = View(timed.services.clock.now(), CLOCK.wall(), snapshots.host(), snapshots.standby(), snapshots.cluster("b"))
+    timed.published_state.set_view(view)
+    timed.pass_time(0.2)
+    raw = timed.send(b"GET /patroni?detail=true HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+    body = json.loads(raw.partition(b"\r\n\r\n")[2])
+    said = body["xlog"]["received_location"], body["timeline"], body["pgctl"].get("current_lsn")
+    assert said == ((newest, 9, True) if server == "answers" else (snapshots.END, view.server.timeline, None))
+
+
 def test_a_server_that_does_not_tell_its_position_holds_nobody_else_up(timed: Site) -> None:
     asked, released = threading.Event(), threading.Event()
 

@@ -89,9 +89,10 @@ def test_missing_positions_are_zero() -> None:
         ({"cluster_unlocked": True}, True),
         ({"pgctl": {"version": "1"}}, False),
         ({"pgctl": {"version": "1"}, "cluster_unlocked": True}, True),
+        ({"pgctl": {"version": "1", "current_lsn": True}}, True),
     ],
 )
-def test_one_of_ours_has_looked_once_it_saw_that_nobody_leads(extra: dict[str, object], looked: bool) -> None:
+def test_positions_are_up_to_date_if_just_read_or_without_a_leader(extra: dict[str, object], looked: bool) -> None:
     assert read(STANDBY | extra).up_to_date is looked
 
 
