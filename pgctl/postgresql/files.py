@@ -19,6 +19,9 @@ from pgctl.primitives import file_versions, linux
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.units import Wall
 
+PG_CONTROL = "global/pg_control"
+"""A directory without this file is no data directory."""
+
 
 @contextmanager
 def writing(path: Path) -> Iterator[None]:
@@ -121,7 +124,7 @@ def mode_below(directory: Path) -> int:
 
 def is_empty(data_dir: Path) -> bool:
     """Whether a directory is absent, or has only hidden files, lost+found and a volume for pg_wal. Raises OSError."""
-    if (data_dir / "global" / "pg_control").exists():
+    if (data_dir / PG_CONTROL).exists():
         return False
     try:
         names = os.listdir(data_dir)

@@ -93,7 +93,7 @@ def _remove_former(staged: Path, reason: str) -> None:
 
 def _make_ready(instance: Instance, wanted: Restore, staged: Path) -> None:
     """Prepares the restored files for recovery, before they become the data directory. Raises ServerError, OSError."""
-    if not (staged / "global" / "pg_control").is_file():
+    if not (staged / files.PG_CONTROL).is_file():
         raise ServerError(f"the backup {wanted.backup.label} holds no data directory")
     data_dir = instance.data_dir
     commands = _commands(staged, data_dir)

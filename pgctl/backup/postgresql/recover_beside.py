@@ -61,11 +61,11 @@ def settle(instance: Instance) -> None:
     _end(instance)
     data_dir = instance.data_dir
     replaced = [path for path in set_aside.kept(data_dir) if (path / _REPLACED).exists()]
-    if replaced and not (data_dir / "global" / "pg_control").exists():
+    if replaced and not (data_dir / files.PG_CONTROL).exists():
         set_aside.take_back(data_dir, replaced[-1])
         log.warning("point-in-time recovery was interrupted: the server keeps its current data")
     unmark_replaced(data_dir)
-    if (data_dir / "global" / "pg_control").exists():
+    if (data_dir / files.PG_CONTROL).exists():
         with files.writing(data_dir):
             recover.settle_staged(data_dir)
 

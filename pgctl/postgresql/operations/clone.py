@@ -119,7 +119,7 @@ def _attempt(instance: Instance, method: str, section: object, source: Upstream 
             instance.clone_methods[method](instance, source)
         else:
             _custom(instance, method, section if isinstance(section, Mapping) else {}, source)
-        if not (instance.data_dir / "global" / "pg_control").is_file():
+        if not (instance.data_dir / files.PG_CONTROL).is_file():
             raise ServerError(
                 f"the method {method} made no data directory",
                 detail=f'there is no global/pg_control in "{instance.data_dir}"',

@@ -29,7 +29,7 @@ def put_aside(data_dir: Path) -> None:
 def remove(data_dir: Path) -> None:
     """Removes the tablespaces that were put aside, before the current data are removed. Raises OSError."""
     if kept := _listed(data_dir):
-        (data_dir / "global" / "pg_control").unlink(missing_ok=True)  # without them it is no data directory
+        (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # without them it is no data directory
         for link, _ in list(_linked(data_dir)):
             link.unlink()
         for path in filter(Path.exists, kept):

@@ -9,6 +9,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import ControlData
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError
 
@@ -60,7 +61,7 @@ def _position(text: str | None) -> Lsn | None:
 def content(instance: Instance) -> bytes:
     """The raw file, to compare; empty if it cannot be read."""
     try:
-        with open(instance.data_dir / "global" / "pg_control", "rb", buffering=0) as file:
+        with open(instance.data_dir / files.PG_CONTROL, "rb", buffering=0) as file:
             return file.read(_SIZE)
     except OSError:
         return b""

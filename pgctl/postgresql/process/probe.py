@@ -42,7 +42,7 @@ def phase_from_files(instance: Instance) -> Phase:
     try:
         if files.is_empty(instance.data_dir):
             return Phase.EMPTY
-        if not (instance.data_dir / "global" / "pg_control").is_file():
+        if not (instance.data_dir / files.PG_CONTROL).is_file():
             return Phase.UNREADABLE
     except OSError:
         return Phase.UNREADABLE

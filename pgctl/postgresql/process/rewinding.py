@@ -58,6 +58,6 @@ def _marked(data_dir: Path) -> list[str]:
 def _identity(data_dir: Path) -> str:
     """The inode of pg_control, which is written in place."""
     try:
-        return str((data_dir / "global" / "pg_control").stat().st_ino)
+        return str((data_dir / files.PG_CONTROL).stat().st_ino)
     except OSError:
         return "none"

@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from pgctl.model.lsn import Lsn
+from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import timeline_history
 
@@ -49,7 +50,7 @@ def last_write(instance: Instance) -> float | None:
     """
     with suppress(OSError):
         last = max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=0.0)
-        if last > (instance.data_dir / "global" / "pg_control").stat().st_mtime:
+        if last > (instance.data_dir / files.PG_CONTROL).stat().st_mtime:
             return last
     return None
 

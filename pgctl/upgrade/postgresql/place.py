@@ -200,7 +200,7 @@ def _end_programs(instance: Instance, work: Path) -> None:
 
 
 def _restore_control(place: Path) -> None:
-    control = place / "global" / "pg_control"
+    control = place / files.PG_CONTROL
     renamed = control.with_name("pg_control.old")
     if renamed.exists() and not control.exists():
         renamed.rename(control)

@@ -55,7 +55,7 @@ def size(links: tuple[Path, ...]) -> int:
 
 def identifier(place: Path) -> str:
     """The system identifier, with which pg_control begins; empty if that is in a tar file."""
-    control = place / "global" / "pg_control"
+    control = place / files.PG_CONTROL
     return str(struct.unpack("=Q", control.read_bytes()[:8])[0]) if control.is_file() else ""
 
 
