@@ -68,8 +68,8 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
                 f"{plan.step}: {plan.fault}" if plan.fault else plan.step,
             )  # fmt: skip
             return written(lambda: store.write_upgrade(plan, expect=revision, budget=budget))
-        case RequestSwitchover(order, revision):
-            return written(lambda: store.write_failover_request(order, expect=revision, budget=budget))
+        case RequestSwitchover(switchover, revision):
+            return written(lambda: store.write_failover_request(switchover, expect=revision, budget=budget))
         case CloseFailoverRequest(_, revision, reason):
             if reason:
                 log.warning("the switchover or failover is closed: %s", reason)

@@ -196,7 +196,7 @@ def data_is_removed_only_where_it_is_allowed(view: View) -> None:
             assert view.cluster is not None and view.cluster.leader_name not in (None, view.me)
             allowed = view.server.replace_unrewound if view.recall(Retries).rewind_failures else view.server.replace_diverged
             proven = divergence.diverged(view) is True and not divergence.unproven(view)
-            assert job.ordered or (allowed and ((proven and job.own_wal) or view.missing_wal))
+            assert job.requested or (allowed and ((proven and job.own_wal) or view.missing_wal))
 
 
 @holds

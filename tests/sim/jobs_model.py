@@ -282,7 +282,7 @@ class JobsModel:
         diverged = source.wal[:size] != server.wal or server.timeline not in followed
         diverged = diverged or server.incomplete or server.identifier != source.identifier
         lost = 0 if server.unopened else sum(record not in everywhere for record in server.wal)
-        world.note(DataRemoved(world.now, node.name, job.rule, leads, job.ordered, diverged, lost))
+        world.note(DataRemoved(world.now, node.name, job.rule, leads, job.requested, diverged, lost))
         server.empty()
 
     def _source(self, job: jobs.Clone | jobs.Rebuild | jobs.Rewind) -> Any:

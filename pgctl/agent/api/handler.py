@@ -159,7 +159,7 @@ class RequestHandler:
             lane = "promises" if request.is_ping else "checks" if request.changes else "documents"
             found = yield from self._in(lane, partial(self._route, request))
         if isinstance(found, AcceptedCommand):
-            return (yield from self._order(request, requester, found))
+            return (yield from self._enqueue(request, requester, found))
         if request.asks_for_primary:
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
         hidden = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
@@ -249,7 +249,7 @@ class RequestHandler:
         lsn = view.server.lsn
         return Reply(200, schema.ACCEPTED, headers={} if lsn is None else {schema.POSITION: str(int(lsn))})
 
-    def _order(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
+    def _enqueue(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
         """Queues a command, and waits for the loop's reply until the time limit."""
         deadline = Instant(self.clock.now() + accepted.timeout)
 

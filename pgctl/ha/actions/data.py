@@ -43,7 +43,7 @@ def rebuild(view: View) -> Plan:
     own_wal, conf = divergence.holds_own_wal(view), upstreams.standby_conf(view)
     if view.missing_wal and not requested:  # the last method would restore the same backup; this one brings its WAL
         conf = replace(conf, create_replica_methods=("basebackup",))
-    job = Rebuild(source=origin, conf=conf, why=why, own_wal=own_wal, ordered=requested)
+    job = Rebuild(source=origin, conf=conf, why=why, own_wal=own_wal, requested=requested)
     return lead_actions.start(view, job, f"{why}; from {origin.name}" if origin else why)
 
 

@@ -89,7 +89,7 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
     why: str = ""
     own_wal: bool = False
     """The data may hold what no other member has: it is renamed, not removed."""
-    ordered: bool = False
+    requested: bool = False
     """An operator requested it: data that cannot be renamed is removed."""
     identifier: str = ""
     """The system identifier of the source, if its data is another version's."""

@@ -32,7 +32,7 @@ from pgctl.primitives.units import Instant, Seconds
 _NUDGE = Seconds(0.02)
 _HELD_UP = Seconds(0.2)
 """Seconds after which, and between which, `held_up` is called. Most promotions are over by then."""
-_ORDER = "promote"
+_SIGNAL_FILE = "promote"
 
 
 def promote(
@@ -49,7 +49,7 @@ def promote(
     if not point_of_no_return():
         raise ServerError("the promotion was refused at the last moment", detail="the server was not promoted")
     reserved_timelines.write_files(instance, names, to_archive)
-    _order(instance)
+    _write_signal_file(instance)
     postmasters.send(postmaster, signal.SIGUSR1)
     startup = [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
     _wait(instance, startup, deadline, held_up)
@@ -60,9 +60,9 @@ def promote(
     return now
 
 
-def _order(instance: Instance) -> None:
+def _write_signal_file(instance: Instance) -> None:
     """Writes the promotion's signal file. It need not be durable, as a starting server removes it. Raises ServerError."""
-    path = instance.data_dir / _ORDER
+    path = instance.data_dir / _SIGNAL_FILE
     with files.writing(path):
         path.touch(files.mode_below(instance.data_dir))
 

@@ -93,7 +93,7 @@ def test_nothing_is_rebuilt_once_too_much_is_set_aside(runner):
     found = runner.outcome(Rebuild(source=SOURCE, own_wal=True))
     assert found.not_begun and runner.server.calls == []
     runner.server.fails["check_set_aside"] = [NotBegun("3 data directories that diverged are kept already")]
-    assert runner.outcome(Rebuild(source=SOURCE, own_wal=True, ordered=True)).ok
+    assert runner.outcome(Rebuild(source=SOURCE, own_wal=True, requested=True)).ok
     assert runner.server.calls == ["stop immediate", "replace", "start"]
 
 

@@ -22,14 +22,14 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     """Replaces the data with a clone. Changes nothing until the source has answered and the old data can be kept."""
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
-    keep = job.own_wal and server.check_set_aside(required=not job.ordered)
+    keep = job.own_wal and server.check_set_aside(required=not job.requested)
     if job.own_wal and not job.former and job.source is not None:
         steps.note_own_wal(job.source)
     steps.stop_at_once(drain=True)  # it may be the subscriber of an upgrade
     if steps.cancelled():
         raise ServerError("reinitializing was cancelled")
     reason = f"{job.rule}: {job.why}"
-    kept = server.set_data_aside(reason, required=not job.ordered, former=job.former) if keep else ""
+    kept = server.set_data_aside(reason, required=not job.requested, former=job.former) if keep else ""
     done = _clone(steps, job.source, job.conf, replacing="" if kept else reason)
     return "; ".join(filter(None, (done, f"the {'former' if job.former else 'diverged'} data is in {kept}" if kept else "")))
 
