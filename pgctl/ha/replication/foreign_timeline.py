@@ -42,7 +42,7 @@ def why(view: View) -> str | None:
     if led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
         return None
     known, newest = upstreams.known_timelines(view), upstreams.newest_timeline(view)
-    if newest is not None and (server.timeline or 0) > newest and not _opened_under_own_claim(view):
+    if newest is not None and (server.timeline or 0) > newest and not under_own_claim(view, server.timeline):
         return f"is on timeline {server.timeline}, which this cluster never had"
     if known is None or server.history is None or timelines.agree(server.history, known.line):
         return None
@@ -52,11 +52,11 @@ def why(view: View) -> str | None:
     return f"left timeline {other.timeline} {places}"
 
 
-def _opened_under_own_claim(view: View) -> bool:
+def under_own_claim(view: View, timeline: int | None) -> bool:
     """Whether the timeline here is from this member's promotion, which `/history` does not show yet.
 
     A claim is only the lowest number that a promotion may get: PostgreSQL skips those that the archive has.
     """
     claim, history = view.stored.timeline_claim, view.server.history
-    unrecorded = claim.member == view.me and claim.timeline > view.stored.history.timeline
+    unrecorded = claim.member == view.me and view.stored.history.timeline < claim.timeline <= (timeline or 0)
     return unrecorded and (history is None or all(switch.timeline < claim.timeline for switch in history.switches))

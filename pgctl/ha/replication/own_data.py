@@ -126,10 +126,11 @@ def _unrecorded_timeline(view: View) -> int:
     A new primary accepts writes before its agent writes `/history` and `/status`.
     """
     claim, end = view.stored.timeline_claim, wal_end(view)
-    if claim.member != view.me or claim.timeline <= view.stored.history.timeline:
-        return 0
-    seen = {end and end.timeline, *(member.timeline for member in view.stored.members)}
-    return claim.timeline if claim.timeline in seen else 0
+    if end is not None and foreign_timeline.under_own_claim(view, end.timeline):
+        return end.timeline
+    # The data here may be from before the promotion.
+    unrecorded = claim.member == view.me and claim.timeline > view.stored.history.timeline
+    return claim.timeline if unrecorded and any(each.timeline == claim.timeline for each in view.stored.members) else 0
 
 
 def _written(view: View, own: WalEnd) -> WalEnd:
