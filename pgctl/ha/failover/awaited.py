@@ -49,27 +49,24 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     """The members to wait for."""
     if view.peers is None:
         return ()
-    if own_data.stale(view):
-        may_have_more = _has_newer_data
-    elif view.stored.synchronous and _lacks_witness(view):
-        may_have_more = _unheard_synchronous
-    elif view.stored.synchronous or view.leads:
-        may_have_more = _outdated
-    else:
-        may_have_more = _ahead
     asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
     without_key = (PeerStatus(name, False) for name in view.stored.sync.standbys if name.lower() not in asked)
     return tuple(
         peer
         for peer in (*view.peers, *without_key)
-        if may_have_more(view, peer) or _outdated(view, peer)
-        if candidates.worth_waiting_for(view, peer) and _time_left(view, peer) > 0
+        if _may_have_more(view, peer) and candidates.worth_waiting_for(view, peer) and _time_left(view, peer) > 0
     )
 
 
-def _outdated(view: View, peer: PeerStatus) -> bool:
-    """Whether the leader's data may be stale, and that member's answer is too old to show it."""
-    return peer.outdated and view.leads and own_data.unverified(view)
+def _may_have_more(view: View, peer: PeerStatus) -> bool:
+    """Whether that member may have WAL that this one must not give up."""
+    if peer.outdated and view.leads and own_data.unverified(view):
+        return True
+    if own_data.stale(view):
+        return _has_newer_data(view, peer)
+    if view.stored.synchronous:
+        return _lacks_witness(view) and _unheard_synchronous(view, peer)
+    return not view.leads and _ahead(view, peer)
 
 
 def _lacks_witness(view: View) -> bool:

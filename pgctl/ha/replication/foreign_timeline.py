@@ -41,7 +41,8 @@ def why(view: View) -> str | None:
     streamed = any(each.replication_state == "streaming" for each in own)
     if led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
         return None
-    known, newest = upstreams.known_timelines(view), upstreams.newest_timeline(view)
+    known = upstreams.known_timelines(view)
+    newest = known.newest if known else upstreams.newest_by_claim(view)
     if newest is not None and (server.timeline or 0) > newest and not under_own_claim(view, server.timeline):
         return f"is on timeline {server.timeline}, which this cluster never had"
     if known is None or server.history is None or timelines.agree(server.history, known.line):

@@ -105,10 +105,8 @@ def known_timelines(view: View) -> KnownTimelines | None:
     return KnownTimelines(line, max(line.timeline, last.timeline_claim.timeline, seen))
 
 
-def newest_timeline(view: View) -> int | None:
-    """The highest timeline that a leader may have opened, if known. A claim bounds it even without `/history`."""
-    if known := known_timelines(view):
-        return known.newest
+def newest_by_claim(view: View) -> int | None:
+    """The highest timeline that a leader may have opened, if a claim bounds it. That needs no `/history`."""
     cluster, claimed = view.stored, view.stored.timeline_claim.timeline
     return max(claimed, _newest_in_use(view, cluster)) if claimed and cluster.upgrade.step != Step.UPGRADED else None
 
