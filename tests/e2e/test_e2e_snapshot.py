@@ -4,7 +4,6 @@ import shutil
 import signal
 
 import pytest
-import urllib3
 
 from tests.contract.proxy import proxy
 from tests.e2e.cluster import START, Cluster
@@ -58,7 +57,6 @@ def test_a_leader_that_is_back_within_its_lease_lets_a_standby_with_more_wal_lea
 def test_so_it_does_if_the_standby_has_had_no_cycle_since_the_lost_commits(build: Build) -> None:
     cluster = build(nodes=2, settings={"ttl": 300, "retry_timeout": 120})
     leader, standby = cluster.names
-    status = f"http://127.0.0.1:{cluster.plan.node(standby).rest_port}/patroni"
     cluster.start_store()
     cluster.start_agent(leader)
     cluster.wait_leader(timeout=START)
@@ -67,9 +65,7 @@ def test_so_it_does_if_the_standby_has_had_no_cycle_since_the_lost_commits(build
         cluster.start_agent(standby)
         cluster.wait_healthy(START)
         way.deaf = True
-        cluster.wait(
-            "its cycle waits for the DCS", lambda: urllib3.request("GET", status).json()["pgctl"]["looked_age_s"] > 2
-        )
+        cluster.wait("its cycle waits for the DCS", lambda: cluster.get(standby, "/patroni")["pgctl"]["looked_age_s"] > 2)
         lose_commits(cluster, leader)
         cluster.start_agent(leader)
         cluster.wait("the leader decides", lambda: " lame." in cluster.log(leader))
