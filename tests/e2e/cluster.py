@@ -267,7 +267,7 @@ class Cluster:
         state = self.read()
         return state.member(name) if state else None
 
-    def get(self, name: str, path: str) -> dict:
+    def api_document(self, name: str, path: str) -> dict:
         """A document of one member's REST API."""
         url = f"http://127.0.0.1:{self.plan.node(name).rest_port}{path}"
         return urllib3.request("GET", url, timeout=PATIENCE, retries=False).json()
@@ -306,7 +306,7 @@ class Cluster:
 
         def settled() -> bool:
             ((near,),) = self.query(leader, "SELECT pg_current_wal_lsn() - '0/80000'")
-            shown = (self.get(name, "/cluster") for name in self.names)
+            shown = (self.api_document(name, "/cluster") for name in self.names)
             streaming = (member for each in shown for member in each["members"] if member["state"] == "streaming")
             return sum(lsns.parse(member["replay_lsn"]) >= near for member in streaming) == pairs
 

@@ -1,6 +1,5 @@
 """Alerts of real agents reach a webhook or a program: once for the cluster, also without a leader and without the DCS."""
 
-import json
 import signal
 
 import pytest
@@ -37,7 +36,7 @@ def get(cluster, name, path):
 
 
 def all_poll(cluster):
-    return all(json.loads(get(cluster, name, "/patroni?detail=true"))["pgctl"].get("alerts") for name in cluster.names)
+    return all(cluster.api_document(name, "/patroni?detail=true")["pgctl"].get("alerts") for name in cluster.names)
 
 
 def test_a_failover_is_reported_and_the_url_stays_secret(build, webhook):

@@ -65,7 +65,9 @@ def test_so_it_does_if_the_standby_has_had_no_cycle_since_the_lost_commits(build
         cluster.start_agent(standby)
         cluster.wait_healthy(START)
         way.deaf = True
-        cluster.wait("its cycle waits for the DCS", lambda: cluster.get(standby, "/patroni")["pgctl"]["looked_age_s"] > 2)
+        cluster.wait(
+            "its cycle waits for the DCS", lambda: cluster.api_document(standby, "/patroni")["pgctl"]["looked_age_s"] > 2
+        )
         lose_commits(cluster, leader)
         cluster.start_agent(leader)
         cluster.wait("the leader decides", lambda: " lame." in cluster.log(leader))
