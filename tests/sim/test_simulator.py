@@ -275,3 +275,21 @@ def test_a_foreign_timeline_is_recognized_after_a_power_cut_in_a_cluster_without
     )
     outcome = run(20117, Plan(5.0, "", acts, primary_start_timeout=0.0))
     assert not outcome.violations, shorter(outcome)
+
+
+def test_a_request_that_is_replaced_during_the_handover_loses_nothing() -> None:
+    """The lock is released for c, and the new request names b, which was restarting."""
+    acts = (Act(49.3327, "restart", "b"), Act(49.5229, "switchover", LEADER, 42.719), Act(49.8565, "switchover", "b"))
+    outcome = run(55772, Plan(15.0, "", acts, primary_start_timeout=0.0))
+    assert not outcome.violations, shorter(outcome)
+
+
+def test_a_switchover_from_a_leader_that_crashed_waits_for_its_wal() -> None:
+    acts = (
+        Act(11.561, "lose replies", LEADER, 19.456),
+        Act(15.604, "lose host", LEADER, 10.929),
+        Act(21.005, "power cut", LEADER, 2.817, number=15.0),
+        Act(33.599, "switchover", "b"),
+    )
+    outcome = run(55689, Plan(30.0, "", acts))
+    assert not outcome.violations, shorter(outcome)

@@ -48,20 +48,24 @@ def switch_to_preferred(view: View) -> Plan:
 
 
 def hand_over(view: View) -> Plan:
-    """Second half: releases the leader lock once another member has all of the WAL. Disarms the fence."""
+    """Second half: releases the leader lock once another member has all of the WAL. Disarms the fence.
+
+    Any member may acquire a free lock, so `/status` first tells those that lack WAL that they do.
+    """
     if not switchover.complete_candidates(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
         return _offer(view)
-    given = ReleaseLease(view.stored.revision("leader"))
-    return Plan(
-        (given, *reconcile.fence(view, armed=False)), wake_in=POLL_AFTERWARDS, reason=f"for {switchover.target(view)}"
-    )
+    effects = (*_publish_wal_end(view), ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
+    return Plan(effects, wake_in=POLL_AFTERWARDS, reason=f"for {switchover.target(view)}")
 
 
 def _offer(view: View) -> Plan:
-    """Publishes where the WAL ends, unless `/status` has it already. That makes every member probe its server again."""
+    """Publishes where the WAL ends, which makes every member probe its server again."""
     final, handover = member_key.final_status(view), view.recall(Handover)
     reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsn.show(final.optime)}"
     memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))
-    known = view.cluster is not None and view.cluster.status.optime == final.optime
-    said = () if known else (WriteStatus(final),)
-    return Plan((*reconcile.arm_fence(view), *said), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
+    return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
+
+
+def _publish_wal_end(view: View) -> reconcile.Effects:
+    final = member_key.final_status(view)
+    return () if view.cluster is not None and view.cluster.status.optime == final.optime else (WriteStatus(final),)

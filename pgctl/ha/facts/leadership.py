@@ -150,7 +150,7 @@ def eligible_on_request(view: View) -> bool:
     return candidates.own_blocker_on_request(view) is None
 
 
-# --- who may take over --- ---------------------------------------------------------------------------------------------
+# --- who may take over -------------------------------------------------------------------------------------------------
 
 
 @fact("this member is eligible", "this member is not eligible", _shown(candidates.own_blocker))

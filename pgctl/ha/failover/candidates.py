@@ -145,13 +145,20 @@ def own_blocker(view: View) -> Blocker | None:
 def own_blocker_on_request(view: View) -> Blocker | None:
     """Why this member may not take over on the open request.
 
-    A switchover needs the same votes as an automatic failover, because the leader may have died while it stopped.
+    The leader may have died before it handed over. So a switchover needs the same votes as an automatic failover, and does
+    not pass over a member with more WAL.
     """
     request = view.stored.failover_request or FailoverRequest()
     found = election.blocker(election_for(view, request), own_status(view), {Reason.UNREACHABLE})
-    if found is None and request.switchover and not elected(view):
+    if found is not None or not request.switchover:
+        return found
+    if not elected(view):
         return Blocker(Reason.NOT_SYNCHRONOUS, "lacks the votes that confirm that it has every commit")
-    return found
+    if view.stored.synchronous or request.restored_to or remote_primary.section(view) is not None:
+        return None  # what others have beyond was never acknowledged, is given up, or is on the remote primary
+    own = view.server.lsn or 0
+    ahead = ", ".join(peer.name for peer in view.peers or () if peer.position > own and worth_waiting_for(view, peer))
+    return Blocker(Reason.LAG, f"is behind {ahead}, and no WAL may be lost") if ahead else None
 
 
 def own_blocker_for_any_data(view: View) -> Blocker | None:
