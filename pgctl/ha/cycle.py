@@ -13,15 +13,18 @@ from pgctl.ha.failover import failsafe
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import foreign_timeline, outdated_dcs
 from pgctl.ha.reporting.callbacks import Notified
+from pgctl.ha.retries import LockRefusals
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.types.effects import (
     Answer,
     EffectOutcome,
+    HoldLease,
     ReadCluster,
     ReadJobOwnership,
     ReadServer,
+    ReclaimLease,
     Request,
     RunCallback,
     Unreadable,
@@ -80,11 +83,11 @@ def cycle(start: View, rulebook: Rulebook) -> Cycle:
         if isinstance(effect, WriteSync):
             decision = replace(decision, memory=next_step.note_write(decision.memory, effect.revision, answer))
         if answer.outcome is not EffectOutcome.APPLIED:
-            return CycleResult(view, _after_failure(view, decision, done), answer)
+            return CycleResult(view, _after_failure(view, decision, done, answer), answer)
     return CycleResult(view, decision)
 
 
-def _after_failure(view: View, decision: Decision, done: int) -> Decision:
+def _after_failure(view: View, decision: Decision, done: int, answer: Answer) -> Decision:
     """The memory after an effect that failed: the next cycle compares everything again.
 
     Some things must not be undone: a write of `/failsafe` or `/sync` may still arrive, and a callback has been started.
@@ -93,4 +96,6 @@ def _after_failure(view: View, decision: Decision, done: int) -> Decision:
     called = any(isinstance(effect, RunCallback) for effect in decision.effects[:done])
     topology = failsafe.after_failure(before.of(Topology), after.of(Topology))
     memory = before.put(topology, after.of(OwnSyncWrites), (after if called else before).of(Notified))
+    if isinstance(decision.effects[done], HoldLease | ReclaimLease) and answer.outcome is EffectOutcome.REJECTED:
+        memory = memory.put(LockRefusals(before.of(LockRefusals).times + 1, answer.reason))
     return replace(decision, memory=memory._replace(conf=None, fence_armed=None))

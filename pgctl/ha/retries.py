@@ -1,15 +1,18 @@
-"""Which jobs have failed, and when the next one may start. Pure."""
+"""Which jobs and requests for the leader lock have failed, and when the next job may start. Pure."""
 
 from typing import NamedTuple
 
 from pgctl.ha.types.jobs import Clone, CopySlots, Job, Owns, Rebuild, Rewind, StartStandby, Stop
 from pgctl.ha.types.view import JobState, View
+from pgctl.model.server import Phase
 from pgctl.primitives.units import Instant
 
 LONGEST_WAIT, LONGEST_WAIT_OF_STANDBY = 10.0, 30.0
 """Seconds between two attempts, in the end. A standby can wait: clients have a primary meanwhile."""
 NOT_BEGUN_WAIT = 2.0
 """Seconds until a clone or a rewind that could not begin is tried again, at first."""
+MAX_LOCK_REFUSALS = 8
+"""Refusals after which a primary gives up: about 3 s of retries. One or two only mean that a key changed meanwhile."""
 
 
 class Retries(NamedTuple):
@@ -27,6 +30,18 @@ class Retries(NamedTuple):
     """Rewinds that succeeded since this standby last streamed."""
     rebuilds: int = 0
     """Reinitializations that failed."""
+
+
+class LockRefusals(NamedTuple):
+    """How often in a row the running primary here was refused the leader lock, and the last reason."""
+
+    times: int = 0
+    reason: str = ""
+
+
+def observe_refusals(view: View) -> LockRefusals:
+    unleased = view.server.phase is Phase.PRIMARY and view.lease.left(view.now) <= 0 and not view.settings.pause
+    return view.recall(LockRefusals) if unleased else LockRefusals()
 
 
 def observe(view: View) -> Retries:

@@ -19,6 +19,7 @@ Observer = Callable[[View], tuple[Any, ...]]
 OBSERVERS: tuple[Observer, ...] = (
     vacancy.observe,
     retries.observe,
+    retries.observe_refusals,
     progress.observe,
     outdated_dcs.observe,
     creation.observe,

@@ -152,3 +152,17 @@ def test_a_member_without_its_device_is_passed_over(watched: WatchedCluster) -> 
     watched.end_lease(leader)
     watched.device(leader).write_text("", encoding="utf-8")
     assert watched.wait_leader(other_than=leader) not in (leader, without)
+
+
+def test_a_primary_that_cannot_reclaim_the_lock_after_a_pause_is_replaced(watched: WatchedCluster) -> None:
+    leader = watched.wait_leader()
+    assert watched.pgctl("pause", "--wait").returncode == 0
+    watched.wait("pause closes it", lambda: watched.told(leader).endswith("V"))
+    watched.kill_agent(leader)
+    watched.device(leader).unlink()
+    watched.start_agent(leader)
+    watched.wait("its new agent tries to reclaim the lock", lambda: "cannot be used" in watched.log(leader))
+    with Witness(watched) as witness:
+        assert watched.pgctl("resume").returncode == 0
+        watched.wait_leader(other_than=leader)
+    assert witness.overlaps == () and not watched.writable(leader)

@@ -58,6 +58,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         keys-lost 5                                 the DCS has lost all keys; seconds that the former lease may last
         unfed 90  ready feed  copied 9  grew 0  stands 5
         away 20  crashes 2  primary-up  yielding    seconds since the server is away; past crashes; up at the last look
+        refusals 8  foreign 3                       of the leader lock, in a row; a timeline that was found foreign
         unready 5                                   seconds since another member could not take over yet
         seen-primary                                this agent has seen its server as a primary
         told primary  [stopped] [earlier]           what callbacks were last told, of this run of the server or one before
@@ -81,7 +82,7 @@ from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.request import DueRequest, Handover
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
-from pgctl.ha.retries import Retries
+from pgctl.ha.retries import LockRefusals, Retries
 from pgctl.ha.slots.logical import CopiedSlots
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.next_step import OwnSyncWrites
@@ -686,6 +687,7 @@ def memory(draft: Draft, words: Words) -> None:
             stalled_since=ago("stands"),
             remote_lost_since=ago("unfed"),
         ),
+        LockRefusals(words.number("refusals") or 0, "it cannot be taken yet"),
         Handover(words.value("handover") or None, ago("offered")),
         CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),

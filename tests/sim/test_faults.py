@@ -49,12 +49,13 @@ def test_a_full_disk_ends_the_server_and_keeps_it_from_coming_back() -> None:
 
 
 @pytest.mark.sim
-def test_a_lease_that_ended_early_is_covered_by_its_lock_delay() -> None:
+@pytest.mark.parametrize(("beside", "how"), [((), "stopped"), ((Act(9.9, "freeze agent", LEADER, 30.0),), "fence")])
+def test_a_lease_that_ended_early_is_covered_by_its_lock_delay(beside, how) -> None:
     """As in Consul: the leader cannot have its key back, and nobody else takes it before that one's server has stopped."""
-    story = story_of(Act(10.0, "end lease", LEADER), ttl=15.0)
+    story = story_of(*beside, Act(10.0, "end lease", LEADER), ttl=15.0)
     assert [line.split()[-1] for line in story if "leader key: " in line][1] == "nobody"
     after = "\n".join(story).partition("end lease")[2]
-    assert after.index("takes no more writes (fence)") < after.index("leader key: ", after.index("nobody"))
+    assert after.index(f"takes no more writes ({how})") < after.index("leader key: ", after.index("nobody"))
 
 
 @pytest.mark.sim

@@ -293,3 +293,20 @@ def test_a_switchover_from_a_leader_that_crashed_waits_for_its_wal() -> None:
     )
     outcome = run(55689, Plan(30.0, "", acts))
     assert not outcome.violations, shorter(outcome)
+
+
+def test_a_primary_whose_watchdog_failed_in_a_pause_stops_after_it() -> None:
+    """Its new agent cannot reclaim the lock without the watchdog."""
+    acts = (
+        Act(62.068, "pause", LEADER, 17.722),
+        Act(68.405, "kill guards", LEADER, 2.696),
+        Act(68.499, "watchdog fails", "a", 19.773),
+    )
+    outcome = run(54959, Plan(30.0, "", acts, mode=Mode.WATCHED))
+    assert not outcome.violations, shorter(outcome)
+
+
+def test_a_primary_does_not_sit_out_a_lock_delay_without_a_fence() -> None:
+    acts = (Act(62.807, "pause", LEADER, 0.412), Act(63.083, "end lease", "a", 35.079), Act(66.957, "kill backend", "a"))
+    outcome = run(55035, Plan(30.0, "", acts, mode=Mode.WATCHED, primary_start_timeout=10.0))
+    assert not outcome.violations, shorter(outcome)

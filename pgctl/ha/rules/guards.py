@@ -10,7 +10,7 @@ A guard reports under the id of the present situation, if it has one for it, and
 from pgctl.ha.actions import lead, reconcile, standby_cluster
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.replication import outdated_dcs
-from pgctl.ha.retries import Retries
+from pgctl.ha.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
 from pgctl.ha.rules import serving
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease
@@ -69,6 +69,16 @@ def release_for_data(view: View) -> Plan:
     return reconcile.add(lead.release(view), reason=_why_useless(view))
 
 
+@fact("the primary here is refused the leader lock again and again", "no primary here keeps being refused the leader lock")
+def lock_refused(view: View) -> bool:
+    """A server that is only being adopted is left alone: no member can replace it before the DCS knows the cluster."""
+    return view.recall(LockRefusals).times >= MAX_LOCK_REFUSALS and bool(view.stored.known_identifier)
+
+
+def stop_refused(view: View) -> Plan:
+    return reconcile.add(lead.stop_fast(view), reason=view.recall(LockRefusals).reason)
+
+
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
 def lock_to_reclaim(view: View) -> bool:
     """In a pause only a server with the leader's role keeps it."""
@@ -111,6 +121,13 @@ GUARDS = (
         "the leader lock is an earlier agent's, and the standby here may have stale data: stop it, and ask the others",
         [server.unverified_standby, ~cluster.paused, ~jobs.busy],
         lead.stop_now,
+    ),
+    # Before the next attempt. After a pause the fence is not armed, so nothing else would stop this primary.
+    rule(
+        "race.13 lead.07",
+        "the server accepts writes without a lease, and the leader lock is refused: stop it",
+        [lock_refused, accepts_writes, ~jobs.busy],
+        stop_refused,
     ),
     rule(
         "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30",
