@@ -310,3 +310,14 @@ def test_a_primary_does_not_sit_out_a_lock_delay_without_a_fence() -> None:
     acts = (Act(62.807, "pause", LEADER, 0.412), Act(63.083, "end lease", "a", 35.079), Act(66.957, "kill backend", "a"))
     outcome = run(55035, Plan(30.0, "", acts, mode=Mode.WATCHED, primary_start_timeout=10.0))
     assert not outcome.violations, shorter(outcome)
+
+
+def test_a_foreign_timeline_stays_foreign_when_a_promotion_claims_a_higher_number() -> None:
+    acts = (
+        Act(25.491, "lose replies", "b", 6.897),
+        Act(27.531, "foreign timeline", "b", 7.507, other="c", number=30.0),
+        Act(32.745, "replace data", LEADER, 2.623, other="c", number=30.0),
+    )
+    first = tuple(Act(0.439, "fail jobs", name, 8.947) for name in "abc")
+    outcome = run(54422, Plan(5.0, "", acts, bootstrap_acts=first))
+    assert not outcome.violations, shorter(outcome)

@@ -6,9 +6,12 @@ part of the cluster: it does not take over, and no other member waits for it. A 
 from the last leader has that leader's data, whatever `/history` says by then. A server that accepts writes already is
 another matter: if no other member is the leader, the person who promoted it meant it to be the primary, and then `/history`
 follows it.
+
+Limit: a foreign timeline with the very number that an unfinished promotion has claimed cannot be told from that promotion's.
 """
 
 from dataclasses import replace
+from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication import upstream as upstreams
@@ -17,6 +20,20 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
 from pgctl.model.server import Phase
+
+
+class Foreign(NamedTuple):
+    """The timeline here, if it was beyond the cluster's newest. A later claim skips its number, and does not adopt it."""
+
+    timeline: int | None = None
+
+
+def observe(view: View) -> Foreign:
+    if view.cluster is None or view.server.timeline is None:
+        return view.recall(Foreign)
+    follows = view.another_leads and view.server.replication_state == "streaming"
+    standby = view.server.phase is Phase.STANDBY and remote_primary.section(view) is None
+    return Foreign(view.server.timeline if standby and not follows and _never_opened(view) else None)
 
 
 def keep_out(view: View) -> View:
@@ -41,16 +58,25 @@ def why(view: View) -> str | None:
     streamed = any(each.replication_state == "streaming" for each in own)
     if led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
         return None
-    known = upstreams.known_timelines(view)
-    newest = known.newest if known else upstreams.newest_by_claim(view)
-    if newest is not None and (server.timeline or 0) > newest and not under_own_claim(view, server.timeline):
+    if _never_opened(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
+    known = upstreams.known_timelines(view)
     if known is None or server.history is None or timelines.agree(server.history, known.line):
         return None
     left = {switch.timeline: switch.lsn for switch in known.line.switches}
     other = next(switch for switch in server.history.switches if left.get(switch.timeline, switch.lsn) != switch.lsn)
     places = f"at {lsns.show(other.lsn)}, and the cluster at {lsns.show(left[other.timeline])}"
     return f"left timeline {other.timeline} {places}"
+
+
+def _never_opened(view: View) -> bool:
+    """Whether no leader can have opened the timeline here."""
+    timeline, known = view.server.timeline or 0, upstreams.known_timelines(view)
+    newest = known.newest if known else upstreams.newest_by_claim(view)
+    if newest is None or under_own_claim(view, timeline):
+        return False
+    skipped = view.recall(Foreign).timeline == timeline and view.stored.history.timeline < timeline < newest
+    return timeline > newest or skipped
 
 
 def under_own_claim(view: View, timeline: int | None) -> bool:
