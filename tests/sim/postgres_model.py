@@ -13,7 +13,7 @@ server ends hears nothing: its commit is written, and was never acknowledged.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
@@ -178,7 +178,13 @@ class Server:
             self.slots[name] = max(self.slots[name], min(self.flushed, records(goal)))
 
     def look(self, senders: tuple[WalSender, ...] = ()) -> ServerState:
-        """What a probe finds."""
+        """What a probe finds. The marks of an upgrade are files, so it finds them in every phase."""
+        state, former, copy = self._state(senders), self._former(), self._copied()
+        if not (former or self.prepared or copy):
+            return state
+        return replace(state, prepared_upgrade=self.prepared, upgraded_from=former, upgraded_copy=copy)
+
+    def _state(self, senders: tuple[WalSender, ...]) -> ServerState:
         if (self.hung and self.running) or self.phase in (Phase.STARTING, Phase.STOPPING):
             return ServerState(
                 Phase.HUNG if self.hung else self.phase,
@@ -192,9 +198,7 @@ class Server:
         if self.phase is Phase.DOWN:
             return ServerState(self.phase, control=self._pg_control(), version=self.version, can_rewind=self.can_rewind,
                                wal_end=self._wal_end(), to_recover=RestoredBackup() if self.restored else None,
-                               system_identifier=self.identifier, standby_signal=self.recovers,
-                               prepared_upgrade=self.prepared, upgraded_from=self._former(),
-                               upgraded_copy=self._copied())  # fmt: skip
+                               system_identifier=self.identifier, standby_signal=self.recovers)  # fmt: skip
         at, up, standby = position(self.flushed), self.phase in (Phase.PRIMARY, Phase.STANDBY), self.standby
         return ServerState(
             self.phase,
@@ -217,9 +221,6 @@ class Server:
             + logical_model.shown(self, position),
             can_rewind=self.can_rewind,
             standby_signal=standby,
-            prepared_upgrade=self.prepared,
-            upgraded_from=self._former(),
-            upgraded_copy=self._copied(),
         )
 
     def _wal_end(self) -> WalEnd | None:

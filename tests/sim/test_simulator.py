@@ -321,3 +321,13 @@ def test_a_foreign_timeline_stays_foreign_when_a_promotion_claims_a_higher_numbe
     first = tuple(Act(0.439, "fail jobs", name, 8.947) for name in "abc")
     outcome = run(54422, Plan(5.0, "", acts, bootstrap_acts=first))
     assert not outcome.violations, shorter(outcome)
+
+
+def test_a_standby_that_crashes_during_a_live_upgrade_keeps_its_copy() -> None:
+    acts = (
+        Act(36.332, "replace data", "b", 0.372, other="c", number=15.0),
+        Act(40.011, "upgrade live", "a", 2.883, other="c", number=8.0),
+        Act(63.253, "kill backend", "b", 0.282, number=5.0),
+    )
+    outcome = run(55020, Plan(15.0, "", acts, mode=Mode.UPGRADE, rewinds=False))
+    assert not outcome.violations, shorter(outcome)
