@@ -30,7 +30,7 @@ def peers(view: View) -> AskPeers | None:
         last = view.stored.member(former) if former else None
         # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
         heard = last is not None and not health.is_leading(last)
-        unheard = former is not None and not heard and not vacancy.may_accept_writes(view)
+        unheard = not (heard or vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view))
         return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
     if serving.overdue(view):
         return AskPeers(candidates.electorate(view))

@@ -3,6 +3,9 @@
 Invariant. A lease that ends takes the leader key with it, and leaves `/status`. If both are gone, the DCS has lost its keys,
 and the former leader accepts writes for a TTL more. No member is promoted in that time, unless the former leader says that
 its server is a standby. The same holds for a member whose promotion the DCS has lost.
+
+A pause disarms the fence, and a leader that is cut off from the DCS does not hear that the pause is over. Then the end of
+its lease proves nothing, and only its answer shows that it still accepts writes.
 """
 
 from typing import NamedTuple
@@ -14,7 +17,7 @@ from pgctl.primitives.units import Instant
 
 
 class Vacancy(NamedTuple):
-    """All times are None while there is a leader."""
+    """All times except `paused_at` are None while there is a leader."""
 
     since: Instant | None = None
     former_leader: str | None = None
@@ -28,14 +31,18 @@ class Vacancy(NamedTuple):
     """When this member, with a restored backup, last saw another that could not take over yet."""
     fetching_since: Instant | None = None
     """Since when this member fetches WAL from one that may not be promoted."""
+    paused_at: Instant | None = None
+    """Until when the cluster was last seen in a pause."""
 
 
 def observe(view: View) -> Vacancy:
     cluster, last, found = view.cluster, view.memory.cluster, view.recall(Vacancy)
     if cluster is None:
         return found
+    if last is not None and last.settings.pause:
+        found = found._replace(paused_at=view.now)
     if cluster.leader is not None:
-        return Vacancy(former_leader=cluster.leader.name, known_members=cluster.members)
+        return Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=found.paused_at)
     if last is not None and last.leader is not None:
         keys_lost = last.status.optime and not cluster.status.optime
         found = found._replace(former_lease_until=Instant(view.now + last.settings.ttl) if keys_lost else None)
@@ -57,6 +64,12 @@ def may_accept_writes(view: View) -> bool:
     if until is None or view.now >= until or former == view.me:
         return False
     return not any(peer.name == former and peer.reachable and not peer.primary for peer in view.peers or ())
+
+
+def may_be_unfenced(view: View) -> bool:
+    """Whether the former leader may have lost the DCS during a pause. Its key lasts for at most two TTLs after that."""
+    found = view.recall(Vacancy)
+    return found.paused_at is not None and view.began(found.since) - found.paused_at < 2 * view.settings.ttl
 
 
 def written_lsn(view: View) -> Lsn | None:

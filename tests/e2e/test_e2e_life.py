@@ -5,7 +5,10 @@ import json
 import pytest
 
 from pgctl.primitives.units import Seconds
-from tests.e2e.cluster import Cluster
+from tests.contract.proxy import proxy
+from tests.e2e.cluster import START, Cluster
+from tests.e2e.conftest import Build
+from tests.e2e.editing import edit
 from tests.e2e.witness import Witness
 from tests.e2e.writer import Writer, note
 
@@ -217,3 +220,29 @@ def test_the_journal_tells_what_happened_once(cluster: Cluster) -> None:
     assert [event for event in again if event["what"] in ("switchover", "failover", "promotion", "lead", "recorded")] == [
         event for event in events if event["what"] in ("switchover", "failover", "promotion", "lead", "recorded")
     ]
+
+
+@pytest.mark.expiry
+@pytest.mark.store("etcd3")
+def test_a_primary_that_has_not_heard_of_the_end_of_a_pause_is_not_replaced(build: Build) -> None:
+    """It is cut off from the DCS, and has no fence. Only its answer keeps a standby from becoming a second primary."""
+    cluster = build(settings={"failsafe_mode": False})
+    leader, *standbys = cluster.names
+    cluster.start_store()
+    with proxy(cluster.plan.server.ports[0]) as way:
+        edit(cluster.plan, leader, lambda file: file.update(etcd3={"host": f"127.0.0.1:{way.port}", "use_proxies": True}))
+        cluster.start_agent(leader)
+        cluster.wait_leader(timeout=START)
+        for name in standbys:
+            cluster.start_agent(name)
+        cluster.wait_healthy(START)
+        assert cluster.pgctl("pause", "--wait").returncode == 0
+        way.deaf = True
+        cluster.wait("its lease ends", lambda: cluster.leader() is None)
+        assert cluster.pgctl("resume").returncode == 0
+        cluster.wait("an election begins", lambda: any(" race." in cluster.log(name) for name in standbys))
+        cluster.clock.sleep(Seconds(5))  # each of its rounds could miss the answer
+        assert [name for name in cluster.names if cluster.writable(name)] == [leader]
+        way.deaf = False
+        way.cut()
+        cluster.wait_healthy()

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from pgctl.ha import readings, vacancy
 from pgctl.ha.update_memory import update
 from pgctl.ha.vacancy import Vacancy
@@ -57,3 +59,12 @@ def test_a_leader_that_is_seen_again_ends_the_wait():
     lost = after(Cluster("demo", initialize="7000000000000000001"))
     again = replace(lost, now=Instant(101), cluster=LED)
     assert update(again).of(Vacancy).former_lease_until is None
+
+
+@pytest.mark.parametrize(("lost_at", "optional"), [(102, set()), (140, set()), (142, {"a"})])
+def test_the_answer_of_a_leader_that_was_lost_soon_after_a_pause_is_waited_for(lost_at, optional):
+    seen, leaderless = after(LED._replace(settings=Settings(ttl=20, pause=True))), LED._replace(leader=None, members=())
+    for at, cluster in ((101, LED), (lost_at, leaderless), (1000, leaderless)):
+        seen = replace(seen, now=Instant(at), cluster=cluster)
+        seen = replace(seen, memory=update(seen))
+    assert readings.peers(seen).optional == optional
