@@ -24,7 +24,7 @@ from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import server_log
 from pgctl.postgresql.sql import queries
-from pgctl.postgresql.wal import reserved_timelines
+from pgctl.postgresql.wal import archive_backlog, reserved_timelines
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, archiving_to, member, soon, stop_fast
@@ -299,6 +299,26 @@ def test_a_timeline_that_is_passed_over_is_archived_where_it_is_missing(
         CLOCK.sleep(Seconds(0.1))
     assert (tmp_path / "00000003.history").exists()
     assert (tmp_path / "00000002.history").read_text() == ("# real\n" if there else reserved_timelines.TEXT)
+
+
+def test_the_first_checkpoint_removes_no_inherited_wal_however_late_the_agent_is(pair, monkeypatch):
+    alpha, beta = pair
+    parameters = {"archive_mode": "on", "archive_command": "false", "wal_keep_size": "16MB"}
+    conf = beta.standby_conf(alpha)
+    beta.server.restart(replace(conf, postgresql={**conf.postgresql, "parameters": parameters}), deadline=soon())
+    alpha.sql("CREATE TABLE public.t (n int)")
+    inherited = set()
+    for _ in range(4):
+        inherited.add(alpha.sql("SELECT pg_walfile_name(pg_switch_wal())")[0][0])
+        alpha.sql("INSERT INTO public.t VALUES (1)")
+    assert beta.caught_up(alpha)
+    monkeypatch.setattr(archive_backlog, "hold", lambda *_: None)  # the agent ends as soon as the server is promoted
+    beta.server.promote(lsn=beta.look().lsn, deadline=soon(), point_of_no_return=lambda: True)
+    beta.sql("CHECKPOINT")
+    data = Path(beta.section.data_dir)
+    assert inherited <= set(os.listdir(data / "pg_wal"))
+    backlog = archive_backlog.read(data)
+    assert (backlog.timeline, set(backlog.held[-4:])) == (2, inherited)
 
 
 def test_a_timeline_that_turns_out_to_be_real_is_followed(pair: tuple[Member, Member]) -> None:

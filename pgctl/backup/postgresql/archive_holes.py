@@ -18,7 +18,7 @@ from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.archives.wal import Fetcher
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
-from pgctl.postgresql.config import own_file, paths
+from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
@@ -34,7 +34,7 @@ _IN_A_ROW = 16
 
 def archive_command(instance: Instance) -> str:
     """The command in the server's files, also one of ALTER SYSTEM; empty if it archives by none. Raises ServerError."""
-    found = own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
+    found = config_files.read_parameters(instance)
     return "" if found.get("archive_library") else archive.command_in(found)
 
 

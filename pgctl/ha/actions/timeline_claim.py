@@ -22,7 +22,7 @@ from pgctl.model.history import TimelineClaim
 def claim_and_promote(view: View) -> tuple[Request[Answer], ...]:
     """Claims the next timeline, and promotes the server to it. Without a known timeline PostgreSQL chooses the number."""
     timeline = next_timeline(view)
-    job = Promote(timeline=timeline, former_lsn=vacancy.written_lsn(view))
+    job = Promote(timeline=timeline, lsn=view.server.lsn, former_lsn=vacancy.written_lsn(view))
     # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
     plan = view.stored.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
     closed = () if plan is None else (WriteUpgrade(plan, view.stored.revision("upgrade")),)

@@ -173,5 +173,7 @@ class Promote(Job, name="promote", owns=Owns.SERVER, event="promotion"):
     """Promotes to the timeline that was claimed for it; 0: the next one that the server knows to be free."""
 
     timeline: int = 0
+    lsn: Lsn | None = None
+    """How far the WAL here is known to go."""
     former_lsn: Lsn | None = None
     """How far the former leader had written, where something acknowledged may be missing here."""

@@ -51,6 +51,11 @@ def write(
     return any(changed)
 
 
+def read_parameters(instance: Instance) -> Mapping[str, object]:
+    """The parameters in the server's files, also those of ALTER SYSTEM. Raises ServerError."""
+    return own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
+
+
 def apart_from_upstream(instance: Instance) -> str:
     """The files that the agent writes for a start, without the upstream. Raises ServerError."""
     written = (

@@ -19,6 +19,7 @@ import signal
 from collections.abc import Callable
 from contextlib import suppress
 
+from pgctl.model.lsn import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.instance import Instance
@@ -27,7 +28,7 @@ from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive_backlog, reserved_timelines, segments
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds, parse_bool
 
 _NUDGE = Seconds(0.02)
 _HELD_UP = Seconds(0.2)
@@ -36,7 +37,12 @@ _SIGNAL_FILE = "promote"
 
 
 def promote(
-    instance: Instance, timeline: int, deadline: Instant, point_of_no_return: Callable[[], bool], held_up: Callable[[], None]
+    instance: Instance,
+    timeline: int,
+    lsn: Lsn | None,
+    deadline: Instant,
+    point_of_no_return: Callable[[], bool],
+    held_up: Callable[[], None],
 ) -> int:
     """See `Server.promote`. Raises ServerError."""
     postmaster, before = postmasters.find(instance), controldata.read(instance)
@@ -49,6 +55,8 @@ def promote(
     if not point_of_no_return():
         raise ServerError("the promotion was refused at the last moment", detail="the server was not promoted")
     reserved_timelines.write_files(instance, names, to_archive)
+    if lsn is not None and _begins_to_archive(instance):
+        archive_backlog.hold_before_promotion(instance, free, lsn)
     _write_signal_file(instance)
     postmasters.send(postmaster, signal.SIGUSR1)
     startup = [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
@@ -58,6 +66,13 @@ def promote(
     with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
         conn.begin("SELECT pg_switch_wal(); CHECKPOINT" if segments.timelines_within(instance, now) else "CHECKPOINT")
     return now
+
+
+def _begins_to_archive(instance: Instance) -> bool:
+    """Not so with `archive_mode = always`: then the standby has marked as done only what it has archived itself."""
+    with suppress(ServerError):
+        return bool(parse_bool(config_files.read_parameters(instance).get("archive_mode")))
+    return False
 
 
 def _write_signal_file(instance: Instance) -> None:

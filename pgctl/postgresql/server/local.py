@@ -373,13 +373,14 @@ class Server:
         self,
         *,
         timeline: int = 0,
+        lsn: Lsn | None = None,
         deadline: Instant,
         point_of_no_return: Callable[[], bool],
         held_up: Callable[[], None] = run.ignore,
     ) -> int:
         """Runs pre_promote, asks `point_of_no_return` once, promotes, and returns the new timeline: at least `timeline`.
 
-        `held_up` is called now and then while replay takes long.
+        `lsn` is how far its WAL is known to go. `held_up` is called now and then while replay takes long.
 
         Raises ServerError. Nothing was promoted if the script failed or `point_of_no_return` returned False; otherwise
         `detail` says what happened.
@@ -397,7 +398,7 @@ class Server:
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
-        return promotion.promote(self.configured(), timeline, deadline, last_moment, held_up)
+        return promotion.promote(self.configured(), timeline, lsn, deadline, last_moment, held_up)
 
     def bootstrap(
         self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = run.ignore

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
-from pgctl.model.timeline import TimelineHistory
+from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
@@ -69,12 +69,25 @@ def inherited(history: TimelineHistory, size: int) -> Iterator[str]:
             yield segments.name_of(timeline, Lsn(number * size), size)
 
 
+def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
+    """Holds what a standby with WAL up to `lsn` will inherit on `timeline`.
+
+    A promotion begins a checkpoint, which on an idle server removes segments within milliseconds.
+    """
+    if (history := timeline_history.of(instance, segments.newest_timeline(instance) or 1)) is not None:
+        _hold(instance, TimelineHistory(timeline, (*history.switches, Switch(history.timeline, lsn))))
+
+
 def hold(instance: Instance, timeline: int) -> None:
-    """Keeps the inherited segments from the first checkpoint after the promotion to `timeline`. A failure is only logged."""
-    history = timeline_history.of(instance, timeline)
+    """Holds what the server has inherited by its promotion to `timeline`: nothing, if it turns out not to archive."""
     archives = any(mark(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
-    if history is None or not archives:
-        return
+    history = timeline_history.of(instance, timeline) if archives else TimelineHistory(timeline)
+    if history is not None:
+        _hold(instance, history)
+
+
+def _hold(instance: Instance, history: TimelineHistory) -> None:
+    """Keeps the inherited segments from checkpoints. A failure is only logged."""
     try:
         present, held, before = set(segments.names(instance)), list[str](), ""
         former = set(read(instance.data_dir).held)
@@ -84,7 +97,7 @@ def hold(instance: Instance, timeline: int) -> None:
                 break
             if name in former or not mark(instance, name, "ready").exists():
                 held.append(name)
-        write(instance.data_dir, Backlog(timeline, tuple(reversed(held)), before))
+        write(instance.data_dir, Backlog(history.timeline, tuple(reversed(held)), before))
         for name in held:
             files.remove_if_there(mark(instance, name, "done"))
     except ServerError as error:

@@ -336,7 +336,13 @@ class FakeServer(Server):
         return self.control
 
     def promote(
-        self, *, timeline: int = 0, deadline: Instant, point_of_no_return: Callable[[], bool], held_up: Callable[[], None]
+        self,
+        *,
+        timeline: int = 0,
+        lsn: int | None = None,
+        deadline: Instant,
+        point_of_no_return: Callable[[], bool],
+        held_up: Callable[[], None],
     ) -> int:
         self._do("pre_promote")
         if not point_of_no_return():

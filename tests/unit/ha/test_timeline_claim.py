@@ -65,7 +65,7 @@ def test_the_number(seen: View, number: int) -> None:
 def test_the_claim_comes_before_the_promotion_and_compares() -> None:
     claim, started = timeline_claim.claim_and_promote(view(claimed=TimelineClaim(2, "b")))
     assert claim == ClaimTimeline(TimelineClaim(3, "me"), Revision(8))
-    assert isinstance(started, StartJob) and started.job == Promote(timeline=3)
+    assert isinstance(started, StartJob) and started.job == Promote(timeline=3, lsn=1)
 
 
 @pytest.mark.parametrize(("claimed", "raised"), [(2, True), (3, False), (0, False)])
@@ -79,7 +79,7 @@ def test_a_leader_raises_a_claim_that_its_timeline_has_passed(claimed: int, rais
 
 def test_a_server_of_unknown_timeline_claims_nothing() -> None:
     (started,) = timeline_claim.claim_and_promote(view(own=None))
-    assert isinstance(started, StartJob) and started.job == Promote()
+    assert isinstance(started, StartJob) and started.job == Promote(lsn=1)
 
 
 @given(views())

@@ -65,6 +65,7 @@ def stop(steps: Steps, job: Stop) -> str:
 def promote(steps: Steps, job: Promote) -> str:
     timeline = steps.server.promote(
         timeline=job.timeline,
+        lsn=job.lsn,
         deadline=steps.after(PROMOTE_WITHIN),
         point_of_no_return=lambda: _committed(steps),
         held_up=steps.end_replay_blockers,
