@@ -88,7 +88,7 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     """
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
-    timeline = (member.timeline or cluster.history.timeline) if cluster.synchronous else 0
+    timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
     wal = (timeline, data_verdict.received(member, election.leader))
     replay_steps = replay.steps(member.lsn, member.replayed)
     # The former leader lets the others go first after a switchover, so they must not wait for its priority.

@@ -77,6 +77,15 @@ class ControlData:
         return self.last_timeline > self.checkpoint_timeline
 
 
+class KeptNames(NamedTuple):
+    """What a member keeps beside its data of `/sync` and `/status`, for a DCS that loses them."""
+
+    synchronous: tuple[str, ...] = ()
+    """The leader and its synchronous standbys."""
+    slots: tuple[str, ...] = ()
+    """The permanent slots that some leader has had."""
+
+
 class WalEnd(NamedTuple):
     """The end of the WAL on disk, for a server that cannot be queried."""
 
@@ -225,6 +234,7 @@ class ServerState:
     """When that copy was written, in seconds since 1970 by this host's clock."""
     last_promotion: History = History()
     """The last line of `/history`, as it was kept beside the data."""
+    kept_names: KeptNames = KeptNames()
     unfinished: bool = False
     """The data belongs to a new cluster whose bootstrap was interrupted."""
     disk: DiskSpace | None = field(default=None, compare=False)

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import nothing
+from pgctl.model.server import KeptNames
 from pgctl.model.timeline import TimelineHistory
 
 LITTLE_WAL = 16 * 1024**2
@@ -86,6 +87,8 @@ class ServerConfig:
     """`/config`, of which a copy is kept beside the data; None leaves the copy as it is."""
     last_promotion: History | None = None
     """The last line of `/history`, which is kept there too; None leaves it as it is."""
+    kept_names: KeptNames | None = None
+    """Likewise the names in `/sync` and `/status`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ unconfirmed b  lsn 0/50  for 5                 b had not confirmed that position
 was-slow b  for 60                             b was found slow so long ago
 answer d  [final] [unbound] [withdrawn]        after `peer d`: more of what it says
 promoted b  timeline 2  [says c]               kept beside the data here, or told by that peer
+kept-names  [members a,b]  [slots feed]        after `server`: what it has kept of `/sync` and `/status`
 fetching 5  |  outdated 90                     after `memory`: seconds of fetching WAL; of a leader in spite of a lost one
 setting failover_catchup_timeout 0             after `cluster`
 """
@@ -18,6 +19,7 @@ from pgctl.ha.sync.slow import Confirmations
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
+from pgctl.model.server import KeptNames
 
 NOW = 1000.0
 
@@ -61,6 +63,11 @@ def promoted(draft, words):
         draft.server = replace(draft.server, last_promotion=history)
 
 
+def kept_names(draft, words):
+    members, slots = (tuple(filter(None, words.value(key).split(","))) for key in ("members", "slots"))
+    draft.server = replace(draft.server, kept_names=KeptNames(members, slots))
+
+
 def fetching(draft, words):
     draft.memory = draft.memory.put(draft.memory.of(Vacancy)._replace(fetching_since=NOW - int(words.first())))
 
@@ -81,6 +88,7 @@ READERS = {
     "was-slow": was_slow,
     "answer": answer,
     "promoted": promoted,
+    "kept-names": kept_names,
     "fetching": fetching,
     "outdated": outdated,
     "setting": setting,

@@ -23,7 +23,11 @@ def test_a_member_that_was_away_fetches_every_commit_from_the_one_tagged_nofailo
 
 
 def test_a_synchronous_standby_with_a_slow_disk_is_replaced_by_safe_steps() -> None:
-    outcome = run(1, Plan(5.0, "", (Act(5.0, "slow disk", "c", 15.0, number=100.0),), Mode.SYNCHRONOUS))
-    assert not outcome.violations, shorter(outcome)
-    published = [event.sync.standbys for event in outcome.record.events if isinstance(event, SyncSet)]
-    assert published == [(), ("c",), ("a",)]
+    def published(*acts):
+        outcome = run(1, Plan(5.0, "", acts, Mode.SYNCHRONOUS))
+        assert not outcome.violations, shorter(outcome)
+        return [event.sync.standbys for event in outcome.record.events if isinstance(event, SyncSet)]
+
+    _, (first,) = published()
+    (other,) = {"a", "c"} - {first}
+    assert published(Act(5.0, "slow disk", first, 15.0, number=100.0)) == [(), (first,), (other,)]

@@ -5,6 +5,7 @@ Each step compares the present state with the desired one, and does nothing if t
 
 from dataclasses import replace
 
+from pgctl.ha import emptied_dcs
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.failover import failsafe
@@ -76,7 +77,8 @@ def arm_fence(view: View) -> Effects:
 
 def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one, or `again`."""
-    wanted = replace(wanted, last_promotion=outdated_dcs.to_keep(view))  # not in a job's, which may replace the data
+    # Not in a job's configuration, as a job may replace the data.
+    wanted = replace(wanted, last_promotion=outdated_dcs.to_keep(view), kept_names=emptied_dcs.to_keep(view))
     written = view.memory.conf == wanted and not again and not _may_be_shut_out(view, wanted)
     recovers = bool(view.server.to_recover)  # by an operator's settings, which are left alone
     down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)

@@ -18,7 +18,7 @@ promoted (`catch_up`).
 
 from dataclasses import replace
 
-from pgctl.ha import vacancy
+from pgctl.ha import emptied_dcs, vacancy
 from pgctl.ha.derived import derived
 from pgctl.ha.failover import crash_recovery, failsafe, serving
 from pgctl.ha.failover import request as failover_requests
@@ -31,7 +31,7 @@ from pgctl.model import data_verdict, election
 from pgctl.model.data_verdict import DataState
 from pgctl.model.election import Blocker, Election, Reason
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member
+from pgctl.model.member import Member, Role
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import show_seconds
 
@@ -68,7 +68,7 @@ def _matters(view: View, member: Member) -> bool:
     if named and request is not None and request.restored_to:
         return True
     if not view.stored.synchronous:
-        return not member.tags.nofailover or _may_be_source(view, member)
+        return not member.tags.nofailover or _may_be_source(view, member) or member.name in emptied_dcs.voters(view)
     in_doubt = bool(view.server.to_recover) or own_data.stale(view) or own_data.unverified(view)
     possible = not member.tags.nofailover and (view.stored.leader is not None or named or in_doubt)
     return view.stored.sync.lists(member.name) or possible
@@ -212,15 +212,26 @@ def _rival_grace(view: View) -> float:
 def votes(view: View) -> int:
     """The number of other members in `/sync` that have no more WAL than this one; one less if this one is not listed."""
     sync = view.stored.sync
-    heard = (peer for peer in view.peers or () if peer.reachable and peer.up_to_date and not peer.primary and peer.lsn)
-    voters = (peer for peer in heard if sync.lists(peer.name) and _has_its_commits(view, peer))
-    return sum(not _is_ahead(view, peer) for peer in voters) - (not sync.lists(view.me))
+    return sum(sync.lists(peer.name) and _gives_vote(view, peer) for peer in view.peers or ()) - (not sync.lists(view.me))
+
+
+def missing_voters(view: View) -> tuple[str, ...]:
+    """The members whose votes this one lacks in an emptied DCS. One without data has no commit to lose."""
+    agreed = {peer.name.lower() for peer in view.peers or () if peer.role == Role.UNINITIALIZED or _gives_vote(view, peer)}
+    return tuple(name for name in emptied_dcs.voters(view) if name.lower() not in agreed)
 
 
 def elected(view: View) -> bool:
     """Whether this member has the votes that `/sync` asks for. The leader that it names has every commit, and needs none."""
     sync = view.stored.sync
-    return not view.stored.synchronous or votes(view) >= sync.quorum or sync.leads(view.me)
+    if not view.stored.synchronous:
+        return not missing_voters(view)
+    return votes(view) >= sync.quorum or sync.leads(view.me)
+
+
+def _gives_vote(view: View, peer: PeerStatus) -> bool:
+    heard = peer.reachable and peer.up_to_date and not peer.primary and bool(peer.lsn)
+    return heard and _has_its_commits(view, peer) and not _is_ahead(view, peer)
 
 
 def _has_its_commits(view: View, peer: PeerStatus) -> bool:

@@ -13,7 +13,7 @@ If a leader stays all the same, it was started on the old data while no member t
 continues with it, and the later data is set aside, never rewound.
 
 Nothing is written back here. The next leader writes all of these keys as it always does, and its claim ends this state. A
-DCS without `/status` has lost all keys, which is another situation (`rules.unrecorded`).
+DCS without `/status` has lost all keys, which is another situation (`ha.emptied_dcs`).
 """
 
 from dataclasses import replace

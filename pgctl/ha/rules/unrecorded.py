@@ -2,7 +2,8 @@
 
 This is so when pgctl takes over running servers, or when the DCS has lost its data. The primary records the cluster's system
 identifier and acquires the leader lock. If no primary is left, a standby records it after two lease times: before that,
-start every member whose data may be newer.
+start every member whose data may be newer. With synchronous replication the election then waits for the last known leader
+and its synchronous standbys.
 """
 
 from pgctl.ha.actions import bootstrap, lead

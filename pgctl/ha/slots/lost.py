@@ -7,6 +7,7 @@ dropped it on the primary. The leader names the lost ones in `/status`, so that 
 
 from typing import NamedTuple
 
+from pgctl.ha import emptied_dcs
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
@@ -22,6 +23,7 @@ class KnownSlots(NamedTuple):
 
 def observe(view: View) -> KnownSlots:
     last, status, server = view.recall(KnownSlots), view.stored.status, view.server
+    last = last._replace(of_cluster=last.of_cluster.union(emptied_dcs.lost_names(view).slots))
     if view.stored.config is None:
         return last
     here = frozenset[str]() if view.another_leads or server.phase is Phase.STANDBY else last.here

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import conninfo, files, version
 from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import last_promotion, own_file, parameters, paths, recovery_target, settings_copy
+from pgctl.postgresql.config import dcs_copies, own_file, parameters, paths, recovery_target, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
@@ -45,7 +45,9 @@ def write(
     if conf.settings is not None:
         settings_copy.write(instance.data_dir, conf.settings)
     if conf.last_promotion is not None:
-        last_promotion.write(instance.data_dir, conf.last_promotion)
+        dcs_copies.write_promotion(instance.data_dir, conf.last_promotion)
+    if conf.kept_names is not None:
+        dcs_copies.write_names(instance.data_dir, instance.scope, conf.kept_names)
     if recovery is None:
         changed += [_auto_conf(instance, conf), signals(instance, standby=conf.standby)]
     return any(changed)

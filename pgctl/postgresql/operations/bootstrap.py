@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.config.sections import BootstrapSection
+from pgctl.model.server import KeptNames
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.values import json_values
 from pgctl.postgresql import conninfo, files, run
 from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import parameters, paths, settings_copy
+from pgctl.postgresql.config import dcs_copies, parameters, paths, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login, outside, restored, script, staging
 from pgctl.postgresql.operations import remove_data as data_removal
@@ -56,6 +57,7 @@ def _restore(instance: Instance, name: str, method: Mapping[str, object]) -> Non
     what = f"the command of the bootstrap method {name}"
     script.run_command(instance, what, custom_command(instance, method), {})
     settings_copy.remove(instance.data_dir)
+    dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
     if _recovery(method):
         files.write(instance.data_dir / "recovery.signal", "")  # once: the server removes it when the recovery has ended
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from pgctl.model.server import LastBackup, Phase, ServerState
 from pgctl.postgresql import files, listening
-from pgctl.postgresql.config import last_promotion, recovery_target, settings_copy
+from pgctl.postgresql.config import dcs_copies, recovery_target, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import outside, restored_by_hand, set_aside
 from pgctl.postgresql.process.probe import Probe
@@ -61,7 +61,8 @@ class StateReader:
             replace_unrewound=instance.options.replace_unrewound or not usable,
             kept_settings=settings_copy.read(data_dir),
             kept_settings_at=settings_copy.written_at(data_dir),
-            last_promotion=last_promotion.read(data_dir),
+            last_promotion=dcs_copies.read_promotion(data_dir),
+            kept_names=dcs_copies.read_names(data_dir, instance.scope),
             restored_to=recovery_target.moment(data_dir),
             to_recover=restored_by_hand.goal(instance),
             history=timeline_history.of(instance, timeline),

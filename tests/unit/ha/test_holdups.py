@@ -8,7 +8,7 @@ import pytest
 
 from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha import update_memory
+from pgctl.ha import emptied_dcs, update_memory
 from pgctl.ha.actions import reconcile
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.reporting import member_key
@@ -19,7 +19,8 @@ from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.peer_status import PeerStatus
-from pgctl.postgresql.config import last_promotion
+from pgctl.model.server import KeptNames
+from pgctl.postgresql.config import dcs_copies
 from pgctl.rest import schema
 from tests.scenarios import reader
 
@@ -95,24 +96,42 @@ def test_a_promotion_is_kept_once_the_data_is_on_its_timeline_and_told_to_others
 
 
 def test_the_file_of_a_promotion_is_read_back_and_removed(tmp_path: Path) -> None:
-    last_promotion.write(tmp_path, PROMOTION)
+    dcs_copies.write_promotion(tmp_path, PROMOTION)
     text = '{"pgctl format 1": {}, "last_promotion": [1, 16777216, "", "", "b"]}'
     assert (tmp_path / "pgctl.promotion.json").read_text() == text
-    assert last_promotion.read(tmp_path) == PROMOTION
-    last_promotion.write(tmp_path, History())
+    assert dcs_copies.read_promotion(tmp_path) == PROMOTION
+    dcs_copies.write_promotion(tmp_path, History())
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize("text", [b"", b"\xff\0", b"[]", b'{"last_promotion": [1, 2, ""]}', b'{"last_promotion": 7}'])
 def test_a_damaged_file_counts_as_none_and_is_replaced(tmp_path: Path, text: bytes) -> None:
     (tmp_path / "pgctl.promotion.json").write_bytes(text)
-    assert last_promotion.read(tmp_path) == History()
-    last_promotion.write(tmp_path, PROMOTION)
-    assert last_promotion.read(tmp_path) == PROMOTION
+    assert dcs_copies.read_promotion(tmp_path) == History()
+    dcs_copies.write_promotion(tmp_path, PROMOTION)
+    assert dcs_copies.read_promotion(tmp_path) == PROMOTION
+
+
+def test_the_names_in_the_dcs_are_kept_until_it_has_others() -> None:
+    led, kept = "cluster optime 0/60", "server standby; kept-names members a,c"
+    slots = "permanent feed; permanent gone; permanent new; status-slots feed 0/50 b 0/50; lost-slots gone"
+    assert emptied_dcs.to_keep(seen(led, "sync on published b,a", slots, kept)) == (("a", "b"), ("feed", "gone"))
+    assert emptied_dcs.to_keep(seen(led, kept)) == KeptNames(), "replication is asynchronous now"
+    assert emptied_dcs.to_keep(seen("cluster noconfig; sync on", kept)) is None
+
+
+def test_the_file_of_names_counts_only_in_its_own_cluster(tmp_path: Path) -> None:
+    names = KeptNames(("a", "b"), ("feed",))
+    dcs_copies.write_names(tmp_path, "prod", names)
+    text = '{"pgctl format 1": {}, "scope": "prod", "synchronous": ["a", "b"], "slots": ["feed"]}'
+    assert (tmp_path / "pgctl.names.json").read_text() == text
+    assert (dcs_copies.read_names(tmp_path, "prod"), dcs_copies.read_names(tmp_path, "staging")) == (names, KeptNames())
+    dcs_copies.write_names(tmp_path, "prod", KeptNames())
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_a_file_of_a_later_release_is_left_alone(tmp_path: Path) -> None:
     file, text = tmp_path / "pgctl.promotion.json", '{"pgctl format 2": {}, "last_promotion": [5, 9, "", "", "c"]}'
     file.write_text(text)
-    last_promotion.write(tmp_path, PROMOTION)
-    assert file.read_text() == text and last_promotion.read(tmp_path) == History()
+    dcs_copies.write_promotion(tmp_path, PROMOTION)
+    assert file.read_text() == text and dcs_copies.read_promotion(tmp_path) == History()
