@@ -205,6 +205,8 @@ def _with_stop(event: Event, known: tuple[Event, ...]) -> Refused | None:
         return refused
     if event.what == "upgrade" or (stop.what == "demotion" and (event.what == "switchover" or stop.by)):
         return Refused(spent, spent)
+    if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
+        return refused  # a promotion may lie between, whose event was lost with its host
     return refused._replace(least=max(refused.least, min(spent, most)))
 
 

@@ -107,8 +107,8 @@ def test_the_stop_of_a_primary_that_hangs_is_not_where_the_downtime_began():
 
 
 def test_only_a_handover_makes_the_next_leaders_range_exact():
-    def settled(what, *of_former):
-        moved = Event("2030-01-01T00:00:40.000+00:00", what, "b", "a", "b", 2, refused=Refused(1, 35))
+    def settled(what, *of_former, timeline=2):
+        moved = Event("2030-01-01T00:00:40.000+00:00", what, "b", "a", "b", timeline, refused=Refused(1, 35))
         former = Member("a", recent_events=of_former)
         found = written(view(known=Journal((moved,), Reported("b", 2), True), members=(former,)))
         return next(event.refused for event in found.events if event.what == what)
@@ -118,3 +118,5 @@ def test_only_a_handover_makes_the_next_leaders_range_exact():
     assert settled("switchover", stop) == settled("failover", stop._replace(by="alice")) == Refused(10, 10)
     assert settled("failover", stop) == settled("switchover", stop._replace(what="stop")) == Refused(10, 35)
     assert settled("switchover", stop, start) == Refused(1, 35)
+    assert settled("failover", stop._replace(timeline=1)) == Refused(10, 35)
+    assert settled("failover", stop._replace(timeline=1), timeline=3) == Refused(1, 35), "timeline 2 may have had commits"
