@@ -49,7 +49,7 @@ def observe(view: View) -> Retries:
     found, last = view.recall(Retries), view.memory.cluster
     if view.cluster is not None and last is not None and view.cluster.settings != last.settings:
         found = found._replace(retry_at=Instant(0))  # the new settings may let the server start
-    if view.another_leads and view.server.replication_state == "streaming":
+    if view.follows:
         found = found._replace(rebuilds=0, rewind_failures=0, rewinds=0)  # the last repair has helped
     if view.ended is None or isinstance(view.ended.job, CopySlots):  # that has a pace of its own
         return found

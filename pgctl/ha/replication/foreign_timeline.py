@@ -31,9 +31,8 @@ class Foreign(NamedTuple):
 def observe(view: View) -> Foreign:
     if view.cluster is None or view.server.timeline is None:
         return view.recall(Foreign)
-    follows = view.another_leads and view.server.replication_state == "streaming"
     standby = view.server.phase is Phase.STANDBY and remote_primary.section(view) is None
-    return Foreign(view.server.timeline if standby and not follows and _never_opened(view) else None)
+    return Foreign(view.server.timeline if standby and not view.follows and _never_opened(view) else None)
 
 
 def keep_out(view: View) -> View:

@@ -33,7 +33,7 @@ def observe(view: View) -> Progress:
     return Progress(
         lsn=server.lsn,
         wal_grew_at=view.now if grew else last.wal_grew_at,
-        streamed_at=view.now if streams and view.another_leads else last.streamed_at,
+        streamed_at=view.now if view.follows else last.streamed_at,
         seen_primary=last.seen_primary or server.phase is Phase.PRIMARY,
         stalled_since=view.began(last.stalled_since) if server.phase is Phase.STANDBY and not (streams or grew) else None,
         hung_since=view.began(last.hung_since) if server.phase in (Phase.HUNG, Phase.STOPPING) else None,

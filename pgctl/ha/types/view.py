@@ -203,6 +203,11 @@ class View:
         return self.stored.leader_name not in (None, self.me)
 
     @property
+    def follows(self) -> bool:
+        """Whether the server here streams, and another member is the leader."""
+        return self.another_leads and self.server.replication_state == "streaming"
+
+    @property
     def running(self) -> JobState | None:
         """The job that is under way."""
         return self.job if self.job is not None and not self.job.ended else None
