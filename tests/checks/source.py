@@ -1,6 +1,7 @@
 """The source of the package as values: each file's text, syntax tree, and the dotted names that it uses."""
 
 import ast
+import gc
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import cache, cached_property
@@ -27,7 +28,7 @@ class SourceFile:
 
     @cached_property
     def tree(self):
-        return ast.parse(self.text, self.path)
+        return parse(self.text, self.path)
 
     @cached_property
     def uses(self):
@@ -37,6 +38,17 @@ class SourceFile:
     def matches(self, patterns):
         """Whether one of the patterns, such as `agent/*`, names this file; `*` also stands for folders."""
         return any(fnmatchcase(self.path, pattern) for pattern in patterns)
+
+
+def parse(text, path="<text>"):
+    """Without garbage collection, whose finalizers let other threads run. One that prints a traceback parses too, and
+    Python 3.11 then raises SystemError here ("AST constructor recursion depth mismatch").
+    """
+    gc.disable()
+    try:
+        return ast.parse(text, path)
+    finally:
+        gc.enable()
 
 
 @cache

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.checks.source import ROOT, statements
+from tests.checks.source import ROOT, parse, statements
 
 ELAPSED = re.compile(r"(\btime\.(monotonic|perf_counter|time)|\b(CLOCK|SystemClock\(\))\.now)\(\) - (?!\d)")
 """The real clock less an earlier reading. A clock that a test sets is not called CLOCK."""
@@ -18,7 +18,7 @@ def upper_bounds(text):
     """
     if not ELAPSED.search(text):
         return
-    for function in statements(ast.parse(text)):
+    for function in statements(parse(text)):
         if isinstance(function, ast.FunctionDef):
             nodes = list(statements(function))
             waits = {each for node in nodes if isinstance(node, ast.While) for each in node.body}
