@@ -57,9 +57,9 @@ def rejected_parameters(
 
 
 def _write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], why: str) -> str:
-    if cluster.config is None and not any(value is not None for value in patch.values()):
+    if cluster.config is None:  # the patch would become all settings, and replace the members' copies
         raise PgctlError(f"the DCS has no settings, and {why}", hint="Start an agent: each member keeps a copy of them.")
-    document, _ = merge.patch_settings(cluster.config or {}, dict(patch))
+    document, _ = merge.patch_settings(cluster.config, dict(patch))
     written = context.store(cluster.scope).write_config(document, expect=cluster.revision("config"), budget=context.budget())
     if isinstance(written, Rejected):
         raise OutcomeUnknown(

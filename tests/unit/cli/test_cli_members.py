@@ -471,8 +471,10 @@ def test_resume_asks_an_agent_where_the_store_has_lost_the_settings(prod: FakeCl
     assert prod.agent("a").changes() == [("PATCH", "/config", {"pause": None})]
     for name in ("a", "b", "c"):
         prod.agent(name).close()
-    refused = prod.run("resume")
-    assert refused.exit_code == 1 and "each member keeps a copy" in refused.stderr, refused.output
+    for command in ("resume", "pause"):
+        refused = prod.run(command)
+        assert refused.exit_code == 1 and "each member keeps a copy" in refused.stderr, refused.output
+        assert prod.get("config") is None
 
 
 def test_resume_in_the_store_where_no_agent_answers(cluster: FakeCluster) -> None:
