@@ -80,9 +80,8 @@ def _slow_recovery(cluster: HostsCluster, name: str) -> Iterator[Taken]:
 def _frozen(words: str) -> Callable[[HostsCluster, str], AbstractContextManager[Taken]]:
     @contextmanager
     def play(cluster: HostsCluster, name: str) -> Iterator[Taken]:
-        cluster.hosts[name].signal(words, signal.SIGSTOP)
-        yield [name]
-        cluster.hosts[name].signal(words, signal.SIGCONT)
+        with cluster.hosts[name].stopped(words):
+            yield [name]
 
     return play
 

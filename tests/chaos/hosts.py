@@ -136,6 +136,14 @@ class Host:
         send_all(self.processes(words), number)
 
     @contextmanager
+    def stopped(self, words: str) -> Iterator[None]:
+        """All of these stand still. A child of the booting shell may be another program by then, without the words."""
+        pids = self.processes(words)
+        send_all(pids, signal.SIGSTOP)
+        yield
+        send_all(set(pids).intersection(self._tree()), signal.SIGCONT)
+
+    @contextmanager
     def frozen(self) -> Iterator[None]:
         """Nothing runs there, so that its disk is at one moment."""
         pids = self.processes("")
