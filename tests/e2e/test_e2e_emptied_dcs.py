@@ -1,13 +1,12 @@
 """A DCS that loses all keys while no agent runs costs no synchronous commit, and a logical consumer no silent gap."""
 
 import shutil
-from contextlib import suppress
 from pathlib import Path
 
-import psycopg2
 import pytest
 
 from pgctl.postgresql.config import dcs_copies
+from tests.e2e.cluster import START
 
 pytestmark = [pytest.mark.e2e, pytest.mark.expiry]
 
@@ -20,13 +19,6 @@ def data_dir(cluster, name):
 
 def kept(cluster, name):
     return dcs_copies.read_names(data_dir(cluster, name), "demo")
-
-
-def has_feed(cluster, name):
-    """None while its server restarts to copy the slot."""
-    with suppress(psycopg2.OperationalError):
-        return bool(cluster.query(name, "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'feed'"))
-    return None
 
 
 def standby_comes_back_first(cluster, leader, standby):
@@ -53,11 +45,13 @@ def test_a_standby_waits_for_the_member_with_the_last_commits(build):
 
 def test_an_operator_promotes_it_and_the_slot_that_it_lacks_stays_lost(build):
     settings = {"synchronous_mode": True, "slots": FEED, "postgresql": {"parameters": {"wal_level": "logical"}}}
-    cluster = build(settings, nodes=2).start()
-    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
-    cluster.wait("the slot is known", lambda: kept(cluster, standby).slots == ("feed",) and has_feed(cluster, standby))
+    cluster = build(settings, nodes=2)
+    leader, standby = cluster.names
+    for name in cluster.names:  # the slot is older than the standby's WAL, so no restart can copy it
+        cluster.start_agent(name)
+        cluster.wait("the slot is known", lambda name=name: kept(cluster, name).slots == ("feed",), START)
     standby_comes_back_first(cluster, leader, standby)
     done = cluster.pgctl("failover", "--candidate", standby, "--force")
     assert done.returncode == 0, done.stderr
     cluster.wait("the loss is reported", lambda: "logical slot feed is lost" in cluster.pgctl("list", "--check").stderr)
-    assert has_feed(cluster, standby) is False
+    assert cluster.query(standby, "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'feed'") == []
