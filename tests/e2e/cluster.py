@@ -42,6 +42,9 @@ STEADY: Mapping[str, object] = {"ttl": 120, "loop_wait": 1, "retry_timeout": 10}
 QUICK: Mapping[str, object] = {"ttl": 10, "loop_wait": 1, "retry_timeout": 3}
 """The lease of a new cluster, for tests that wait for its end."""
 
+PGCTL = (sys.executable, "-c", "import sys; from pgctl.cli.main import main; sys.argv[0] = 'pgctl'; sys.exit(main())")
+"""As the installed program. `python -m` ends by SIGINT even after a handled Ctrl-C, if that came during an `exec`."""
+
 PATIENCE = 60.0
 """Seconds after which a wait fails. It is there to end a test that hangs, and says nothing about speed."""
 START = 240.0
@@ -368,14 +371,14 @@ class Cluster:
     def pgctl(self, *arguments: str, timeout: float = 60.0, on: str = "") -> "subprocess.CompletedProcess[str]":
         """Runs the command line on this cluster; with the configuration of the member it runs `on`, if on any."""
         file = self.plan.agent_file(self.plan.node(on)) if on else self.plan.ctl_file
-        command = [sys.executable, "-m", "pgctl.cli.main", "-c", file, *arguments]
+        command = [*PGCTL, "-c", file, *arguments]
         return subprocess.run(
             command, capture_output=True, text=True, timeout=timeout, check=False, stdin=subprocess.DEVNULL
         )
 
     def begin(self, *arguments: str) -> "subprocess.Popen[str]":
         """The same while it runs."""
-        command = [sys.executable, "-m", "pgctl.cli.main", "-c", self.plan.ctl_file, *arguments]
+        command = [*PGCTL, "-c", self.plan.ctl_file, *arguments]
         return subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, bufsize=1
         )

@@ -3,7 +3,6 @@
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,6 +12,7 @@ import pytest
 from pgctl.cli.demo import files
 from pgctl.cli.demo.plan import Plan
 from tests import process
+from tests.e2e.cluster import PGCTL, command_line
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
 
@@ -28,7 +28,7 @@ class Demo:
     def run(self, *arguments: str, timeout: float = 180.0) -> "subprocess.CompletedProcess[str]":
         """Runs `pgctl` with these arguments to its end."""
         return subprocess.run(
-            [sys.executable, "-m", "pgctl.cli.main", *arguments],
+            [*PGCTL, *arguments],
             env=self.environment,
             text=True,
             capture_output=True,
@@ -40,7 +40,7 @@ class Demo:
     def start(self, *arguments: str) -> "subprocess.Popen[str]":
         """Starts `pgctl demo` in the foreground."""
         return subprocess.Popen(
-            [sys.executable, "-m", "pgctl.cli.main", "demo", *arguments],
+            [*PGCTL, "demo", *arguments],
             env=self.environment,
             text=True,
             stdout=subprocess.PIPE,
@@ -115,6 +115,16 @@ def test_interrupted_at_once_then_continued_then_interrupted_again(demo: Demo) -
     assert second.returncode == 0, output
     assert demo.directory in output
     assert demo.alive() == []
+
+
+def test_interrupted_before_the_supervisor_is_up(demo: Demo) -> None:
+    with demo.start("--nodes", "1", "--detach") as run:
+        _wait_until(demo.user_file.exists)
+        children = Path(f"/proc/{run.pid}/task/{run.pid}/children").read_text().split()
+        run.send_signal(signal.SIGINT)
+        output, _ = run.communicate(timeout=120)
+    assert "The demo is stopped" in output and children
+    _wait_until(lambda: not any(command_line(int(pid)) for pid in children))
 
 
 def test_a_killed_terminal_stops_everything(demo: Demo) -> None:

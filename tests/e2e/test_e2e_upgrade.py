@@ -5,12 +5,11 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import PGCTL, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.editing import edit, section
 from tests.e2e.upgrading import let_pg_upgrade_in
@@ -98,7 +97,7 @@ def test_servers_change_programs_one_by_one_and_an_upgrade_cut_short_goes_on(clu
         assert "Nothing to do" in cluster.pgctl("upgrade").stdout
 
         use(cluster, old)
-        command = [sys.executable, "-m", "pgctl.cli.main", "-c", cluster.plan.ctl_file, "upgrade", "--force"]
+        command = [*PGCTL, "-c", cluster.plan.ctl_file, "upgrade", "--force"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as first:
             assert first.stdout is not None
             next(line for line in first.stdout if ": done" in line)

@@ -122,6 +122,7 @@ def _run(made: Plan, wanted: Demo, detach: bool) -> ExitCode:
         click.echo(f"The cluster runs in the background; `{wanted.command} stop` stops it.")
         return ExitCode.DONE
     except KeyboardInterrupt:
+        child.terminate()  # `stop` finds it only once it has its lock
         return stop(wanted)
     except ServerError:
         if not detach:
