@@ -2,7 +2,6 @@
 
 import shutil
 import signal
-import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -53,14 +52,15 @@ def test_a_lone_member_that_lost_its_data_begins_anew(build: Build, tmp_path: Pa
 
 
 @pytest.mark.expiry
-def test_a_restore_outlives_its_agent(build: Build, tmp_path: Path) -> None:
+def test_a_restore_outlives_its_agent(build: Build, tmp_path: Path, tmp_path_factory, monkeypatch) -> None:
     """The agent is killed while the server replays. The next one goes on with it, and the restored cluster is complete.
     The member's key says how far it is.
     """
     one = build(nodes=1)
     data, backup, go = Path(one.plan.data_dir(one.plan.nodes[0])), tmp_path / "backup", tmp_path / "go"
     copy = tmp_path / "copy"
-    before = set(Path(tempfile.gettempdir()).glob("pgctl-*"))
+    temporary = tmp_path_factory.mktemp("own")  # the agents of other tests use the common one
+    monkeypatch.setenv("TMPDIR", str(temporary))
     one.start()
     one.query("pg1", "CREATE TABLE kept AS SELECT 7 AS n")
     one.query("pg1", f"ALTER ROLE {SUPERUSER} PASSWORD 'of the backup'")
@@ -89,7 +89,7 @@ def test_a_restore_outlives_its_agent(build: Build, tmp_path: Path) -> None:
     assert one.query("pg1", "SHOW hot_standby") == [("on",)]
     assert "password authentication failed" not in one.log("pg1")[told:]
     assert not data.with_name("data.failed").exists() and not (data / "bootstrap.unfinished").exists()
-    assert set(Path(tempfile.gettempdir()).glob("pgctl-*")) <= before  # though one agent was killed
+    assert not list(temporary.glob("pgctl-*"))  # though one agent was killed
 
 
 def _state(one: Cluster) -> str:
