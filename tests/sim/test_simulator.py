@@ -277,6 +277,17 @@ def test_a_foreign_timeline_is_recognized_after_a_power_cut_in_a_cluster_without
     assert not outcome.violations, shorter(outcome)
 
 
+def test_a_standby_cluster_is_promoted_on_a_timeline_of_its_remote_that_the_dcs_has_missed() -> None:
+    acts = (
+        Act(56.49, "cut store from all", "c", 27.7),
+        Act(56.53, "remote out of reach", "c", 23.9),
+        Act(56.94, "promote cluster", "c", 1.6),
+        Act(58.73, "remote replaced", "c", 0.4),
+    )
+    outcome = run(59147, Plan(15.0, "", acts, Mode.STANDBY))
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_request_that_is_replaced_during_the_handover_loses_nothing() -> None:
     """The lock is released for c, and the new request names b, which was restarting."""
     acts = (Act(49.3327, "restart", "b"), Act(49.5229, "switchover", LEADER, 42.719), Act(49.8565, "switchover", "b"))

@@ -7,7 +7,8 @@ from the last leader has that leader's data, whatever `/history` says by then. A
 another matter: if no other member is the leader, the person who promoted it meant it to be the primary, and then `/history`
 follows it.
 
-Limit: a foreign timeline with the very number that an unfinished promotion has claimed cannot be told from that promotion's.
+Limits: a foreign timeline with the very number of an unfinished promotion's claim cannot be told from that promotion's.
+An agent that starts while a standby cluster awaits its promotion takes a remote's timeline that the DCS lacks for foreign.
 """
 
 from dataclasses import replace
@@ -19,6 +20,7 @@ from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
+from pgctl.model.member import Role
 from pgctl.model.server import Phase
 
 
@@ -31,7 +33,7 @@ class Foreign(NamedTuple):
 def observe(view: View) -> Foreign:
     if view.cluster is None or view.server.timeline is None:
         return view.recall(Foreign)
-    standby = view.server.phase is Phase.STANDBY and remote_primary.section(view) is None
+    standby = view.server.phase is Phase.STANDBY and not _remote_opens_timelines(view)
     return Foreign(view.server.timeline if standby and not view.follows and _never_opened(view) else None)
 
 
@@ -55,7 +57,7 @@ def why(view: View) -> str | None:
         if each.name == view.me and each.timeline in (None, server.timeline)
     )
     streamed = any(each.replication_state == "streaming" for each in own)
-    if led or streamed or server.phase is not Phase.STANDBY or remote_primary.section(view) is not None:
+    if led or streamed or server.phase is not Phase.STANDBY or _remote_opens_timelines(view):
         return None
     if _never_opened(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
@@ -66,6 +68,13 @@ def why(view: View) -> str | None:
     other = next(switch for switch in server.history.switches if left.get(switch.timeline, switch.lsn) != switch.lsn)
     places = f"at {lsns.show(other.lsn)}, and the cluster at {lsns.show(left[other.timeline])}"
     return f"left timeline {other.timeline} {places}"
+
+
+def _remote_opens_timelines(view: View) -> bool:
+    """Then the DCS does not bound them. That ends with the first promotion, and not with the setting that asks for it."""
+    last = view.recall(Vacancy)
+    roles = (member.role for member in last.known_members if member.name == last.former_leader)
+    return remote_primary.section(view) is not None or Role.STANDBY_LEADER in roles
 
 
 def _never_opened(view: View) -> bool:
