@@ -9,6 +9,7 @@ from datetime import datetime
 
 import pytest
 
+from pgctl.ha.reporting.downtime import UNNOTICED
 from pgctl.model import events
 from pgctl.model.events import Event
 from tests.chaos import clients, laws
@@ -104,7 +105,8 @@ def test_after_two_power_cuts_with_no_commit_between(build: Build) -> None:
 
     cluster.wait("the event", lambda: bool(starts()), 120)
     event = starts()[-1]
-    assert event.refused.most is None or event.refused.most >= datetime.fromisoformat(event.at).timestamp() - begun - 1
+    since_commit = datetime.fromisoformat(event.at).timestamp() - begun
+    assert event.refused.most is None or event.refused.most >= since_commit + UNNOTICED - 1
 
 
 def test_after_a_switchover_that_failed(build: Build) -> None:

@@ -96,17 +96,20 @@ def _so_far(view: View) -> Outage:
     since = last.refused_since or cut_off or promoting or (view.now if known_down else None)
     if since is None or view.another_leads:
         return last
-    accepted_at = last.accepted_at if last.failed_probe else _last_accepted(view, last.accepted_at, since)
+    accepted_at = last.accepted_at if last.failed_probe else _last_accepted(view, last, since)
     return last._replace(accepted_at=accepted_at, refused_since=max(since, accepted_at or since))
 
 
-def _last_accepted(view: View, known: Instant | None, refused_since: Instant) -> Instant | None:
+def _last_accepted(view: View, last: Outage, refused_since: Instant) -> Instant | None:
     """By the last WAL that a crashed primary wrote, or by the last commit that a standby has replayed."""
-    server = view.server
+    server, known = view.server, last.accepted_at
     if server.wal_written_at is not None and known != refused_since:
         written = _instant(view, server.wal_written_at)
         idle = known is not None and written < known - UNNOTICED
-        return known if idle or written > refused_since else written
+        if idle or written > refused_since:
+            return known
+        # WAL is still written while a disk hangs, though no commit is flushed.
+        return written if last.served else Instant(written - UNNOTICED)
     if (commit := observe_commits(view).acknowledged) is not None:
         committed = _instant(view, commit)
         return committed if known is None else max(known, committed)

@@ -78,8 +78,9 @@ def test_a_primary_without_the_leader_lock_may_accept_writes_in_a_pause():
     assert agent.does(Promote(), 109) == Refused(1, 2)
 
 
-def test_a_power_cut_counts_from_the_last_wal():
-    assert Agent().sees(117, Phase.DOWN, wal_written_at=AT + 100).does(StartPrimary(), 118) == Refused(1, 18)
+def test_a_power_cut_counts_from_before_the_last_wal_as_the_disk_may_have_hung():
+    agent = Agent().sees(116, Phase.DOWN, wal_written_at=AT + 100).sees(117, Phase.DOWN, wal_written_at=AT + 100)
+    assert agent.does(StartPrimary(), 118) == Refused(2, 33)
     assert Agent().sees(117, Phase.DOWN).does(StartPrimary(), 118) == Refused(1, None)
 
 
