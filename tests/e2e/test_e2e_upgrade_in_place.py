@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -11,7 +10,7 @@ import pytest
 
 from pgctl.model.upgrade import Step
 from pgctl.postgresql.programs import places
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import PGCTL, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.upgrading import let_pg_upgrade_in
 from tests.e2e.writer import Writer, note
@@ -110,7 +109,7 @@ def halfway(cluster: Cluster, to: int) -> Iterator[str]:
     """While pg_upgrade works on the leader, whose name it gives; afterwards the upgrade is given up, as the command says."""
     leader = cluster.wait_leader()
     words = ["upgrade", "--to", str(to), "--in-place", "--force"]
-    command = [sys.executable, "-m", "pgctl.cli.main", "-c", cluster.plan.ctl_file, *words]
+    command = [*PGCTL, "-c", cluster.plan.ctl_file, *words]
     begun = Path(cluster.plan.data_dir(cluster.plan.node(leader)) + ".upgrade", "begun")
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as running:
         cluster.wait("pg_upgrade works", lambda: begun.exists() or running.poll() is not None, 200)

@@ -2,14 +2,13 @@
 
 import signal
 import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
 import psycopg2
 import pytest
 
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import PGCTL, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.upgrading import all_hosts, prepare_live
 from tests.e2e.writer import Writer, note
@@ -31,18 +30,7 @@ def version(cluster: Cluster, name: str) -> int:
 
 def begin(cluster: Cluster, to: int, *more: str) -> "subprocess.Popen[str]":
     """Orders the upgrade; returns once the standby that gets the new version is being upgraded."""
-    command = [
-        sys.executable,
-        "-m",
-        "pgctl.cli.main",
-        "-c",
-        cluster.plan.ctl_file,
-        "upgrade",
-        "--to",
-        str(to),
-        "--force",
-        *more,
-    ]
+    command = [*PGCTL, "-c", cluster.plan.ctl_file, "upgrade", "--to", str(to), "--force", *more]
     made = {Path(cluster.plan.path(name), "data", "pgctl.definitions.json") for name in cluster.names}
     command_run = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     cluster.wait("a standby leaves its leader", lambda: any(map(Path.exists, made)) or bool(command_run.poll()))
