@@ -139,7 +139,7 @@ class Probe:
             wal_end=self._find_wal_end(control) if phase in (Phase.DOWN, Phase.STARTING) else None,
             wal_written_at=segments.last_write(self._instance) if crashed else None,
             checkpoint_timeline=timeline,
-            can_rewind=down and self._can_rewind(hints),
+            can_rewind=self._can_rewind(hints),
             problem=problem or (self._missing_wal() if phase is Phase.STARTING else ""),
         )
 
