@@ -25,6 +25,12 @@ pytestmark = pytest.mark.e2e
 PATIENT = {"max_standby_streaming_delay": -1, "max_standby_archive_delay": -1, "wal_sender_timeout": 0}
 """PostgreSQL itself ends none of these waits."""
 NEVER_FORCED = {"primary_stop_timeout": 600}
+GATED = {
+    "postgresql": {
+        "use_pg_rewind": True,
+        "recovery_conf": {"restore_command": "while [ -e ../gate ]; do sleep 0.05; done; false"},
+    }
+}
 REPLAY_WAITS = "SELECT wait_event_type || wait_event FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 
@@ -274,6 +280,58 @@ def test_a_leader_whose_agent_stops_waits_for_a_standby_that_restarts(build: Bui
         restart.communicate(timeout=60)
     assert "no switchover" not in cluster.log(leader)
     assert cluster.wait_leader(other_than=leader) == standby and "lead.70" in cluster.log(leader)
+
+
+@contextmanager
+def stuck_in_restart(cluster: Cluster, standby: str):
+    """Its restore_command does not return while the gate exists. Yields the gate, and the command that waits."""
+    gate = Path(cluster.plan.path(standby, "gate"))
+    gate.touch()
+    with cluster.begin("restart", standby, "--force") as restart:
+        try:
+            cluster.wait("it is starting", lambda: "starting up" in refusal(cluster, standby))
+            yield gate, restart
+        finally:
+            gate.unlink(missing_ok=True)
+
+
+@pytest.mark.slow
+def test_a_standby_that_is_stuck_in_a_restart_follows_a_new_leader(build: Build) -> None:
+    cluster = build(GATED).start()
+    stuck, other = cluster.replicas()
+    conf = Path(cluster.plan.path(stuck, "data"))
+    with stuck_in_restart(cluster, stuck) as (gate, restart):
+        assert cluster.pgctl("switchover", "--candidate", other, "--force").returncode == 0
+        port = f"port={cluster.plan.node(other).port}"
+        cluster.wait("its new upstream", lambda: any(port in each.read_text() for each in conf.glob("*.conf")), 90)
+        assert restart.poll() is None
+        gate.unlink()
+        assert restart.wait(60) == 0
+    cluster.wait_healthy()
+
+
+@pytest.mark.slow
+def test_a_standby_that_is_stuck_in_a_restart_is_rewound_if_it_has_diverged(build: Build) -> None:
+    cluster = build(GATED).start()
+    leader, (stuck, behind) = cluster.wait_leader(), cluster.replicas()
+    cluster.lose_host(behind)
+    cluster.wait("one stream", lambda: cluster.query(leader, "SELECT count(*) FROM pg_stat_replication") == [(1,)])
+    cluster.query(leader, "CREATE TABLE diverged ()")
+    has_table = "SELECT to_regclass('diverged') IS NOT NULL"
+    cluster.wait("it has the table", lambda: cluster.query(stuck, has_table) == [(True,)])
+    with stuck_in_restart(cluster, stuck) as (_, restart):
+        cluster.lose_host(leader)
+        cluster.end_lease(leader)
+        cluster.start_agent(behind)
+        cluster.wait(
+            "the other is in the election", lambda: " race." in cluster.log(behind) and not refusal(cluster, behind)
+        )
+        cluster.pgctl("failover", "--candidate", behind, "--force")
+        assert cluster.wait_leader(other_than=leader) == behind
+        cluster.wait("the rewind", lambda: "rewind starts" in cluster.log(stuck), 90)
+        assert restart.wait(60) == 1
+    cluster.wait_healthy(names=(stuck, behind))
+    assert cluster.query(stuck, has_table) == [(False,)]
 
 
 def refusal(cluster: Cluster, name: str) -> str:

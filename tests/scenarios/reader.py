@@ -623,7 +623,7 @@ def job(draft: Draft, words: Words) -> None:
         "it broke" if failed else "",
         words.flag("irrevocable"),
         not_begun=words.flag("unreached"),
-        taken=jobs.Owns.SERVER if words.flag("taken") else jobs.Owns.NOTHING,
+        taken=jobs.Owns.SERVER if words.flag("taken") else None,
     )
 
 

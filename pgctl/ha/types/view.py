@@ -71,12 +71,12 @@ class JobState:
     """It failed only because the server that it started is not up yet."""
     upgrade: UpgradeProgress | None = None
     """What the member key says of its progress, if it is a part of a live upgrade."""
-    taken: Owns = Owns.NOTHING
-    """What it has taken over since it began."""
+    taken: Owns | None = None
+    """What it owns by now, if that has changed since it began."""
 
     @property
     def owns(self) -> Owns:
-        return max(self.job.owns, self.taken)
+        return self.job.owns if self.taken is None else self.taken
 
 
 @dataclass(frozen=True, slots=True)

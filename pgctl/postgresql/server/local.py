@@ -285,6 +285,15 @@ class Server:
             self._state.problem = str(error)
             raise
 
+    def await_start(self, *, deadline: Instant) -> None:
+        """Waits until a server that `start` has left starting accepts connections. Raises ServerError."""
+        self._state.problem = ""
+        instance, postmaster = self._instance, postmasters.find(self._instance)
+        if postmaster is None or not start.ready(instance, postmaster.pid, None, deadline, None):
+            raise start_errors.explain(
+                start.log_end(instance), port=instance.section.port, data_dir=instance.section.data_dir
+            )
+
     def _start_with_usable_hba(self, conf: ServerConfig, deadline: Instant) -> None:
         """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""
         instance = self.configured(conf)

@@ -302,6 +302,9 @@ class FakeServer(Server):
     def run_callback(self, action: str, role: str) -> None:
         self._do(f"{action} {role}")
 
+    def await_start(self, *, deadline: Instant) -> None:
+        self._do("await_start")
+
     def wait_for_callback(self, longest: Seconds) -> None:
         self._do("wait for callback")
 

@@ -14,7 +14,19 @@ from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.config.sections import BootstrapSection
-from pgctl.ha.types.jobs import Bootstrap, Clone, Job, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
+from pgctl.ha.types.jobs import (
+    Bootstrap,
+    Clone,
+    Job,
+    Owns,
+    Promote,
+    Rebuild,
+    Restart,
+    Rewind,
+    StartPrimary,
+    StartStandby,
+    Stop,
+)
 from pgctl.ha.types.view import JobState
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
@@ -23,7 +35,7 @@ from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
-from pgctl.primitives.errors import NotBegun, ServerError, StillEnding
+from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
 
@@ -257,6 +269,14 @@ def test_a_standby_that_goes_on_starting_has_not_failed(runner: JobRunner) -> No
     runner.server.phase = Phase.STARTING
     found = runner.outcome(StartStandby())
     assert found.ok and found.message == "it is still starting"
+
+
+@pytest.mark.parametrize("comes_up", [True, False])
+def test_a_restart_leaves_a_slow_standby_to_the_rules_and_still_reports_its_start(runner: JobRunner, comes_up) -> None:
+    slow = StillStarting("the server did not accept connections before the deadline")
+    runner.server.fails = {"start": [slow], "await_start": [] if comes_up else [slow]}
+    found = runner.outcome(Restart())
+    assert (found.owns, found.ok, found.still_starting) == (Owns.NOTHING, comes_up, not comes_up)
 
 
 def test_a_standby_that_died_has_failed(runner: JobRunner) -> None:

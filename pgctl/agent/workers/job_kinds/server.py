@@ -36,7 +36,7 @@ def restart(steps: Steps, job: Restart) -> None:
     if job.primary:
         steps.start_primary(job.conf, deadline)
     else:
-        steps.start(job.conf, deadline)
+        steps.start_standby_and_wait(job.conf, deadline)
 
 
 def copy_slots(steps: Steps, job: CopySlots) -> None:

@@ -13,13 +13,13 @@ from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import ServerError, StillEnding
+from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
 STANDBY_WITHIN = 30.0
-"""Seconds that a job waits for a standby. After that the cycle watches its start, and may point it to another upstream."""
+"""Seconds that a job owns a starting standby. It may never become consistent without another upstream, or a rewind."""
 _CLEAR_WITHIN = 10.0
 """Children of a killed postmaster hold its shared memory for a moment."""
 _COUNT_WITHIN = 10.0
@@ -46,7 +46,7 @@ class Steps:
         return Instant(self.clock.now() + seconds)
 
     def take(self, owns: Owns) -> None:
-        """For a job that ran beside the server: from now on the rules leave that alone. Raises ServerError if cancelled."""
+        """From now on the rules leave that alone, and nothing else. Raises ServerError if cancelled."""
         if self.cancelled():
             raise ServerError("the job was cancelled")
         self.change(lambda state: replace(state, taken=owns))
@@ -111,6 +111,16 @@ class Steps:
                 raise
             return "it is still starting"
         return ""
+
+    def start_standby_and_wait(self, conf: ServerConfig, deadline: Instant) -> None:
+        """For a job that must report whether the server came up: it waits on, while the rules look after the server."""
+        try:
+            self.start(conf, min(deadline, self.after(STANDBY_WITHIN)))
+        except StillStarting:
+            if self.cancelled() or self.clock.now() >= deadline:
+                raise
+            self.take(Owns.NOTHING)
+            self.server.await_start(deadline=deadline)
 
     def start_primary(self, conf: ServerConfig, deadline: Instant) -> None:
         if not self.may_write():
