@@ -2,6 +2,7 @@
 
 from pgctl.ha import vacancy
 from pgctl.ha.facts import jobs as job_facts
+from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, crash_recovery, preferred, serving, switchover
 from pgctl.ha.failover import request as failover_requests
@@ -25,7 +26,9 @@ STALLED_FOR = 15.0
 def peers(view: View) -> AskPeers | None:
     """The members to ask for their status: all in a race, possible candidates before a handover."""
     where = situation(view)
-    if where is Situation.RACE and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover:
+    # A pause has no automatic election. But one on request needs the same votes.
+    on_request = where is Situation.RESTING and server_facts.leaderless(view) and leadership_facts.asked_to_lead(view)
+    if (where is Situation.RACE or on_request) and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover:
         former = view.recall(Vacancy).former_leader
         last = view.stored.member(former) if former else None
         # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.

@@ -167,3 +167,13 @@ def test_strict_mode_waits_for_a_frozen_standby(build: Build) -> None:
             assert standbys(cluster) == (other,)
         writer.wait_more(20)
     assert writer.lost() == ()
+
+
+def test_a_switchover_in_a_pause_gets_the_votes_of_the_quorum(build: Build) -> None:
+    cluster = build(settings={"synchronous_mode": "quorum"}).start()
+    cluster.wait("both standbys are published", synchronous(cluster, 2))
+    leader, candidate = cluster.wait_leader(), cluster.replicas()[0]
+    assert cluster.pgctl("pause", "--wait").returncode == 0
+    done = cluster.pgctl("switchover", "--candidate", candidate, "--force")
+    assert done.returncode == 0, done.stderr
+    assert cluster.wait_leader(other_than=leader) == candidate

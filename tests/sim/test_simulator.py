@@ -288,6 +288,15 @@ def test_a_standby_cluster_is_promoted_on_a_timeline_of_its_remote_that_the_dcs_
     assert not outcome.violations, shorter(outcome)
 
 
+@pytest.mark.parametrize("mode", [Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.FAILSAFE])
+def test_a_switchover_in_a_pause_does_not_wait_for_its_end(mode: Mode) -> None:
+    requests = (Act(15.0 + 10 * place, "switchover", name) for place, name in enumerate("abc"))
+    outcome = run(1, Plan(5.0, "", (Act(10.0, "pause", "a", 60.0), *requests), mode))
+    stops, promotions = (sum(words in line for line in outcome.story) for words in ("stop by paused.60", ": resting.40"))
+    assert stops == promotions > 0, shorter(outcome)
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_a_request_that_is_replaced_during_the_handover_loses_nothing() -> None:
     """The lock is released for c, and the new request names b, which was restarting."""
     acts = (Act(49.3327, "restart", "b"), Act(49.5229, "switchover", LEADER, 42.719), Act(49.8565, "switchover", "b"))

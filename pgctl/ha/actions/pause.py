@@ -8,8 +8,8 @@ from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.failover import candidates, switchover
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.failover import switchover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
@@ -33,6 +33,12 @@ def leave(view: View) -> Plan:
 
 def leave_soon(view: View) -> Plan:
     return replace(leave(view), wake_in=0.5)
+
+
+def wait_ineligible(view: View) -> Plan:
+    """Clients wait meanwhile, and a vote may be missing only because its member has not yet seen the leader go."""
+    found = candidates.own_blocker_on_request(view)
+    return replace(leave_soon(view), reason=f"it {found.text}" if found else "")
 
 
 def start_again(view: View) -> Plan:

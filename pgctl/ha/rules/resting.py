@@ -87,5 +87,11 @@ RESTING = (
         [jobs.member_request_impossible],
         pause.refuse_request,
     ),
+    rule(
+        "resting.89",
+        "this member is asked to take over, and is not eligible yet: ask again",
+        [server.leaderless, leadership.asked_to_lead, server.standby],
+        pause.wait_ineligible,
+    ),
     rule("resting.90", "paused: leave the server as it is", [], pause.leave),
 )
