@@ -4,6 +4,7 @@ For root of a user namespace with a network, mounts and processes of its own: `A
 loses power at one blow, and its neighbours hear nothing of it. Its disk is memory: what was written survives, synced or not.
 """
 
+import os
 import signal
 import subprocess
 import time
@@ -103,7 +104,9 @@ class Host:
         command = ["nsenter", f"--net=/run/netns/{self._space}", *apart, "sh", "-euc", _BOOT, "sh", str(run), *program]
         ip("link", "set", self._card, "up")
         with log.open("ab") as output:
-            self._machine = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            self._machine = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, process_group=0
+            )
 
     def cut_power(self) -> None:
         """All processes end at once. The cable goes first, so that no connection is closed in order."""
@@ -111,7 +114,8 @@ class Host:
             return
         ip("link", "set", self._card, "down")
         everything = [found for pid in self._tree() if (found := process.identify(pid)) is not None]
-        self._machine.kill()
+        # The whole group: just after the boot, --kill-child is not in effect yet, and the host would run on unseen.
+        os.killpg(self._machine.pid, signal.SIGKILL)
         send_all({tracer for each in everything if (tracer := _tracer(each.pid))}, signal.SIGKILL)
         self._machine.wait(20)
         process.wait(everything, CLOCK, Instant(CLOCK.now() + 20))
