@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import socket
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
@@ -232,9 +233,17 @@ def test_a_volume_of_its_own_is_not_set_aside(build):
     assert cluster.query("pg1", ROWS) == [(0,)]
 
 
+def replace_by_copy(data: Path) -> None:
+    copy = data.with_name("copy")
+    subprocess.run(["cp", "-a", data, copy], check=False, timeout=60)  # files may vanish meanwhile
+    data.rename(data.with_name("moved"))
+    copy.rename(data)
+
+
 NO_RESTART = {"primary_start_timeout": 0}
 LOSSES = {
     "moved": lambda data: data.rename(data.with_name("moved")),
+    "replaced": replace_by_copy,
     "removed": lambda data: shutil.rmtree(data, ignore_errors=True),
     "inaccessible": lambda data: data.chmod(0),
     "without postmaster.pid": lambda data: (data / "postmaster.pid").unlink(),

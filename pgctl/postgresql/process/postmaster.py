@@ -94,12 +94,9 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
     if pid_file.pid in (os.getpid(), os.getppid()):
         return None
     process = _stat(pid_file.pid)
-    if process is None:
+    if process is None or works_elsewhere(instance, pid_file.pid):
         return None
     name, started, _, _ = process
-    with suppress(OSError):
-        if not os.path.samefile(f"/proc/{pid_file.pid}/cwd", instance.data_dir):
-            return None
     called = instance.section.bin_names.get("postgres", "postgres")  # only the name matters; the path would need a search
     names = {"postgres", "postmaster", os.path.basename(called)[:15]}
     boot = instance.clock.wall() - instance.clock.now()
@@ -172,6 +169,13 @@ def title(pid: int) -> str:
 def titles(postmaster: Postmaster | None) -> dict[int, str]:
     """The titles of the server's processes, such as `postgres: prod: startup recovering 000000010000000000000003`."""
     return {pid: title(pid) for pid in children(postmaster.pid)} if postmaster is not None else {}
+
+
+def works_elsewhere(instance: Instance, pid: int) -> bool:
+    """Whether the working directory of this process is known to be another than the data directory."""
+    with suppress(OSError):
+        return not os.path.samefile(f"/proc/{pid}/cwd", instance.data_dir)
+    return False
 
 
 def is_alive(postmaster: Postmaster) -> bool:

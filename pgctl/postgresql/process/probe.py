@@ -72,8 +72,9 @@ class Probe:
         """See `Server.probe`. A server that outlives its data is hung, whenever during the reading they went."""
         self._instance = instance
         found = self._read(instance.after(budget))
-        if found.phase in _NO_DATA and (postmaster := self.without_data(instance)):
-            problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" is gone or cannot be read'
+        if not found.running and (postmaster := self.without_data(instance)):
+            fate = "was replaced" if found.phase is Phase.DOWN else "is gone or cannot be read"
+            problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" {fate}'
             return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem)
         return found
 
@@ -97,14 +98,16 @@ class Probe:
             return ServerState(Phase.UNREADABLE, problem=str(error))
 
     def without_data(self, instance: Instance) -> Postmaster | None:
-        """The postmaster, if it still runs after its data directory was removed, moved or damaged. It may still accept
-        writes.
+        """The postmaster, if it still runs after its data directory was removed, moved, replaced or damaged. It may still
+        accept writes.
 
         Any thread may call this.
         """
-        if phase_from_files(instance) not in _NO_DATA:
+        seen, phase = self._seen, phase_from_files(instance)
+        replaced = phase is Phase.DOWN and seen is not None and postmasters.works_elsewhere(instance, seen.pid)
+        if phase not in _NO_DATA and not replaced:
             return None
-        postmaster = postmasters.find(instance) or self._seen
+        postmaster = seen if replaced else postmasters.find(instance) or seen
         return postmaster if postmaster is not None and postmasters.is_alive(postmaster) else None
 
     def _unreadable(self) -> str:
