@@ -22,7 +22,7 @@ from typing import NamedTuple
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
 from pgctl.model import data_verdict
-from pgctl.model.history import History, TimelineClaim
+from pgctl.model.history import History, TimelineClaim, updated_history
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import Step
@@ -44,6 +44,9 @@ def to_keep(view: View) -> History | None:
     history = view.stored.history
     if remote_primary.section(view) is not None:
         return History() if view.server.last_promotion.known else None
+    own = view.server.history if view.server.phase is Phase.PRIMARY else None
+    if own is not None and history.timeline < own.timeline and view.stored.timeline_claim == (own.timeline, view.me):
+        history = updated_history(history, own, view.me, "")  # it accepts writes, and may never read `/history` back
     named = bool(history.lines and history.lines[-1].leader) and history.timeline == view.server.timeline
     reliable = not view.lost_promotion and view.stored.upgrade.step != Step.UPGRADED
     return History(history.lines[-1:], True) if named and reliable else None

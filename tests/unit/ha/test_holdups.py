@@ -95,6 +95,15 @@ def test_a_promotion_is_kept_once_the_data_is_on_its_timeline_and_told_to_others
     assert answer(seen(cluster, "server down; promoted b timeline 2")).last_promotion == PROMOTION
 
 
+def test_a_new_primary_keeps_its_promotion_before_the_dcs_shows_it() -> None:
+    def kept(claimer: str) -> History | None:
+        view = seen(f"host b; cluster timeline 1 claim {claimer}", "server primary timeline 2")
+        return outdated_dcs.to_keep(replace(view, server=replace(view.server, history=PROMOTION.line)))
+
+    assert (kept("b").timeline, kept("b").lines[-1].leader) == (2, "b")
+    assert kept("c") is None
+
+
 def test_the_file_of_a_promotion_is_read_back_and_removed(tmp_path: Path) -> None:
     dcs_copies.write_promotion(tmp_path, PROMOTION)
     text = '{"pgctl format 1": {}, "last_promotion": [1, 16777216, "", "", "b"]}'
