@@ -8,7 +8,7 @@ import pytest
 from tests.contract.proxy import proxy
 from tests.e2e.cluster import START, Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.editing import edit
+from tests.e2e.editing import edit, tag
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.expiry]
 
@@ -93,6 +93,27 @@ def test_a_leader_that_is_back_alone_waits_for_its_synchronous_standby(build: Bu
     cluster.start_agent(standby)
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
     cluster.wait_healthy()
+
+
+def test_it_also_waits_for_one_that_may_not_be_promoted_and_cannot_send_its_wal_yet(build: Build) -> None:
+    cluster, leader, standby = waiting_alone(build)
+    edit(cluster.plan, standby, lambda file: file.update(tags={"nofailover": True, "nostream": True}))
+    cluster.start_agent(standby)
+    cluster.wait("it runs", lambda: "race.50" in cluster.log(standby) or cluster.writable(leader))
+    assert not cluster.writable(leader)
+    edit(cluster.plan, standby, lambda file: file.update(tags={"nofailover": True}))
+    cluster.signal_agent(standby, signal.SIGHUP)
+    assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
+
+
+def test_a_leader_that_is_back_within_its_lease_fetches_from_one_that_may_not_be_promoted(build: Build) -> None:
+    cluster = build(nodes=2, settings={"synchronous_mode": "on", "ttl": 30}).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    tag(cluster, standby, nofailover=True)
+    cluster.wait("the standby is synchronous", lambda: bool((state := cluster.read()) and state.sync.standbys))
+    lose_commits(cluster, leader)
+    cluster.start_agent(leader)
+    assert cluster.query(cluster.wait_leader(timeout=120), ROWS) == [(100,)], cluster.last_words()
 
 
 def test_a_failover_ends_the_wait(build: Build) -> None:

@@ -313,8 +313,6 @@ def wait_ineligible(view: View) -> Plan:
 def wait_for_rivals(view: View) -> Plan:
     names, sync = ", ".join(candidates.rivals(view)), view.stored.sync
     reason = f"{names} should take over instead" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
-    if not names and (holders := ", ".join(candidates.holders_of_lost_wal(view))):
-        reason = f"the data here lacks WAL that {holders} has confirmed"
     if not names and (missing := ", ".join(candidates.missing_voters(view))):
         reason = f"the DCS has lost its keys, and {missing} may have synchronous commits that are missing here"
         hint = f"start {missing}, or accept the loss with: pgctl failover --candidate {view.me}"

@@ -11,6 +11,7 @@ Where `/sync` says who may be promoted there is no wait, for such a member has e
 the lease meanwhile. A last leader whose host has just started cannot know whether its data is complete. So it waits for the
 synchronous standbys, unless a member answers that had all WAL of which the DCS knows. Nor does it keep the leader lock on
 the word of a member that cannot tell its current position: without a leader, every member probes its server again.
+It waits for a synchronous standby that may not be promoted as well, until it has fetched the WAL that it lost.
 
 The last leader is also waited for while its host is up and its agent is not, if this agent has seen no leader yet either:
 both have just started, as after a power cut. If only an agent has ended, the others have seen it as the leader, and take
@@ -27,7 +28,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import health
+from pgctl.model import election, health
 from pgctl.model import lsn as lsns
 from pgctl.model.member import Role, slot_name
 from pgctl.model.peer_status import PeerStatus
@@ -54,8 +55,19 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     return tuple(
         peer
         for peer in (*view.peers, *without_key)
-        if _may_have_more(view, peer) and candidates.worth_waiting_for(view, peer) and _time_left(view, peer) > 0
+        if _may_have_more(view, peer) and _time_left(view, peer) > 0
+        if candidates.worth_waiting_for(view, peer) or _only_a_source(view, peer)
     )
+
+
+def _only_a_source(view: View, peer: PeerStatus) -> bool:
+    """Whether that is a synchronous standby of this member that cannot take over, but has sound WAL for `catch_up`."""
+    sync = view.stored.sync
+    own_standby = view.stored.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
+    if not own_standby or not view.settings.failover_catchup_timeout or candidates.worth_waiting_for(view, peer):
+        return False
+    harmless = {*election.TEMPORARY, *election.MAY_NOT_LEAD, election.Reason.PARTITIONED}
+    return election.blocker(candidates.election_for(view), peer, harmless) is None
 
 
 def _may_have_more(view: View, peer: PeerStatus) -> bool:
@@ -99,12 +111,14 @@ def _time_left(view: View, peer: PeerStatus) -> float:
 
 
 def _has_newer_data(view: View, peer: PeerStatus) -> bool:
-    """Whether that member does not answer with a position, and has more WAL than the stale data here: as it says, as
-    `/status` does, or as `/sync` does, which names it.
+    """Whether that member has more WAL than the stale data here: as it says, as `/status` does, or as `/sync` does, which
+    names it. One that runs and can take over is left to the election.
     """
     end = own_data.wal_end(view)
-    if peer.reachable or end is None:
+    if end is None:
         return False
+    if peer.reachable:
+        return peer.timeline == end.timeline and peer.lsn > end.lsn and _only_a_source(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved
@@ -137,8 +151,8 @@ def describe(view: View) -> str:
     until = datetime.fromtimestamp(view.wall + max((_time_left(view, peer) for peer in peers), default=0), UTC)
     ends = (
         f"{peer.name} has not reported yet how much WAL it has"
-        if peer.wal_end in (None, UNKNOWN_END)
-        else f"{peer.name} has WAL up to {lsns.show(peer.wal_end.lsn)}"
+        if peer.outdated or not peer.position
+        else f"{peer.name} has WAL up to {lsns.show(peer.position)}"
         for peer in peers
     )
     end = own_data.wal_end(view)

@@ -222,23 +222,11 @@ def missing_voters(view: View) -> tuple[str, ...]:
 
 
 def elected(view: View) -> bool:
-    """Whether this member has the votes that `/sync` asks for. The leader that it names needs none, only its own WAL."""
+    """Whether this member has the votes that `/sync` asks for. The leader that it names has every commit, and needs none."""
     sync = view.stored.sync
     if not view.stored.synchronous:
         return not missing_voters(view)
-    return not holders_of_lost_wal(view) if sync.leads(view.me) else votes(view) >= sync.quorum
-
-
-def holders_of_lost_wal(view: View) -> tuple[str, ...]:
-    """The synchronous standbys with WAL that this leader has lost, for as long as it waits for them.
-
-    That WAL may be acknowledged, so they count whether or not they are eligible. Meanwhile `catch_up` fetches it if it can.
-    """
-    waits = view.settings.failover_catchup_timeout and vacancy.duration(view) <= _rival_grace(view)
-    if not (waits and view.stored.sync.leads(view.me) and own_data.stale(view)):
-        return ()
-    listed = (peer for peer in view.peers or () if peer.reachable and view.stored.sync.lists(peer.name))
-    return tuple(peer.name for peer in listed if peer.timeline == view.server.timeline and _is_ahead(view, peer))
+    return votes(view) >= sync.quorum or sync.leads(view.me)
 
 
 def _gives_vote(view: View, peer: PeerStatus) -> bool:

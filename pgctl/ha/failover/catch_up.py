@@ -8,7 +8,7 @@ does not name has every commit.
 Streaming from another standby promises nothing to a client, so it needs no lock, and several candidates may do it at once.
 """
 
-from pgctl.ha.failover import candidates
+from pgctl.ha.failover import awaited, candidates
 from pgctl.ha.replication import own_data
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.view import View
@@ -35,7 +35,7 @@ def source(view: View) -> tuple[PeerStatus, Upstream] | None:
     if any(peer.primary or (_end(peer) >= _end(best) and election.blocker(held, peer) is None) for peer in others):
         return None
     over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
-    if over and candidates.own_blocker(view) is None and candidates.elected(view):
+    if over and candidates.own_blocker(view) is None and candidates.elected(view) and best not in awaited.awaited(view):
         return None
     member = view.stored.member(best.name)
     upstream = upstreams.upstream_of(view, member, slot=False) if member is not None else None
