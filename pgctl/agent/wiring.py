@@ -158,7 +158,7 @@ class Agent:
 
     def run(self) -> str:
         """Raises PgctlError when it cannot start."""
-        with data_dir_lock.take(self._configuration.postgres.data_dir):
+        with data_dir_lock.held(self.services.server.instance):
             return self._live()
 
     def _live(self) -> str:

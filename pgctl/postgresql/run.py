@@ -93,6 +93,7 @@ def run(
     on_line: Progress = ignore,
     cancelled: Cancelled = never,
     cwd: Path | None = None,
+    inherited: Sequence[int] = (),
 ) -> Finished:
     """Runs a program to its end, and passes each line of output to `on_line`. `deadline` None: no limit, only cancellation.
 
@@ -112,7 +113,7 @@ def run(
             )
         return min(_SLICE, left)
 
-    child = start(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment, cwd=cwd)
+    child = start(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment, cwd=cwd, pass_fds=inherited)
     lines: deque[str] = deque(maxlen=_KEPT_LINES)
     assert child.stdout is not None
     try:
@@ -190,12 +191,20 @@ _DETACH = '"$@" </dev/null >>"$0" 2>&1 & printf "\\n%s\\n" $!'
 The pid gets a line of its own even if the child has just begun to print an error."""
 
 
-def detach(command: Sequence[str], output: Path, *, clock: Clock, environment: Mapping[str, str], until: Instant) -> int:
+def detach(
+    command: Sequence[str],
+    output: Path,
+    *,
+    clock: Clock,
+    environment: Mapping[str, str],
+    until: Instant,
+    inherited: Sequence[int] = (),
+) -> int:
     """Starts a program that outlives the agent, in a session of its own, and appends its output to `output`. Returns its
-    pid. Raises ServerError.
+    pid. It keeps the `inherited` descriptors. Raises ServerError.
     """
     words = ["/bin/sh", "-c", _DETACH, str(output), *command]
-    done = run(words, clock=clock, environment=environment, deadline=until)
+    done = run(words, clock=clock, environment=environment, deadline=until, inherited=inherited)
     printed = next(filter(str.isdigit, done.lines), "")
     if not printed:
         raise ServerError(f"could not start {os.path.basename(command[0])}", detail=done.tail)

@@ -91,7 +91,10 @@ def test_it_is_cancelled_while_pg_upgrade_works(ready: Cluster, to: int) -> None
                 said = command.communicate(timeout=300)[1]
             assert done.returncode == 0 and "it was cancelled by" in said, (done, said)
             ready.wait_healthy(200)
-            ready.wait("nothing is left of it", lambda: not left_over(ready) and not any(base.glob("*/data.*")))
+            ready.wait(
+                "nothing is left of it",
+                lambda: not left_over(ready) and {each.suffix for each in base.glob("*/data.*")} == {".lock"},
+            )
     assert ready.leader() == leader and writer.failed == 0 and writer.lost() == ()
 
 

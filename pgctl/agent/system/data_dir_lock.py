@@ -1,28 +1,99 @@
-"""Allows one agent for each data directory, by a lock that the kernel releases when the agent dies. Uses no file.
+"""Allows one agent for each data directory, by locks that the kernel releases when the agent dies.
 
 Two agents with different names and run directories pass every other check, and each would configure, stop and promote the
-other's server. The lock is an abstract socket name. So no lock file can go stale, and none lies in a directory that initdb
-wants empty. Any user can bind such a name, so a lock that another user holds is logged and ignored. Known weakness: hosts,
-or containers with their own network, that share a data directory do not see each other's locks. See unix(7), abstract
-sockets and SO_PEERCRED.
+other's server. Containers may share nothing but the volume, so the locks live on its file system. None lies in the data
+directory, which initdb wants empty and a base backup copies:
+
+- on the directory itself, which is all that is shared if it is a mount point;
+- on `<data_dir>.lock`, for a directory that does not exist yet, or that another one replaces. That needs a writable
+  parent, as the file does. It is never removed, as the next agent could lock a new one beside an open old one.
+
+A server that outlives its agent has a lock of its own (`server_lock`). The agent also binds an abstract socket name, which
+tells its process, and is all that earlier releases know. Any user can bind such a name, so one that another user holds is
+logged and ignored. See flock(2); unix(7), abstract sockets and SO_PEERCRED.
 """
 
 import errno
+import fcntl
 import hashlib
 import logging
 import os
 import socket
 import struct
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 
-from pgctl.primitives.errors import ConfigError
+from pgctl.dcs import retry
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import server_lock
+from pgctl.primitives.errors import ConfigError, ServerError
+from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 
 _CREDENTIALS = struct.Struct("3i")
+_TO_END = Seconds(3.0)
+"""How long the processes of a container that was just killed may take to end."""
 
 
-def take(data_dir: str) -> socket.socket:
-    """Takes the lock; keep the socket open while the agent runs. Raises ConfigError if another agent holds it."""
+@contextmanager
+def held(instance: Instance, patience: Seconds = _TO_END) -> Iterator[None]:
+    """Holds the locks. Raises ConfigError if another agent does, ServerError if a server in another container does."""
+    with _bind(instance.section.data_dir), _wait_for_locks(instance, patience):
+        server_lock.keep_for_running_server(instance)
+        yield
+        server_lock.keep_for_running_server(instance)  # one that was started by hand, in maintenance mode
+
+
+def _wait_for_locks(instance: Instance, patience: Seconds) -> ExitStack:
+    for _ in retry.attempts(patience, instance.clock):
+        with suppress(ConfigError, ServerError):
+            return _lock(instance.data_dir)
+    return _lock(instance.data_dir)
+
+
+def _lock(data_dir: Path) -> ExitStack:
+    """Takes the locks on the file system, or none of them."""
+    with ExitStack() as locks:
+        faults = [_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
+        if not os.path.ismount(data_dir.resolve()):  # beside a mount point is another file system
+            beside = files.beside(data_dir, "lock")
+            with suppress(OSError):
+                beside.parent.mkdir(parents=True, exist_ok=True)
+            faults.append(_flock(locks, data_dir, beside, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))
+        server_lock.check(data_dir)
+        if all(faults):
+            log.warning(
+                "the data directory cannot be locked, so an agent in another container is not noticed: %s", faults[-1]
+            )
+        return locks.pop_all()
+
+
+def _flock(locks: ExitStack, data_dir: Path, path: Path, flags: int) -> OSError | None:
+    """Adds a lock on `path` to `locks`, or returns why there can be none. Raises ConfigError if it is taken."""
+    try:
+        lock = os.open(path, flags, 0o600)
+        locks.callback(os.close, lock)
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        raise _refusal(str(data_dir), f'it holds a lock on "{path}", probably from another container') from error
+    except OSError as error:
+        return error
+    return None
+
+
+def _refusal(data_dir: str, detail: str) -> ConfigError:
+    return ConfigError(
+        f'another agent looks after the data directory "{data_dir}"',
+        detail=detail,
+        hint="Stop that one, or give this one a data directory of its own in postgresql.data_dir.",
+    )
+
+
+def _bind(data_dir: str) -> socket.socket:
+    """Binds the abstract name. Raises ConfigError if another agent has it."""
     digest = hashlib.sha256(os.fsencode(os.path.realpath(data_dir))).hexdigest()
     name = f"\0pgctl-agent/{digest[:32]}"
     lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
@@ -31,18 +102,13 @@ def take(data_dir: str) -> socket.socket:
         lock.listen(128)
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
-            log.warning("the data directory cannot be locked, so a second agent would not be noticed: %s", error.strerror)
             return lock
         lock.close()
         pid, uid = _holder(name)
         if uid not in (os.getuid(), 0):
             log.warning("user %s holds the lock of this data directory, but cannot run its agent: ignored", uid)
             return socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
-        raise ConfigError(
-            f'another agent looks after the data directory "{data_dir}"',
-            detail=f"its process is {pid}" if pid else "",
-            hint="Stop that one, or give this one a data directory of its own in postgresql.data_dir.",
-        ) from error
+        raise _refusal(data_dir, f"its process is {pid}" if pid else "") from error
     return lock
 
 

@@ -14,7 +14,7 @@ from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files, run
 from pgctl.postgresql.config import parameters, paths
 from pgctl.postgresql.instance import Instance, child_environment
-from pgctl.postgresql.process import controldata, rewinding, server_log, start_errors
+from pgctl.postgresql.process import controldata, rewinding, server_lock, server_log, start_errors
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives import linux
 from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
@@ -97,7 +97,9 @@ def _start(
         more["PGKRBSRVNAME"] = instance.options.krbsrvname
     stale = postmasters.read_pid_file(instance.pid_file)
     until = instance.after(_TO_FORK)
-    pid = run.detach(words, instance.start_log, clock=instance.clock, environment={**environment, **more}, until=until)
+    with server_lock.taken(instance.data_dir) as lock:
+        pid = run.detach(words, instance.start_log, clock=instance.clock, environment={**environment, **more}, until=until,
+                         inherited=lock)  # fmt: skip
     if not ready(instance, pid, stale, deadline, recovering):
         text = _tail(instance.start_log, begin) + _collected(instance, since)
         error = start_errors.explain(text, port=instance.section.port, data_dir=instance.section.data_dir)
