@@ -298,3 +298,12 @@ def test_a_watch_on_a_small_terminal_shows_the_newest_event(prod: FakeCluster) -
     with prod.terminal("list", "-W", COLUMNS="80", LINES="24", TERM="xterm") as terminal:
         terminal.until("\x1b[J")
     assert "number-11" in terminal.shown
+
+
+def test_status_can_be_watched(prod: FakeCluster, while_waiting) -> None:
+    while_waiting(lambda: prod.member("b", state="stopped", replication_state=None), interrupt)
+    result = prod.run("status", "-f", "json", "--watch", "86400")
+    assert result.exit_code == 0, result.stderr
+    first, *_, last = result.stdout.splitlines()
+    assert "stopped" not in first and "stopped" in last
+    assert prod.run("status", "--nagios", "-W").exit_code == 2

@@ -2,11 +2,12 @@
 
 import click
 
-from pgctl.cli import options
+from pgctl.cli import options, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.views import verdict as verdict_view
-from pgctl.primitives.errors import PgctlError
+from pgctl.model.cluster import Cluster
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.primitives.escapes import escape
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level
@@ -15,17 +16,24 @@ from pgctl.verdict.judge import Level
 @options.command("status")
 @options.cluster
 @click.option("--nagios", is_flag=True, help="One line, and the exit codes of a plugin for Nagios or Icinga.")
-def status(context: CommandContext, cluster: str | None, nagios: bool) -> int:
+@options.watch
+def status(context: CommandContext, cluster: str | None, nagios: bool, interval: float | None) -> int:
     """Show whether the cluster is healthy, and what to do if not.
 
     The first line says whether it accepts writes. Then follow whether a failover would work and what it could lose, the
     backups, the members, and what needs a person. Exits with status 0 if the cluster is healthy, 1 if it is degraded or
     down, and 4 if the DCS does not answer. With --nagios: 0 healthy, 1 degraded, 2 down, 3 unknown.
     """
+    if nagios and interval is not None:
+        raise UsageError("--nagios and --watch exclude each other")
     if nagios:
         return _as_plugin(context, cluster)
+    return watch.repeat(context, lambda: _show(context, cluster), interval)
+
+
+def _show(context: CommandContext, cluster: str | None) -> tuple[ExitCode, Cluster | None]:
     reading = survey.read(context, context.scope(cluster))
-    return context.print_output(verdict_view.render(reading, judge.judge(reading)))
+    return context.print_output(verdict_view.render(reading, judge.judge(reading))), reading.cluster
 
 
 def _as_plugin(context: CommandContext, cluster: str | None) -> int:
