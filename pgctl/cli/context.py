@@ -7,13 +7,14 @@ import pwd
 import socket
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import CommandOutput, Format
+from pgctl.cli.output.prompt import Declined
 from pgctl.config import load, privileges
 from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory
@@ -21,7 +22,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.setup.layout import Layout
@@ -74,6 +75,7 @@ class CommandContext:
         """The part of a request for several members that Ctrl-C would leave undone."""
         self.if_interrupted = ""
         """What to do after Ctrl-C, once a command has begun changes that it does not undo."""
+        self._has_printed = False
         self._progress: dict[str, str] = {}
         self._started = self.clock.now()
         self._configuration: CtlConfiguration | None = None
@@ -267,7 +269,21 @@ class CommandContext:
 
     def print_text(self, text: str) -> None:
         """Prints a result that is already formatted."""
+        self._has_printed |= bool(text)
         messages.write(sys.stdout, text)
+
+    def print_failure(self, error: PgctlError) -> None:
+        """Prints an error as the document of JSON or YAML, unless there is one already. patronictl prints none.
+
+        Nor does an outage of the DCS, which programs that poll know by an empty output.
+        """
+        wanted = self.own_words and self.output_format in (Format.JSON, Format.YAML)
+        if wanted and not self._has_printed and not isinstance(error, StoreUnreachable):
+            refused = isinstance(error, (RequestRefused, UsageError, Declined))
+            result = "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "refused" if refused else "failed"
+            value = {"result": result, "error": error.message, "detail": error.detail, "hint": error.hint}
+            with suppress(OSError):  # stderr has the error, and the exit code is to be its own
+                self.print_text(formats.format_output(CommandOutput(value=value), self.output_format))
 
     def warn(self, *lines: str) -> None:
         for line in lines:

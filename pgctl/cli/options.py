@@ -10,6 +10,7 @@ import click
 
 from pgctl.cli import choices
 from pgctl.cli.context import CommandContext
+from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import Format
 from pgctl.config import privileges, text_files
 from pgctl.primitives.errors import PgctlError, UsageError
@@ -34,6 +35,7 @@ def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]
         default=default,
         callback=_set_format,
         expose_value=False,
+        is_eager=True,
         show_default=True,
         help="Output format.",
     )
@@ -42,7 +44,7 @@ def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]
 def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any]], click.Command]:
     """Makes a click command whose function gets the `CommandContext`, and the parameters that the context completes.
 
-    It adds the hidden `--group`, and `-f` if the output is `formatted`.
+    It adds the hidden `--group` and `-c`, and `-f` if the output is `formatted`.
     """
 
     def decorate(function: Callable[..., Any]) -> click.Command:
@@ -51,7 +53,7 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
             context: CommandContext = click.get_current_context().obj
             return function(context, **context.complete(name, parameters))
 
-        made = click.command(name)(run)
+        made = _config_file(click.command(name)(run))
         return group(output_format()(made) if formatted else made)
 
     return decorate
@@ -62,13 +64,30 @@ def _refuse_groups(_ctx: click.Context, _: click.Parameter, value: int | None) -
         raise UsageError("Citus groups are not supported", hint="Leave out --group.")
 
 
+def _assume_yes(ctx: click.Context, _: click.Parameter, value: bool) -> None:
+    if value:
+        ctx.meta[prompt.YES] = True
+
+
+def _set_config_file(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
+    if value is not None:
+        ctx.obj.options = ctx.obj.options._replace(config_file=value)
+
+
+def _config_file(command: click.Command) -> click.Command:
+    """The program's `-c FILE`, also after the command's name. Where -c is taken, only its long name."""
+    taken = any("-c" in parameter.opts for parameter in command.params)
+    names = ("--config-file",) if taken else ("-c", "--config-file")
+    return click.option(*names, callback=_set_config_file, expose_value=False, is_eager=True, hidden=True)(command)
+
+
 group = click.option("--group", type=int, callback=_refuse_groups, expose_value=False, hidden=True)
 cluster = click.argument("cluster", required=False, metavar="[CLUSTER]", shell_complete=choices.clusters)
 clusters = click.argument("clusters", nargs=-1, metavar="[CLUSTER]...", shell_complete=choices.clusters)
 cluster_and_members = click.argument(
     "words", nargs=-1, metavar="[CLUSTER] [MEMBER]...", shell_complete=choices.clusters_and_members
 )
-force = click.option("--force", is_flag=True, help="Do not ask for confirmation.")
+yes = click.option("--yes", is_flag=True, callback=_assume_yes, expose_value=False, help="Answer the question with yes.")
 wait = click.option("--wait", is_flag=True, help="Wait until it is done.")
 dry_run = click.option(
     "--dry-run", is_flag=True, help="Change nothing: say what would happen, how long writes would wait, what could be lost."
@@ -77,10 +96,15 @@ no_wait = click.option(
     "--no-wait", is_flag=True, help="Return once the request has arrived, without waiting for the new leader."
 )
 scheduled = click.option(
-    "--scheduled", metavar="TIME", help="When, such as 18:00, +30min or 2030-01-31T18:00+01:00.  [default: now]"
+    "--scheduled", metavar="TIME", help="When, such as 18:00, +30min or 'sunday 02:00'.  [default: now]"
 )
 extended = click.option("-e", "--extended", is_flag=True, help="Show empty columns, too.")
 timestamp = click.option("-t", "--timestamp", is_flag=True, help="Print the time first.")
+
+
+def force(command: F) -> F:
+    """`--force`, which overrides checks in some commands, and `--yes`, which never does."""
+    return click.option("--force", is_flag=True, help="Do not ask for confirmation.")(yes(command))
 
 
 def role(default: str | None = "any", **more: Any) -> Callable[[F], F]:

@@ -38,7 +38,7 @@ class PatronictlContext(CommandContext):
 
     def complete(self, command: str, parameters: Parameters) -> Parameters:
         """Asks for missing parameters, in the order in which scripts pipe answers to `patronictl`."""
-        if not (parameters.get("force") or parameters.get("dry_run")):
+        if not (parameters.get("force") or parameters.get("dry_run") or prompt.assumes_yes()):
             for name, question in QUESTIONS.get(command, {}).items():
                 if parameters.get(name) is None:
                     answer = prompt.ask(question(self, parameters), _HINT).strip()

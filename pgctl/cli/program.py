@@ -36,10 +36,12 @@ class Program(click.Group):
             code = ExitCode.USAGE
         except click.ClickException as error:
             code = _usage(error)
+            context.print_failure(UsageError(error.format_message()))
         except click.Abort:
             code = _interrupted(context)
         except PgctlError as error:
             messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
+            context.print_failure(error)
             code = error.exit_code
         except OSError as error:
             code = _output_failed(error) if error.errno in _DISK_FULL else _internal_error(error)

@@ -34,6 +34,7 @@ _PLATFORM = {
 """Variable → option of the section `kubernetes`."""
 _ACCOUNTS = {"restapi": ("authentication", "operator", "reader"), "ctl": ("authentication",)}
 """Section → its accounts. They survive a repetition of the section, which would otherwise leave the REST API open."""
+_QUOTE = "Quote it. If a server has the converted password by now, quote that one, or change it on the server too."
 _FOR_PEOPLE = ("EDITOR", "VISUAL", "PAGER", "HOME", "SHELL", "TERM", "COLUMNS", "LINES", "NO_COLOR", "TZ", "LOGLEVEL")
 
 
@@ -220,11 +221,23 @@ def _mapping(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:
     for each in repeated:
         more = ", except for accounts that it lacks" if each.place in _ACCOUNTS else ""
         problems.append(Problem(each.place, each.warning(source) + more, error=False))
+    problems += [
+        Problem(each.place, each.warning(source), _QUOTE, error=False) for each in yaml_text.retyped(text) if _is_text(each)
+    ]
     for place, _, dropped in reversed(repeated):
         earlier, last = _with_account(dropped), sections.get(place)
         if place in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
             sections[place] = last | {key: earlier[key] for key in _ACCOUNTS[place] if key in earlier and key not in last}
     return sections
+
+
+def _is_text(found: yaml_text.Retyped) -> bool:
+    """Whether the value was meant as text. `mode: 0644` and `mode: off` are what they seem."""
+    shape = next((key.shape for key in table.TABLE if key.place == found.place), "")
+    if shape == "secret" or found.place.endswith("password"):
+        return True
+    custom = "." in found.place.partition(".parameters.")[2]
+    return not isinstance(found.value, bool) and (shape == "text" or custom or (found.surprising and ":" in found.typed))
 
 
 def _with_account(section: Any) -> Any:

@@ -1,10 +1,12 @@
-"""Reads YAML with PyYAML's C loader, and adds three checks that PyYAML lacks. Pure.
+"""Reads YAML with PyYAML's C loader, and adds checks that PyYAML lacks. Pure.
 
 - Nesting is limited, because some builds of libyaml have no limit and would overflow the stack.
 - Aliases are limited, because a few lines of nested aliases can expand to more than fits into memory.
 - A repeated key is reported. PyYAML would silently drop the first value.
+- A value that YAML 1.1 changes can be found: it reads 01234 as 668, and 2:30 as 150.
 """
 
+import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -29,6 +31,24 @@ class Repeated(NamedTuple):
     def warning(self, source: str) -> str:
         """The sentence that follows `place`."""
         return f"occurs twice in {source}, in lines {self.lines[0]} and {self.lines[1]}: the last one wins"
+
+
+class Retyped(NamedTuple):
+    """An unquoted value that YAML reads as a number, boolean or date, which is not written as it was typed."""
+
+    place: str
+    line: int
+    typed: str
+    value: Any
+
+    @property
+    def surprising(self) -> bool:
+        """Whether the digits stand for another number than they seem to: an octal one, or one to the base 60."""
+        return isinstance(self.value, (int, float)) and bool(re.match(r"[-+]?0[\d_]|.*:", self.typed))
+
+    def warning(self, source: str) -> str:
+        """The sentence that follows `place`. It has no value, which may be a password."""
+        return f"is not read as it is written in line {self.line} of {source}: YAML converts it, unless it is in quotes"
 
 
 class _Refused(ValueError):
@@ -61,6 +81,25 @@ def load(text: str, repeated: list[Repeated] | None = None) -> Any:
         raise ValueError("it is nested too deeply") from error
     except (AttributeError, IndexError, KeyError) as error:  # PyYAML's, for a text such as `!!bool x`
         raise ValueError("a value is not of the type that its tag names") from error
+
+
+def retyped(text: str) -> list[Retyped]:
+    """Returns the values that YAML changes in a text that `load` has accepted."""
+    found, seen = [], set()
+    todo: list[tuple[str, Any]] = [("", yaml.compose(text, _LOADER))]
+    for place, node in todo:
+        if node is None or node in seen:
+            continue
+        seen.add(node)
+        if node.id == "mapping":
+            todo += [(f"{place}.{key.value}".lstrip("."), value) for key, value in node.value]
+        elif node.id == "sequence":
+            todo += [(place, item) for item in node.value]
+        elif not node.tag.endswith((":str", ":null")):
+            value = _LOADER("").construct_document(node)
+            if str(value) != node.value:
+                found.append(Retyped(place, node.start_mark.line + 1, node.value, value))
+    return found
 
 
 def _check_depth(text: str) -> None:

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 
 from pgctl.model import lsn as lsns
+from pgctl.model import states
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName, Role, State, slot_name
 from pgctl.primitives.units import show_bytes, show_seconds
@@ -113,7 +114,7 @@ def _leader_problems(cluster: Cluster) -> list[str]:
     if leader is None:
         return [f"{cluster.leader.name} holds the leader lock and is unreachable"]
     if leader.state != State.RUNNING:
-        return [_with_problems(f"the leader {leader.name} is {leader.state}", leader)]
+        return [_with_problems(f"the leader {leader.name} {states.predicate(leader.state)}", leader)]
     if leader.role not in _LEADING:
         return [_with_problems(f"{leader.name} holds the leader lock and runs as {leader.role or 'nothing known'}", leader)]
     return _own_problems(leader)
@@ -135,7 +136,7 @@ def _own_problems(member: Member) -> list[str]:
 
 def _standby_problems(cluster: Cluster, member: Member) -> list[str]:
     if member.state != State.RUNNING:
-        return [_with_problems(f"{member.name} is {member.state}", member)]
+        return [_with_problems(f"{member.name} {states.predicate(member.state)}", member)]
     if catches_up_later(member):
         return _own_problems(member)
     if member.replication_state != "streaming" and not member.tags.nostream:

@@ -37,6 +37,7 @@ _APPLIED_WITHIN = 60.0
 @click.option("--replace-archive-command", "replaces", is_flag=True, help="Stop archiving to where the cluster does now.")
 @click.option("--restart/--no-restart", default=None, help="Restart the servers if archive_mode is off.  [default: ask]")
 @click.option("--no-wait", is_flag=True, help="Do not wait for the first backup.")
+@options.yes
 def enable(
     context: CommandContext,
     location: str,
@@ -147,7 +148,7 @@ def _require_passed(wanted: Repository, checks: dict[str, HostCheck]) -> None:
 
 def _confirm_replacement() -> None:
     hint = "To stop that, and archive to this repository instead: --replace-archive-command."
-    if not prompt.on_terminal():
+    if not (prompt.on_terminal() or prompt.assumes_yes()):
         raise RequestRefused("the cluster has an archive_command of its own, and nothing was changed", hint=hint)
     prompt.confirm("The cluster has an archive_command of its own, whose archive would get no more WAL. Replace it?", hint)
 
@@ -155,7 +156,9 @@ def _confirm_replacement() -> None:
 def _restart(context: CommandContext, cluster: Cluster, checks: dict[str, HostCheck], wanted: bool | None) -> bool:
     """Restarts the servers whose archive_mode is off, if the user wants that. Returns whether they were."""
     question = "archive_mode needs a restart of the servers. Restart them now, the leader's last? [y/N]: "
-    if wanted is None and prompt.on_terminal():
+    if wanted is None and prompt.assumes_yes():
+        wanted = True
+    elif wanted is None and prompt.on_terminal():
         wanted = prompt.ask(question, "Use --restart or --no-restart.").strip().lower() in ("y", "yes")
     command = f"pgctl restart {cluster.scope} --pending"
     if not wanted:

@@ -8,10 +8,14 @@ import io
 import select
 import sys
 
+import click
+
 from pgctl.cli.output import messages
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.primitives.escapes import escape
 
+YES = "pgctl.yes"
+"""The key under which click's context notes `--yes`."""
 _PIPE_WAIT = 0.2
 """Seconds that the other end of a pipe has to write an answer."""
 
@@ -20,8 +24,16 @@ class Declined(PgctlError):
     """The answer was no."""
 
 
-def confirm(question: str, hint: str = "Use --force to go ahead without confirmation.") -> None:
+def assumes_yes() -> bool:
+    """Whether the running command was given `--yes`."""
+    running = click.get_current_context(silent=True)
+    return running is not None and YES in running.meta
+
+
+def confirm(question: str, hint: str = "Use --force or --yes to go ahead without confirmation.") -> None:
     """Returns on yes. Raises Declined on no and on anything else, and UsageError when there is no answer to read."""
+    if assumes_yes():
+        return
     answer = ask(f"{question} [y/N]: ", hint).strip()
     if answer.lower() in ("", "n", "no"):
         raise Declined("cancelled: nothing was changed")

@@ -74,8 +74,8 @@ def notes(explanation: Explanation) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def in_full(explanation: Explanation) -> tuple[str, ...]:
-    """Returns one member's whole explanation: its rule, since when, why, and why no earlier rule applied."""
+def in_full(explanation: Explanation, *, earlier: bool) -> tuple[str, ...]:
+    """Returns one member's whole explanation: its rule, since when, why, and with `earlier` why no earlier rule applied."""
     name = str(explanation["name"])
     if "rule" not in explanation:
         return (f"{name}: {text(explanation, 'problem')}",)
@@ -95,9 +95,9 @@ def in_full(explanation: Explanation) -> tuple[str, ...]:
     }
     return (
         f"{name}  {text(explanation, 'role')}, {text(explanation, 'state')}",
-        *(f"  {label:<8}{value}" for label, value in parts.items() if value),
+        *(f"  {label:<7} {value}" for label, value in parts.items() if value),
         *(f"  {line.removeprefix(f'{name}: ')}" for line in notes(explanation)),
-        *_earlier_rules(explanation),
+        *(_earlier_rules(explanation) if earlier else ()),
     )
 
 

@@ -6,6 +6,7 @@ from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import View
+from pgctl.model import states
 from pgctl.model.member import Member, Role, State
 from pgctl.primitives.units import Instant, show_seconds
 
@@ -87,7 +88,7 @@ def _show_bootstrapping_members(view: View) -> str:
         return _show_initialize(view)
     members = _bootstrapping_members(view)
     if members or seen is None:
-        return ", ".join(f"{each.name} is {each.state}" for each in members)
+        return ", ".join(f"{each.name} {states.predicate(each.state)}" for each in members)
     waited, patience = show_seconds(view.now - seen[1]), show_seconds(2 * view.settings.ttl)
     return f"no member has worked on it for {waited}, of {patience} to wait"
 

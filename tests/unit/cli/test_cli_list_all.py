@@ -35,7 +35,7 @@ def test_those_in_trouble_stand_first(several: FakeCluster) -> None:
     ]
     problems = [line[6].strip() for line in lines[1:]]
     assert problems[0] == "the cluster has no leader (and 1 more)"
-    assert problems[1] == "y is start failed: could not... (and 1 more)"
+    assert problems[1] == "y failed to start: could not... (and 1 more)"
     assert problems[2] == ""
 
 

@@ -80,7 +80,7 @@ def test_names_and_roles_must_fit() -> None:
         ("+90s", NOW + timedelta(seconds=90)),
         ("+1h", NOW + timedelta(hours=1)),
         ("18:00", NOW.replace(hour=18, minute=0, second=0)),
-        ("8:30:15", NOW.replace(hour=8, minute=30, second=15)),
+        ("8:30:15", NOW.replace(hour=8, minute=30, second=15) + timedelta(days=1)),
         ("2030-06-01T10:00:00+00:00", datetime(2030, 6, 1, 10, tzinfo=UTC)),
         ("2030-06-01 10:00Z", datetime(2030, 6, 1, 10, tzinfo=UTC)),
         ("2030-06-01 10:00 UTC", datetime(2030, 6, 1, 10, tzinfo=UTC)),
@@ -130,7 +130,7 @@ def test_how_long_ago_it_was(text: str, seconds: int) -> None:
 
 def test_a_past_time_may_be_written_like_any_other() -> None:
     assert times.parse_past("yesterday 14:05", NOW) == times.parse("yesterday 14:05", NOW)
-    assert times.parse_past("11 PM", NOW) == times.parse("11 PM", NOW)
+    assert times.parse_past("11 PM", NOW) == times.parse("yesterday 11 PM", NOW)
     for text in ("30 parsecs ago", "minutes ago", "9e99 days ago", f"{'9' * 400} days ago", "9999999 days ago"):
         with pytest.raises(UsageError, match="is not a time"):
             times.parse_past(text, NOW)
@@ -211,7 +211,7 @@ def test_health() -> None:
     assert health.problems(cluster("a", primary("a"), archive)) == ()
     assert health.problems(cluster("a", standby("a"), standby("b", state="crashed"))) == (
         "a holds the leader lock and runs as replica",
-        "b is crashed",
+        "b has crashed",
     )
     assert health.problems(cluster("x", standby("b"))) == ("x holds the leader lock and is unreachable",)
 

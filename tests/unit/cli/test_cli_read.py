@@ -149,7 +149,12 @@ def test_explain(prod: FakeCluster) -> None:
     named = prod.run("explain", "a")
     assert named.exit_code == 0
     assert named.stdout.splitlines()[:2] == ["a  primary, running", "  rule    lead.90  all is well"]
-    assert named.stdout.splitlines()[-2:] == ["    lead.10  take it over", "      the lease lasts 3s more"]
+    assert "lead.10" not in named.stdout
+    verbose = prod.run("explain", "a", "-v")
+    assert verbose.stdout.splitlines()[-2:] == [
+        "    lead.10  take it over",
+        "      the lease lasts 3s more",
+    ]
 
 
 def test_explain_says_first_why_nobody_is_promoted(prod: FakeCluster) -> None:

@@ -13,7 +13,7 @@ from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import settings
+from pgctl.model import settings, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, Role, State
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
@@ -145,7 +145,7 @@ def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[
     if leader is None:
         return ("no member holds the lease",)
     if not change.is_complete(leader):
-        return (f"{leader.name} is {leader.state}",) if leader.state != State.RUNNING else ()
+        return (f"{leader.name} {states.predicate(leader.state)}",) if leader.state != State.RUNNING else ()
     return (
         f"{leader.name} is {change.leader_title} on timeline {leader.timeline or 'unknown'}",
         *(f"{name} follows {leader.name}" for name in monitor.standbys(before, now)[0]),

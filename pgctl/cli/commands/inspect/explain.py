@@ -25,12 +25,12 @@ _SHORT_COLUMNS = ("Member", "Role", "Rule", "Why", "Since")
 
 @options.command("explain")
 @options.cluster_and_members
-@click.option("-v", "--verbose", is_flag=True, help="Show every member in full, as when it is named.")
+@click.option("-v", "--verbose", is_flag=True, help="Show every member in full, and why no earlier rule applied.")
 def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> ExitCode:
     """Show why each member does what it does.
 
     An agent acts by the first rule that applies. Without a leader, the first lines say why no member is promoted. A
-    member that is named is shown in full: its rule, since when, what it waits for, and why no earlier rule applied.
+    member that is named is shown in full: its rule, since when, and what it waits for.
     """
     members, reading = find_members(context, words)
     store_error = reading.store_error
@@ -39,7 +39,7 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     answers = context.client.call_all(requests, budget=budget)
     explanations = [read_explanation(answer) for answer in answers]
     named = any(explanation["name"] in words for explanation in explanations)
-    output = render(explanations, verbose or named)
+    output = render(explanations, verbose or named, earlier=verbose)
     code = context.print_output(output._replace(pretty=(*_conditions(reading, members if named else ()), *output.pretty)))
     if store_error is not None:
         messages.print_error(store_error.message, detail=store_error.detail, hint=store_error.hint)
@@ -94,12 +94,15 @@ def read_explanation(answer: CallResult) -> Mapping[str, object]:
     return {"name": name, "problem": f"answered {answer.response.status}{why}"}
 
 
-def render(explanations: Sequence[Mapping[str, object]], in_full: bool) -> CommandOutput:
-    """Returns the summary of the cluster, then a line or the whole explanation for each member."""
+def render(explanations: Sequence[Mapping[str, object]], in_full: bool, *, earlier: bool = False) -> CommandOutput:
+    """Returns the summary of the cluster, then a line or the whole explanation for each member.
+
+    `earlier` adds the rules that did not apply.
+    """
     rows = tuple(_row(explanation) for explanation in explanations)
     pretty: list[Table | str] = list(explain_view.summary(explanations))
     if in_full:
-        pretty += [line for explanation in explanations for line in explain_view.in_full(explanation)]
+        pretty += [line for explanation in explanations for line in explain_view.in_full(explanation, earlier=earlier)]
     else:
         reasons = map(explain_view.reason, explanations)
         cells = tuple((*row[:3], reason, row[5]) for row, reason in zip(rows, reasons, strict=True))

@@ -1,6 +1,7 @@
 """`pgctl edit-config`: change the cluster-wide settings, in an editor or by options."""
 
 import difflib
+import re
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -21,14 +22,19 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.values import merge, parameter_names, postgresql_section
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
 
-_PARAMETERS = ("postgresql", "parameters")
+_QUOTED = r"""(?s)"([^"\\]|\\.)*"|'([^']|'')*'"""
+_PLAIN = r"(?i)|~|null|on|off|yes|no|true|false|-?[1-9]\d{0,2}(_\d{3})+"
+"""Words that mean to YAML what they mean to people."""
+_DECIMAL = r"0|-?[1-9]\d*|-?(0|[1-9]\d*)\.(\d*[1-9]|0)"
+"""Numbers that are stored as they are written."""
 
 
 def document(context: CommandContext, text: str, source: str) -> dict[str, object]:
-    """Parses a YAML mapping, and warns of repeated keys. Raises ConfigError."""
+    """Parses a YAML mapping, and warns of repeated keys and of numbers such as 0123. Raises ConfigError."""
     repeated: list[yaml_text.Repeated] = []
     value = parse(text, source, repeated)
     context.warn(*(f"{each.place} {each.warning(source)}" for each in repeated))
+    context.warn(*(f"{each.place} {each.warning(source)}" for each in yaml_text.retyped(text) if each.surprising))
     if not isinstance(value, Mapping):
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
     return {str(key): inner for key, inner in value.items()}
@@ -48,9 +54,25 @@ def assign(stored: Mapping[str, object], assignment: str) -> dict[str, object]:
     if not separator or not path.strip():
         raise ConfigError(f'--set needs path=value, not "{assignment}"')
     names = path.strip().split(".")
-    if tuple(names[:2]) == _PARAMETERS and len(names) > 3:
-        names = [*_PARAMETERS, ".".join(names[2:])]
-    return _put(stored, names, parse(text, f"the value of {path.strip()}"))
+    source = f"the value of {path.strip()}"
+    if len(names) > 2 and names[0] == "postgresql" and names[1] in postgresql_section.PARAMETERS:
+        return _put(stored, [*names[:2], ".".join(names[2:])], _parameter_value(text, source))
+    return _put(stored, names, _setting_value(text, source))
+
+
+def _parameter_value(text: str, source: str) -> object:
+    """A parameter's value is text, with its trailing blanks. Only null, booleans, numbers and quotes are YAML."""
+    is_yaml = any(re.fullmatch(form, text.strip()) for form in (_QUOTED, _PLAIN, _DECIMAL))
+    return parse(text, source) if is_yaml else text.lstrip()
+
+
+def _setting_value(text: str, source: str) -> object:
+    """A setting's value is YAML, except that 2:30 and 0123 stay text. Raises ConfigError for those in a list or mapping."""
+    value = parse(text, source)
+    surprise = next((each for each in yaml_text.retyped(text) if each.surprising), None)
+    if surprise and isinstance(value, (list, dict)):
+        raise ConfigError(f"{source} has {surprise.typed}, which YAML reads as {surprise.value}", hint="Quote it.")
+    return surprise.typed if surprise else value
 
 
 def _put(stored: Mapping[str, object], names: list[str], value: object) -> dict[str, object]:
@@ -107,7 +129,7 @@ def _offer_parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) 
     "parameters",
     multiple=True,
     metavar="NAME=VALUE",
-    help="Set one PostgreSQL parameter.",
+    help="Set one PostgreSQL parameter to this text; null deletes it.",
     shell_complete=_offer_parameters,
 )
 @click.option("--apply", metavar="FILE", help="Merge a YAML file; null deletes a value.  [-: stdin]")
@@ -115,6 +137,7 @@ def _offer_parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) 
 @click.option(
     "--force", is_flag=True, help="Do not ask, and store what is unknown, out of range or refused by a server, too."
 )
+@options.yes
 def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force: bool, **edits: Any) -> ExitCode:
     """Change the cluster-wide settings.
 
@@ -192,7 +215,7 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
         )
     context.warn(*errors)
     if not force:
-        prompt.confirm("Store these settings?")
+        prompt.confirm("Store these settings?", "Use --yes to go ahead without confirmation.")
     store = context.store(cluster.scope)
     written = store.write_config(changed, expect=cluster.revision("config"), budget=context.budget())
     if isinstance(written, Rejected):

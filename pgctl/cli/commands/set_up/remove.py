@@ -8,7 +8,7 @@ from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster as cluster_view
 from pgctl.model.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
 SENTENCE = "Yes I am aware"
 _HINT = "Answer beforehand with --confirm CLUSTER and, if there is a leader, --confirm-leader NAME."
@@ -18,11 +18,17 @@ _HINT = "Answer beforehand with --confirm CLUSTER and, if there is a leader, --c
 @options.cluster
 @click.option("--confirm", metavar="CLUSTER", help="The cluster's name, instead of being asked for it.")
 @click.option("--confirm-leader", metavar="NAME", help="The leader's name, instead of being asked for it.")
+@options.yes
 def remove(context: CommandContext, cluster: str | None, confirm: str | None, confirm_leader: str | None) -> ExitCode:
     """Delete a cluster's keys from the DCS.
 
     Servers and their data stay as they are. Stop the cluster's agents first: those that run write their keys again.
+    With --yes the cluster must be named, and a leader with --confirm-leader.
     """
+    if prompt.assumes_yes() and confirm is None:
+        if cluster is None:
+            raise UsageError("--yes needs the name of the cluster to remove", hint="Write `pgctl remove CLUSTER --yes`.")
+        confirm = cluster
     found = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
         context.print_tables(cluster_view.render((found,)))

@@ -390,7 +390,7 @@ def test_no_session_on_the_leader_is_an_error_with_its_reason(prod: FakeCluster)
     prod.member("a", "primary", conn_url="postgres://127.0.0.1:9/postgres")
     result = prod.run("upgrade", "--check", "--to", "17", "--json")
     assert result.exit_code == 1 and "databases of a" in result.stderr and "refused" in result.stderr
-    assert not result.stdout
+    assert "databases of a" in json.loads(result.stdout)["error"]
 
 
 def test_findings_are_objects_for_programs() -> None:
