@@ -87,6 +87,22 @@ class PendingParameter(NamedTuple):
     name: str
     old: str
     new: str
+    waits: bool = False
+    """A lowered limit that a standby cannot have until it has replayed the same change of its primary."""
+
+
+class FailedStart(NamedTuple):
+    """A change that a server did not start with, so that it has the former values. An empty value was not configured."""
+
+    parameters: tuple[PendingParameter, ...]
+    reason: str
+
+    @property
+    def change(self) -> str:
+        return ", ".join(f"{each.name} = {each.new or 'its default'}" for each in self.parameters)
+
+    def __str__(self) -> str:
+        return f"the server did not start with {self.change} ({self.reason}), and keeps the settings that it last ran with"
 
 
 _MAY_HOLD_SECRETS = r"(?i)command|conninfo|pass|secret"
@@ -147,6 +163,7 @@ class Member(NamedTuple):
     tags: Tags = Tags()
     pending_restart: bool = False
     pending_restart_reason: tuple[PendingParameter, ...] = ()
+    failed_start: FailedStart | None = None
     scheduled_restart: ScheduledRestart | None = None
     pause: bool = False
     checkpoint_pending: bool = False

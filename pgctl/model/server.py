@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import PendingParameter, RejectedParameter
+from pgctl.model.member import FailedStart, PendingParameter, RejectedParameter
 from pgctl.model.serving import ProbeResult, Wraparound
 from pgctl.model.timeline import TimelineHistory
 
@@ -213,6 +213,8 @@ class ServerState:
     pending_restart: tuple[PendingParameter, ...] = ()
     rejected_parameters: tuple[RejectedParameter, ...] = ()
     """The configured parameters that the server rejected, and runs without."""
+    failed_start: FailedStart | None = None
+    """The configured change that the server did not start with."""
     start_error: str = ""
     """Why a running server could not start again with the files that it has now."""
     overrides: tuple[str, ...] = ()

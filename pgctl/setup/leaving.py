@@ -11,7 +11,13 @@ from pgctl.setup.steps import Command, File, Step, systemctl
 
 STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")
 _OF_THE_CLUSTER = ("synchronous_standby_names", "synchronized_standby_slots", "hba_file", "ident_file", "cluster_name")
-_OF_THE_AGENT = ("patroni.dynamic.json", "patroni.dynamic.since", "pgctl.promotion.json", "pgctl.names.json")
+_OF_THE_AGENT = (
+    "patroni.dynamic.json",
+    "patroni.dynamic.since",
+    "pgctl.promotion.json",
+    "pgctl.names.json",
+    "pgctl.parameters.json",
+)
 
 
 def set_aside(data_dir: str, kept: str) -> Step:

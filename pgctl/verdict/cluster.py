@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import election, forecast, health, settings, upgrade_status
+from pgctl.model import election, forecast, health, restarts, settings, upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
@@ -54,6 +54,8 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
             return f"on its host: {logs}: it says why the DCS cannot be reached from there"
         lost = f". If the host is permanently lost: `{reading.command('forget', name)}`"
         return f"on its host: systemctl restart pgctl-agent{'' if name == cluster.leader_name else lost}"
+    if member.failed_start is not None:
+        return restarts.remedy(cluster, member.failed_start)
     if name == cluster.leader_name or (member.problems and health.is_streaming(member)):
         return f"on its host, `{logs}` and the server's log have the details"
     if member.state == State.RUNNING and not any(map(_serves, reading.statuses.values())):
@@ -169,7 +171,8 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
             waiting.setdefault(changes or "the parameters are not reported", []).append(member.name)
     if waiting:
         evidence = "; ".join(f"{changes} (on {', '.join(names)})" for changes, names in waiting.items())
-        yield Fact("changed parameters wait for a restart", evidence, reading.command("restart", "--pending"))
+        remedy = restarts.blocker(cluster) or reading.command("restart", "--pending")
+        yield Fact("changed parameters wait for a restart", evidence, remedy)
 
 
 def stored_settings(cluster: Cluster, reading: Reading) -> Iterator[Fact]:

@@ -17,6 +17,7 @@ import pytest
 from pgctl.config.sections import BootstrapSection, Credentials
 from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
+from pgctl.model.member import PendingParameter
 from pgctl.model.server import ControlData, Phase
 from pgctl.model.server_config import SlotPlan, StopMode, WantedSlot
 from pgctl.postgresql.config import settings_copy
@@ -195,7 +196,14 @@ def test_a_standby_whose_primary_has_raised_a_setting(pair):
     beta.server.restart(beta.standby_conf(alpha), deadline=soon())
     assert beta.caught_up(alpha)
     assert beta.sql("SHOW max_connections") == [("80",)]
-    assert beta.look().pending_restart == ()
+    wait_for(lambda: beta.look().pending_restart, what="its own, lower value to be pending")
+    assert beta.look().pending_restart == (PendingParameter("max_connections", "80", "50", waits=True),)
+
+    alpha.server.restart(alpha.primary_conf(), deadline=soon())
+    lowered = (PendingParameter("max_connections", "80", "50"),)
+    wait_for(lambda: beta.look().pending_restart == lowered, what="the change to be replayed")
+    beta.server.restart(beta.standby_conf(alpha), deadline=soon())
+    assert beta.sql("SHOW max_connections") == [("50",)] and beta.look().pending_restart == ()
 
 
 def test_a_crashed_primary_rewinds_and_rejoins(pair: tuple[Member, Member]) -> None:

@@ -16,7 +16,7 @@ from pgctl.model.events import Event, Journal, Refused, Reported
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, PendingParameter, ScheduledRestart, SettingsCopy
+from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, ScheduledRestart, SettingsCopy
 from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import merge
@@ -237,9 +237,10 @@ MEMBERS = st.builds(
     upgrade=st.none() | st.builds(UpgradeProgress, TEXTS, *[st.integers(0, 2**53)] * 5),
     tags=TAGS,
     pending_restart=st.booleans(),
-    pending_restart_reason=st.dictionaries(TEXTS, st.tuples(st.text(), st.text())).map(
-        lambda found: tuple(PendingParameter(name, old, new) for name, (old, new) in found.items())
+    pending_restart_reason=st.dictionaries(TEXTS, st.tuples(st.text(), st.text(), st.booleans())).map(
+        lambda found: tuple(PendingParameter(name, *change) for name, change in found.items())
     ),
+    failed_start=st.none() | st.builds(FailedStart, st.tuples(st.builds(PendingParameter, TEXTS, TEXTS, TEXTS)), st.text()),
     scheduled_restart=st.none() | RESTARTS,
     pause=st.booleans(),
     checkpoint_pending=st.booleans(),

@@ -228,6 +228,8 @@ class CommandExecutor:
         if (why := scheduled_restart.unmet(wanted, view)) is not None:
             log.info("not restarted: %s", why)
             return Reply(503, "restart conditions are not satisfied")
+        if (why := scheduled_restart.blocker(wanted, view)) is not None:
+            return Reply(503, f"not restarted: {why}")
         request = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
         return self.await_job(command, request, results.restarted)
 

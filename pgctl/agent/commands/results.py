@@ -1,6 +1,7 @@
 """The answers to clients that wait for the result of a command. Pure."""
 
 from pgctl.agent.shared.command_queue import Reply
+from pgctl.ha.types.jobs import Restart
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role
@@ -33,7 +34,8 @@ def restarted(job: JobState) -> Reply | None:
     """The answer to a request to restart, once its job has ended."""
     if not job.ended:
         return None
-    if job.ok:
+    fell_back = isinstance(job.job, Restart) and job.message not in ("", job.job.name)
+    if job.ok and not fell_back:
         return Reply(200, "restarted successfully")
     return Reply(503, "postgres is still starting" if job.still_starting else f"restart failed: {job.message}")
 

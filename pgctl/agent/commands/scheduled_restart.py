@@ -9,6 +9,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
+from pgctl.model import restarts
 from pgctl.model.member import ScheduledRestart
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values import json_values
@@ -43,7 +44,18 @@ def unmet(restart: ScheduledRestart, view: View) -> str | None:
         return f"the server's version is not below {restart.postgres_version}"
     if restart.restart_pending and not server.pending_restart:
         return "no restart is pending"
+    if restart.restart_pending and restarts.in_vain(server.pending_restart):
+        return "the lowered limits wait for the primary's"
     return None
+
+
+def blocker(restart: ScheduledRestart, view: View) -> str | None:
+    """Why no restart for pending settings is done: a server has failed to start with them. Any other restart insists."""
+    if not restart.restart_pending:
+        return None
+    if view.server.failed_start is not None:
+        return f"{view.server.failed_start}; take that change back"
+    return restarts.blocker(view.cluster, apart_from=view.me) if view.cluster is not None else None
 
 
 def verdict(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
@@ -57,7 +69,7 @@ def verdict(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped
         return Dropped(f"it was missed by {late:.0f} s")
     if view.settings.pause:
         return Turn.WAITS
-    why = unmet(restart, view)
+    why = unmet(restart, view) or blocker(restart, view)
     return Turn.DUE if why is None else Dropped(why)
 
 

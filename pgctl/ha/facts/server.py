@@ -174,7 +174,7 @@ def unresponsive(view: View) -> bool:
     "replay does not wait for a restart",
 )
 def replay_needs_restart(view: View) -> bool:
-    waiting = {parameter.name for parameter in view.server.pending_restart}
+    waiting = {parameter.name for parameter in view.server.pending_restart if not parameter.waits}
     return view.server.phase is Phase.STANDBY and view.server.replay_paused and bool(waiting & NOT_BELOW_PRIMARY)
 
 

@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl, urlsplit, urlunsplit
 
 from pgctl.model import addresses, events
 from pgctl.model.documents import tags
-from pgctl.model.member import Member, MemberName, PendingParameter, Role, ScheduledRestart, SettingsCopy
+from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, Role, ScheduledRestart, SettingsCopy
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import json_values
 
@@ -37,6 +37,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         replication_state=json_values.text(document.get("replication_state")),
         tags=tags.read(json_values.fields(document.get("tags"))),
         pending_restart_reason=_read_reasons(document.get("pending_restart_reason")),
+        failed_start=_read_failure(own.get("failed_start")),
         scheduled_restart=_read_restart(document.get("scheduled_restart")),
         checkpoint_pending="checkpoint_after_promote" in document,
         delayed_by=json_values.seconds(own.get("delayed_by")) or 0.0,
@@ -89,6 +90,7 @@ def _write_ours(member: Member) -> dict[str, object]:
         "deeds": [events.to_mapping(event) for event in member.recent_events],
         "delayed_by": member.delayed_by,
         "overrides": list(member.overrides),
+        "failed_start": _write_failure(member.failed_start) if member.failed_start else None,
         "problems": list(member.problems),
         "warnings": list(member.warnings),
         "unready_slots": list(member.unready_slots),
@@ -98,6 +100,16 @@ def _write_ours(member: Member) -> dict[str, object]:
         "kept": dict(member.kept),
     }
     return {key: value for key, value in written.items() if value}
+
+
+def _read_failure(value: object) -> FailedStart | None:
+    found = json_values.fields(value)
+    changes = _read_reasons(found.get("parameters"))
+    return FailedStart(changes, _shown(found.get("reason"))) if changes else None
+
+
+def _write_failure(failure: FailedStart) -> dict[str, object]:
+    return {"parameters": _write_reasons(failure.parameters), "reason": failure.reason}
 
 
 def _read_copy(value: object) -> SettingsCopy | None:
@@ -138,14 +150,17 @@ def _from_kwargs(value: object) -> str | None:
 
 def _read_reasons(value: object) -> tuple[PendingParameter, ...]:
     return tuple(
-        PendingParameter(name, _shown(change.get("old_value")), _shown(change.get("new_value")))
+        PendingParameter(name, _shown(change.get("old_value")), _shown(change.get("new_value")), change.get("waits") is True)
         for name, change in json_values.fields(value).items()
         if isinstance(change, Mapping)
     )
 
 
 def _write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
-    return {reason.name: {"old_value": reason.old, "new_value": reason.new} for reason in reasons}
+    return {
+        reason.name: {"old_value": reason.old, "new_value": reason.new} | ({"waits": True} if reason.waits else {})
+        for reason in reasons
+    }
 
 
 def _shown(value: object) -> str:

@@ -93,6 +93,6 @@ def raised_to_control_data(command_line: Mapping[str, str], control: ControlData
     result = dict(command_line)
     for name in managed_parameters.NOT_BELOW_PRIMARY:
         floor = known.get(name, "")
-        if floor.isdigit() and int(floor) > int(result[name]):
+        if name in result and floor.isdigit() and int(floor) > int(result[name]):
             result[name] = floor
     return result

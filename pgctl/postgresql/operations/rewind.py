@@ -16,12 +16,12 @@ from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, version
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import paths, settings_copy
+from pgctl.postgresql.config import last_run, paths, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
+from pgctl.postgresql.process import fallback, rewinding
 from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.process import rewinding
 from pgctl.postgresql.sql import connection, queries, roles
 from pgctl.postgresql.wal import archive, waldump
 from pgctl.primitives.errors import NotBegun, ServerError
@@ -108,7 +108,9 @@ def _finish_recovery(instance: Instance) -> None:
     before its first checkpoint, pg_rewind would find nothing to do, again and again.
     """
     log.info("the WAL continues beyond the last checkpoint: writing a new checkpoint, so that pg_rewind sees all of it")
-    words = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}", "template1"]
+    words = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
+    last = last_run.read(instance)
+    words += [*fallback.arguments(instance, last, last.changes(last_run.configured(instance)), standby=False), "template1"]
     instance.run(words, None, cancelled=instance.cancelled).require("could not finish the recovery before the rewind")
 
 

@@ -1,7 +1,8 @@
 """Finds the parameters marked pending_restart that a restart would really change.
 
 PostgreSQL compares the running value only with the files. A managed parameter comes from the command line. If ALTER SYSTEM
-sets one, it would stay pending forever, and cause a restart every night.
+sets one, it would stay pending forever, and cause a restart every night. A standby's lowered limit is pending, but `waits`
+while pg_control has a higher one.
 """
 
 import functools
@@ -10,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from pgctl.model.member import PendingParameter
 from pgctl.model.server_config import ServerConfig
+from pgctl.postgresql.config import own_file
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, start
 
@@ -30,15 +32,18 @@ def parameters(
     if not rows and not limits:
         return ()
     control, managed = controldata.read(instance), start.managed_parameters(instance, ServerConfig(standby=standby))
+    configured = start.managed_parameters(instance, ServerConfig(standby=False))
     found = {}
     for name, shown, written, running in rows:
-        if managed.get(str(name)) == running:
-            _warn_no_effect(str(name))
+        if configured.get(str(name)) == running:
+            if name in own_file.values(instance.data_dir / "postgresql.auto.conf"):
+                _warn_no_effect(str(name))
         elif standby or not str(name).startswith("recovery_target"):  # a primary has finished recovery
-            found[str(name)] = PendingParameter(str(name), str(shown), written or "?")
+            waits = managed.get(str(name)) != configured.get(str(name))
+            found[str(name)] = PendingParameter(str(name), str(shown), written or "?", waits)
     for name, needed in control.settings if control else ():
         if name in limits and int(needed) > int(limits[name]):
-            found.setdefault(name, PendingParameter(name, limits[name], needed))
+            found[name] = PendingParameter(name, limits[name], managed[name])
     return tuple(found.values())
 
 

@@ -12,19 +12,20 @@ from typing import Self
 from pgctl.config.sections import BootstrapSection, PostgresSection
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import RejectedParameter, State
+from pgctl.model.member import FailedStart, RejectedParameter, State
 from pgctl.model.server import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import recovery_target
+from pgctl.postgresql.config import last_run, recovery_target
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.operations import bootstrap, clone, restored, restored_by_hand, rewind, set_aside
 from pgctl.postgresql.operations import promote as promotion
 from pgctl.postgresql.process import (
     controldata,
+    fallback,
     holdups,
     missing_wal,
     parameter_check,
@@ -80,6 +81,7 @@ class Server:
         self._configuration = Configuration(self._instance)
         self._state = StateReader(self._configuration, probes)
         self._callbacks = Callbacks(self._instance)
+        self._insists = False
 
     def for_job(self, progress: Progress, cancelled: Cancelled) -> Self:
         """A copy of this object for one job, which reports to `progress` and can be ended by `cancelled`."""
@@ -285,6 +287,14 @@ class Server:
             self._state.problem = str(error)
             raise
 
+    def insist(self) -> None:
+        """Makes this job's start try the configured parameters, even if the server has failed to start with them."""
+        self._insists = True
+
+    def failed_start(self) -> FailedStart | None:
+        """The configured change that the server did not start with; it has its former values instead."""
+        return last_run.read(self._instance).failure(last_run.configured(self.configured()))
+
     def await_start(self, *, deadline: Instant) -> None:
         """Waits until a server that `start` has left starting accepts connections. Raises ServerError."""
         self._state.problem = ""
@@ -298,13 +308,13 @@ class Server:
         """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""
         instance = self.configured(conf)
         try:
-            start.start(instance, conf, deadline)
+            fallback.start_or_fall_back(instance, conf, deadline, insist=self._insists)
             self._configuration.started(conf)
         except ServerError as error:
             if start_errors.HBA_FAULT not in error.message or not config_files.restore_hba(instance):
                 raise
             log.error("%s; the server starts with the last pg_hba.conf that it took", error)
-            start.start(instance, conf, deadline)
+            fallback.start_or_fall_back(instance, conf, deadline, insist=self._insists)
             fault = f"the last pg_hba.conf is in effect, as the current one has an error: {error.detail}"
             self._configuration.started(conf, fault)
 

@@ -1,19 +1,26 @@
 """`StateReader`: the state of the local server, from its answers, its files, and what the agent has noted."""
 
+import logging
 import os
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from pgctl.model.server import LastBackup, Phase, ServerState
+from pgctl.model.server import LastBackup, Phase, Postmaster, ServerState
 from pgctl.postgresql import files, listening
-from pgctl.postgresql.config import dcs_copies, recovery_target, settings_copy
+from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import outside, restored_by_hand, set_aside
 from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
+from pgctl.postgresql.sql import queries
 from pgctl.postgresql.wal import timeline_history
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
+
+log = logging.getLogger(__name__)
+
+_TO_RECORD = Seconds(0.5)
 
 Completion = Callable[[ServerState, Path], ServerState]
 """Adds what a feature reads from the data directory to the state. It runs in every cycle."""
@@ -30,6 +37,8 @@ class StateReader:
         """Why the last operation on a server that is down failed."""
         self.last_backup: LastBackup | None = None
         self._archive_failing_since: float | None = None
+        self._recorded: Postmaster | None = None
+        """The last postmaster whose parameters were recorded."""
 
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
         """See `Server.probe`."""
@@ -39,11 +48,13 @@ class StateReader:
             return self._read(instance, budget)
 
     def _read(self, instance: Instance, budget: Seconds) -> ServerState:
+        deadline = instance.after(budget)
         found, own, data_dir = self.probe.state(instance, budget), self._configuration, instance.data_dir
         if found.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
             return found
         if found.phase in (Phase.STANDBY, Phase.PRIMARY):
             outside.note(data_dir)
+            self._record_parameters(instance, found, deadline)
         failing = self._archive_failing_since or instance.clock.wall() if found.archive_failure else None
         self._archive_failing_since = failing
         timeline = found.control.last_timeline if found.control else found.timeline or 0
@@ -71,6 +82,30 @@ class StateReader:
             disk=files.disk_room(data_dir),
             problem=found.problem or (self.problem if found.phase is Phase.DOWN else ""),
         )
+        state = _with_failed_start(instance, state) if usable else state
         for complete in self._completions:
             state = complete(state, data_dir)
         return state
+
+    def _record_parameters(self, instance: Instance, found: ServerState, deadline: Instant) -> None:
+        """Once for each postmaster, whoever has started it. The time must suffice, as a timeout closes the session."""
+        session = self.probe.session
+        if found.postmaster == self._recorded or session is None or found.problem or deadline < instance.after(_TO_RECORD):
+            return
+        try:
+            now, rows = last_run.configured(instance), session.rows(queries.AT_START, None, deadline)
+        except ServerError as error:
+            log.debug("could not read the parameters that the server runs with: %s", error)
+            return
+        last_run.write(instance, last_run.read(instance).after_start(rows, now))
+        self._recorded = found.postmaster
+
+
+def _with_failed_start(instance: Instance, state: ServerState) -> ServerState:
+    last = last_run.read(instance)
+    if not last.failed:
+        return state
+    now = last_run.configured(instance)
+    unreported = last.pending(now) if state.running else ()
+    pending = {each.name: each for each in (*unreported, *state.pending_restart)}
+    return replace(state, failed_start=last.failure(now), pending_restart=tuple(pending.values()))

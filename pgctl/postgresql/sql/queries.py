@@ -36,6 +36,15 @@ _POSITIONS = """
   'receiver', (SELECT json_build_array(status, received_tli, latest_end_lsn)
                FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL)"""
 
+_PENDING = """pending_restart AND (source = 'configuration file'
+                                    OR lower(s.name) IN (SELECT lower(f.name) FROM pg_file_settings f))"""
+"""PostgreSQL leaves the mark on a parameter that was added to the files and removed again."""
+
+AT_START = f"""
+SELECT lower(name), setting, source, CASE WHEN {_PENDING} THEN 'differs' END
+FROM pg_settings s WHERE context = 'postmaster' ORDER BY name"""
+"""The parameters that only a start sets, also those of extensions."""
+
 _LOOK = f"""
 SELECT json_build_object({_POSITIONS},
   'version', current_setting('server_version_num'),
@@ -73,7 +82,7 @@ SELECT json_build_object({_POSITIONS},
   'pending', (SELECT json_agg(json_build_array(name, current_setting(name), (
                        SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1),
                        setting) ORDER BY name)
-              FROM pg_settings s WHERE pending_restart)
+              FROM pg_settings s WHERE {_PENDING})
 )
 FROM (SELECT pg_is_in_recovery() AS recovery) r, pg_control_checkpoint() c
 """

@@ -262,6 +262,12 @@ class FakeServer(Server):
     def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
         self._do("check_restart")
 
+    def insist(self) -> None:
+        self.insists = True
+
+    def failed_start(self) -> None:
+        return None
+
     def set_dynamic_section(self, document: Any) -> None:
         self.calls.append("set_dynamic_section")
 

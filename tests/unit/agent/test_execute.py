@@ -23,7 +23,7 @@ from pgctl.ha.types.view import Decision, Host, JobState, ReinitRequest, Restart
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import Member, MemberName, PendingParameter, RejectedParameter, ScheduledRestart, Tags
+from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, RejectedParameter, ScheduledRestart, Tags
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, Postmaster, ServerState, Slot
 from pgctl.model.server_config import ServerConfig
@@ -518,7 +518,20 @@ def planned(**changes: object) -> ScheduledRestart:
     return ScheduledRestart(at, STARTED)._replace(**changes)
 
 
+FAILURE = FailedStart((PendingParameter("huge_pages", "", "on"),), "no memory")
+
+
+@pytest.mark.parametrize("here", [True, False])
+def test_no_pending_restart_follows_a_failed_start(here: bool) -> None:
+    other = Member(MemberName("z"), failed_start=None if here else FAILURE)
+    seen = view(server=replace(PENDING, failed_start=FAILURE if here else None), cluster=Cluster("prod", members=(other,)))
+    assert isinstance(scheduled_restart.verdict(planned(restart_pending=True), seen, FakeClock().wall()), Dropped)
+    assert scheduled_restart.verdict(planned(), seen, FakeClock().wall()) is Turn.DUE
+    assert "huge_pages = on" in scheduled_restart.blocker(planned(restart_pending=True), seen)
+
+
 PENDING = ServerState(Phase.PRIMARY, version=150004, pending_restart=(PendingParameter("a", "1", "2"),))
+WAITING = replace(PENDING, pending_restart=(PendingParameter("max_connections", "100", "90", waits=True),))
 
 
 @pytest.mark.parametrize(
@@ -532,6 +545,7 @@ PENDING = ServerState(Phase.PRIMARY, version=150004, pending_restart=(PendingPar
         (planned(postgres_version="15.4"), view(), False),
         (planned(restart_pending=True), view(), False),
         (planned(restart_pending=True), view(server=PENDING), True),
+        (planned(restart_pending=True), view(server=WAITING), False),
     ],
 )
 def test_conditions(wanted: ScheduledRestart, seen: View, met: bool) -> None:

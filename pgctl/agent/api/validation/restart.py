@@ -1,6 +1,5 @@
 """Checks the request to restart this member's server, with the texts that Patroni's clients know. Pure."""
 
-import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 
@@ -12,6 +11,7 @@ from pgctl.agent.api.validation.request import (
     body_of,
     flag,
 )
+from pgctl.model import restarts
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_seconds
 
@@ -46,14 +46,9 @@ def _restart_role(value: object, _: ChangeRequest) -> str:
 
 
 def _restart_version(value: object, _: ChangeRequest) -> str:
-    """`X.Y` from 10 on, `X.Y.Z` before."""
-    text = str(value)
-    if not re.fullmatch(r"\d{1,9}\.\d+(\.\d+)?", text):
-        raise Refused(400, f"Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: {text}")
-    parts = text.split(".")
-    if len(parts) != (2 if int(parts[0]) >= 10 else 3):
-        raise Refused(400, f"Invalid PostgreSQL version: {text}")
-    return text
+    if (why := restarts.version_error(str(value))) is not None:
+        raise Refused(400, why)
+    return str(value)
 
 
 def _restart_timeout(value: object, _: ChangeRequest) -> float:
@@ -78,7 +73,7 @@ def _restart_schedule(value: object, change: ChangeRequest) -> str:
     if at is None:
         raise Refused(422, _UNCLEAR)
     if at <= datetime.fromtimestamp(change.wall, UTC):
-        raise Refused(422, "Cannot schedule restart in the past")
+        raise Refused(422, restarts.IN_THE_PAST)
     return at.isoformat()
 
 

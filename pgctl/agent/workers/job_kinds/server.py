@@ -22,9 +22,12 @@ def start_primary(steps: Steps, job: StartPrimary) -> None:
     steps.start_primary(job.conf, steps.after(job.timeout))
 
 
-def restart(steps: Steps, job: Restart) -> None:
+def restart(steps: Steps, job: Restart) -> str:
+    """Returns why the server has fallen back to its former settings, if it has. It runs, so the job has not failed."""
     server = steps.server
     server.check_restart(job.conf)
+    if job.request_id:
+        server.insist()
     if not job.at_once:
         server.checkpoint(deadline=steps.after(job.timeout))
     with steps.clients_waiting(job.primary):
@@ -37,6 +40,7 @@ def restart(steps: Steps, job: Restart) -> None:
         steps.start_primary(job.conf, deadline)
     else:
         steps.start_standby_and_wait(job.conf, deadline)
+    return str(server.failed_start() or "")
 
 
 def copy_slots(steps: Steps, job: CopySlots) -> None:

@@ -2,7 +2,8 @@
 
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
@@ -15,17 +16,19 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.output import times
 from pgctl.cli.output.formats import Format
+from pgctl.model import restarts
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast, of_restart
 from pgctl.model.member import Member, State
-from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.primitives.errors import ExitCode, RequestRefused, StoreUnreachable, UsageError
-from pgctl.primitives.units import Instant, Seconds, parse_int, parse_seconds
+from pgctl.primitives.units import Instant, Seconds, parse_seconds
 from pgctl.rest import schema
 
 _ASK_AGAIN = Seconds(0.3)
 """Time until a member that has just accepted another request reports in the DCS that it restarts."""
 _POLL_INTERVAL = 5.0
+_REPLAY_WITHIN = 30.0
+"""Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
 _IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 
 
@@ -39,6 +42,7 @@ class RestartOptions:
     timeout: str | None
     force: bool
     switchover: bool = False
+    insist: bool = False
     scheduled_at: datetime | None = None
 
 
@@ -50,6 +54,7 @@ class RestartOptions:
 @click.option("--pg-version", "version", metavar="X.Y", help="Only servers older than this version of PostgreSQL.")
 @click.option("--pending", is_flag=True, help="Only servers that need a restart for changed settings.")
 @click.option("--switchover", is_flag=True, help="Switch over first: the leader's server restarts as a standby.")
+@click.option("--insist", is_flag=True, help="Restart although a server has failed to start with the pending settings.")
 @click.option("--timeout", metavar="SECONDS", help="How long a server may take to start.")
 @options.dry_run
 @options.force
@@ -67,13 +72,15 @@ def restart(
 
     The named members, by default all, restart one after another. A member that does not answer is skipped. If a server does
     not start again, the rest are not restarted. For cron: `pgctl restart --pending --force` prints nothing unless something
-    went wrong.
+    went wrong. A server that does not start with changed settings comes back with its former ones; nothing else is restarted
+    for them until the change is taken back, or with --insist.
     """
     at = times.parse(scheduled, context.local_time())
     wanted = RestartOptions(scheduled_at=at, **options)
-    _check_timeout(wanted.timeout)
+    _check_options(wanted, context.local_time())
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, target.select_members(cluster, names, role), wanted)
+    _check_no_failure(cluster, members, wanted)
     for_cron = wanted.pending and wanted.force and not verbose
     context.quiet = for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
     if not members:
@@ -90,6 +97,17 @@ def restart(
     return context.print_output(member_operations.render(results, already_printed=True))
 
 
+def _check_options(options: RestartOptions, now: datetime) -> None:
+    """Refuses what every agent would, so that a dry run does too."""
+    _check_timeout(options.timeout)
+    if options.scheduled_at is not None and options.insist:
+        raise UsageError("--insist and --scheduled exclude each other")
+    if options.scheduled_at is not None and options.scheduled_at <= now:
+        raise RequestRefused(restarts.IN_THE_PAST, hint=f"It is {times.to_text(now)} now.")
+    if options.version is not None and (why := restarts.version_error(options.version)) is not None:
+        raise RequestRefused(why)
+
+
 def _check_timeout(text: str | None) -> None:
     try:
         valid = text is None or parse_seconds(text) > 0
@@ -100,7 +118,7 @@ def _check_timeout(text: str | None) -> None:
 
 
 def select_members(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> tuple[Member, ...]:
-    """Returns the members in the order of their restarts.
+    """Returns the members in the order of their restarts. A standby may have two: see `restarts.order`.
 
     Raises UsageError for --scheduled in maintenance mode or with --switchover. Raises RequestRefused if a parameter requires
     the leader to restart without a switchover.
@@ -111,10 +129,12 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
         raise UsageError("a restart cannot be scheduled in maintenance mode", hint="Use `pgctl resume` first.")
     # at a later time the agent itself checks whether a restart is pending
     all_of_them = not options.pending or options.scheduled_at is not None
-    ordered = restart_order(cluster, [member for member in members if member.pending_restart or all_of_them])
+    ordered = restarts.order(cluster, [member for member in members if all_of_them or restarts.is_due(cluster, member)])
+    if options.scheduled_at is not None:
+        ordered = tuple({member.name: member for member in ordered}.values())
     selected = ordered[:1] if options.any_one else ordered
     leader = cluster.leader_member
-    if options.switchover and leader in selected and (names := shrinking(leader)):
+    if options.switchover and leader in selected and (names := restarts.lowers(leader)):
         raise RequestRefused(
             f"{', '.join(names)} shrinks, and no standby may have less of it than the leader",
             hint=f"Restart {leader.name} in its place, without --switchover.",
@@ -122,23 +142,11 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
     return selected
 
 
-def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, ...]:
-    """Sorts standbys by name, then the leader. The leader comes first if a parameter is `shrinking`."""
-    leader_first = bool(shrinking(cluster.leader_member))
-    return tuple(sorted(members, key=lambda member: ((member.name == cluster.leader_name) != leader_first, member.name)))
-
-
-def shrinking(leader: Member | None) -> tuple[str, ...]:
-    """Returns the parameters that are about to be lowered, and that must not be lower on a standby than on the leader."""
-    reasons = leader.pending_restart_reason if leader else ()
-    return tuple(reason.name for reason in reasons if _shrinks(reason.name, reason.old, reason.new))
-
-
-def _shrinks(name: str, old: str, new: str) -> bool:
-    try:
-        return name in NOT_BELOW_PRIMARY and parse_int(new) < parse_int(old)
-    except ValueError:
-        return False
+def _check_no_failure(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> None:
+    """Raises RequestRefused if a server has failed to start, and others would be restarted with the same settings."""
+    exposed = options.pending or any(member.pending_restart and not restarts.has_failed(member) for member in members)
+    if exposed and not options.insist and (why := restarts.blocker(cluster)) is not None:
+        raise RequestRefused(f"nothing is restarted: {why}", hint="Or remove the cause, and try again with --insist.")
 
 
 def question(members: Sequence[Member], options: RestartOptions, leader: str | None = None) -> str:
@@ -185,10 +193,12 @@ def _restart(
         if down is not None:
             result = MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up again")
         else:
-            member_operations.announce_restart(context, member.name, [later.name for later in members[place + 1 :]])
+            later = [each.name for each in members[place + 1 :]]
+            member_operations.announce_restart(context, member.name, later)
             if options.force and options.scheduled_at and member.scheduled_restart:
                 member_operations.call(context, member, "DELETE", schema.RESTART)
-            result = _restart_in_turn(context, cluster.scope, member, options, timeout, others)
+            turn = replace(options, pending=True, version=None) if member in members[:place] else options
+            result = _restart_in_turn(context, cluster.scope, member, turn, timeout, others, last=member.name not in later)
             down = member.name if left_down(result) else None
         results.append(result)
         if not (options.force and options.pending and result.outcome not in SUCCESSFUL):
@@ -203,17 +213,26 @@ def _restart_in_turn(
     options: RestartOptions,
     timeout: float,
     others: set[str],
+    *,
+    last: bool,
 ) -> MemberResult:
     """Restarts a member once no other server restarts. With `pending` it waits for a member that is already restarting.
 
     Runs that begin at the same time, such as cron jobs on each host, thus go through the members together. Each run asks the
     same member, which restarts once and answers the other runs that nothing is pending. `others` collects the members that
-    this run saw restart on another request.
+    this run saw restart on another request. Unless this is the member's `last` turn, its lowered limits may stay pending.
     """
     until = context.clock.now() + timeout
     while True:
-        if not options.scheduled_at and (down := _await_others(context, scope, until, others)) is not None:
-            return MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up again")
+        if not options.scheduled_at:
+            cluster, down = _await_others(context, scope, until, others)
+            if cluster is not None and down is None and _has_to_replay(cluster, member.name):
+                _await_replay(context, cluster, member.name)
+                cluster, down = _await_others(context, scope, until, others)
+            if down is not None:
+                return MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up again")
+            if cluster is not None and options.pending and (left := _left_alone(cluster, member.name, options, last=last)):
+                return left
         if options.switchover:
             moved = leader_restart.restart(
                 context, scope, member, Instant(until), pending=options.pending, version=options.version
@@ -228,19 +247,45 @@ def _restart_in_turn(
         context.clock.sleep(_ASK_AGAIN)
 
 
-def _await_others(context: CommandContext, scope: str, until: float, others: set[str]) -> str | None:
-    """Waits until no server restarts. Returns a member that is not up in time, else None, also without the DCS."""
+def _left_alone(cluster: Cluster, name: str, options: RestartOptions, *, last: bool) -> MemberResult | None:
+    """The result for a member that is not to be restarted for pending settings after all, as the cluster is now."""
+    if not options.insist and (why := restarts.blocker(cluster)) is not None:
+        return MemberResult(name, RequestOutcome.SKIPPED, f"because {why}")
+    member = cluster.member(name)
+    if member is not None and last and restarts.in_vain(member.pending_restart_reason):
+        first = "is restarted" if restarts.shrinking(cluster.leader_member) else "has less, and that is replayed here"
+        text = f"{', '.join(restarts.waiting(member))} cannot be lowered until the leader {first}"
+        return MemberResult(name, RequestOutcome.SKIPPED, text)
+    if member is not None and options.insist and not member.pending_restart:
+        return MemberResult(name, RequestOutcome.ALREADY, "nothing to do: the conditions are not met")
+    return None
+
+
+def _has_to_replay(cluster: Cluster, name: str) -> bool:
+    """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
+    return bool(restarts.waiting(cluster.member(name))) and not restarts.shrinking(cluster.leader_member)
+
+
+def _await_replay(context: CommandContext, cluster: Cluster, name: str) -> None:
+    context.print_progress(name, "has yet to replay the leader's lowered limits, and is waited for")
+    deadline = Instant(context.clock.now() + _REPLAY_WITHIN + cluster.settings.loop_wait)
+    with suppress(StoreUnreachable):
+        context.read_until(cluster.scope, deadline, lambda now: not _has_to_replay(now, name), _POLL_INTERVAL)
+
+
+def _await_others(context: CommandContext, scope: str, until: float, others: set[str]) -> tuple[Cluster | None, str | None]:
+    """Waits until no server restarts. Returns the cluster if the DCS answers, and a member that is not up in time."""
     while True:
         try:
             cluster = context.read_cluster(scope)
         except StoreUnreachable:
-            return None
+            return None, None
         others |= {member.name for member in cluster.members if member.state == State.RESTARTING}
         not_running = [member for member in cluster.members if member.name in others and member.state != State.RUNNING]
         in_transition = [member.name for member in not_running if member.state in _IN_TRANSITION]
         left = until - context.clock.now()
         if left <= 0 or not in_transition:
-            return not_running[0].name if not_running else None
+            return cluster, not_running[0].name if not_running else None
         for name in in_transition:
             context.print_progress(name, "restarts on another request, and is waited for")
         context.wait_for_change(cluster, min(left, _POLL_INTERVAL))
@@ -248,7 +293,7 @@ def _await_others(context: CommandContext, scope: str, until: float, others: set
 
 def request_body(options: RestartOptions) -> dict[str, object]:
     fields = {
-        "restart_pending": True if options.pending else None,
+        "restart_pending": True if options.pending and not options.insist else None,
         "postgres_version": options.version,
         "schedule": options.scheduled_at.isoformat() if options.scheduled_at else None,
         "timeout": options.timeout,

@@ -1,0 +1,73 @@
+"""Starts a server so that a changed parameter cannot keep it down: see `config.last_run`."""
+
+import logging
+import signal
+from collections.abc import Iterable
+
+from pgctl.model.server_config import ServerConfig
+from pgctl.postgresql.config import last_run, parameters
+from pgctl.postgresql.config.last_run import LastRun
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import controldata, start, start_errors
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
+from pgctl.primitives.units import Instant
+
+log = logging.getLogger(__name__)
+
+
+def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant, *, insist: bool = False) -> None:
+    """Starts with the configured parameters, or else with those of the last run. Raises ServerError.
+
+    A change that has failed is tried again only with `insist`.
+    """
+    last, now = last_run.read(instance), last_run.configured(instance)
+    if last.still_fails(now) and not insist:
+        log.warning("the server starts with the values that it last ran with for %s", ", ".join(last.failed))
+        return _start(instance, conf, deadline, arguments(instance, last, last.failed, standby=conf.standby))
+    try:
+        _start(instance, conf, deadline, [])
+    except ServerError as error:
+        changes = last.changes(now)
+        if not changes or _is_no_verdict(instance, error) or start_errors.HBA_FAULT in error.message:
+            raise
+        log.error("%s; it is tried with the values that it last ran with for %s", error, ", ".join(changes))
+        reason = error.detail or error.message
+        _fall_back(instance, conf, deadline, last._replace(failed=changes, reason=reason), last)
+    else:
+        if last.failed:
+            last_run.write(instance, last._replace(failed={}, reason=""))
+
+
+def _fall_back(instance: Instance, conf: ServerConfig, deadline: Instant, failed: LastRun, before: LastRun) -> None:
+    """Records the failure first, so that nobody sees the server running and the change untried."""
+    last_run.write(instance, failed)
+    try:
+        _start(instance, conf, deadline, arguments(instance, failed, failed.failed, standby=conf.standby))
+    except ServerError as error:
+        if not isinstance(error, StillStarting):
+            last_run.write(instance, before)  # the change is not what keeps it down
+        raise
+
+
+def _is_no_verdict(instance: Instance, error: ServerError) -> bool:
+    return isinstance(error, StillStarting | StillEnding) or instance.cancelled()
+
+
+def arguments(instance: Instance, last: LastRun, names: Iterable[str], *, standby: bool) -> list[str]:
+    """The arguments that give these parameters their last values. A standby's limits stay as high as its primary's."""
+    values = {name: last.values[name] for name in names}
+    if standby:
+        values = parameters.raised_to_control_data(values, controldata.read(instance))
+    return [f"--{name}={value}" for name, value in values.items()]
+
+
+def _start(instance: Instance, conf: ServerConfig, deadline: Instant, extra: list[str]) -> None:
+    """Reloads a server whose command line differs from its files: only then does PostgreSQL report a pending restart."""
+    configured = start.managed_parameters(instance, ServerConfig(standby=False))
+    differs = bool(extra) or start.managed_parameters(instance, conf) != configured
+    try:
+        start.start(instance, conf, deadline, extra=extra)
+    finally:
+        if differs:
+            postmasters.send(postmasters.find(instance), signal.SIGHUP)
