@@ -8,13 +8,17 @@ a request notices the loss. A watch that stayed behind would miss the end of the
 
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TypeVar
+from urllib.parse import urlsplit
 from weakref import WeakKeyDictionary
 
 from pgctl.dcs import retry
+from pgctl.primitives import resolver
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.net import Stream
+from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
 
 T = TypeVar("T")
@@ -22,11 +26,16 @@ T = TypeVar("T")
 Finder = Callable[[Seconds], Sequence[str]]
 """Finds the servers within the given seconds. Raises NotSent if it cannot."""
 
+_LOCAL_EVERY = 10.0
+_LOCAL_WITHIN = Seconds(0.5)
+_SHARES = 3
+"""Learnt servers divide the time of a request no further: they may be the configured ones under other names."""
+
 
 class Endpoints:
     """The servers of one DCS; `store` is its name in messages. The server that answered last is asked first.
 
-    `find` is called while no server is known, and again after none has answered.
+    `find` is called while no server is known, and again after none has answered. If it fails, the known ones stay.
     """
 
     def __init__(self, store: str, urls: Sequence[str], clock: Clock, find: Finder | None = None) -> None:
@@ -35,6 +44,7 @@ class Endpoints:
         self._given = self._urls = tuple(urls)
         self._find = find
         self._lost = not urls
+        self._local_at = Instant(0)
         self._streams: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
         self._streams_lock = threading.Lock()
 
@@ -59,6 +69,26 @@ class Endpoints:
     def distrust(self, url: str) -> None:
         """Puts `url` last."""
         self._urls = tuple(sorted(self._urls, key=lambda known: known == url))
+
+    def return_to_local(self, read: Callable[[str, Seconds], object]) -> None:
+        """Now and then tries `read` at the one server on this host, and puts it first if it answers.
+
+        The loss of another host then costs no timeout. `read` must need a majority. It runs in the background, so a local
+        server that hangs delays nothing.
+        """
+        if (now := self._clock.now()) < self._local_at:
+            return
+        self._local_at = Instant(now + _LOCAL_EVERY)
+        local = [url for url in self._urls if resolver.is_this_host(urlsplit(url).hostname or "")]
+        if len(local) != 1 or local[0] in self._urls[:1]:
+            return
+
+        def try_it() -> None:
+            read(local[0], _LOCAL_WITHIN)  # an error ends with the call, whose result nobody takes
+            self._urls = tuple(sorted(self._urls, key=lambda known: known != local[0]))
+
+        with suppress(RuntimeError):  # no more threads can be started
+            Call(try_it, "local dcs")
 
     def open_stream(self, begin: Callable[[str, Seconds], Stream], *, budget: Seconds) -> tuple[str, Stream]:
         """Like `ask`, and returns the server too. The stream is closed once another server answers the requests."""
@@ -101,13 +131,18 @@ class Endpoints:
         """
         deadline = self._clock.now() + budget
         if self._lost and self._find is not None:
-            self._given = self._urls = tuple(self._find(Seconds(budget / 2)))
+            try:
+                self._given = self._urls = tuple(self._find(Seconds(budget / 2)))
+            except NotSent:
+                if not self._urls:
+                    raise
             self._lost = False
         failure: NotSent | NoReply | None = None
-        for tried, url in enumerate(self._urls):
-            left = deadline - self._clock.now()
+        urls = self._urls
+        for tried, url in enumerate(urls):
+            left, shares = deadline - self._clock.now(), min(len(urls) - tried, max(_SHARES, len(self._given)))
             try:
-                answer = call(url, Seconds(left / (len(self._urls) - tried) if repeatable else left))
+                answer = call(url, Seconds(left / shares if repeatable else left))
             except NotSent as error:
                 failure = error
             except NoReply as error:

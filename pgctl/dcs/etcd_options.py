@@ -10,8 +10,8 @@ from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.net import Tls
 from pgctl.primitives.units import Seconds
 
-LEARN_EVERY = Seconds(300.0)
-"""How long a list of etcd's members is used: ten times the usual ttl."""
+LEARN_EVERY = Seconds(60.0)
+"""How long a list of etcd's members is used. Replacing all of them takes longer."""
 _PORT = 2379
 
 
@@ -19,7 +19,8 @@ _PORT = 2379
 class EtcdOptions:
     """Where etcd is and how to log in. Without `urls` it is found by DNS.
 
-    `learn_members` asks etcd for its other members. It is off if `urls` are proxies.
+    `learn_members` asks etcd for its other members. It is off if `urls` are proxies. `prefer_local` asks the member on
+    this host first, whenever that works.
     """
 
     urls: tuple[str, ...]
@@ -27,10 +28,14 @@ class EtcdOptions:
     username: str = ""
     password: str = field(default="", repr=False)
     tls: Tls | None = None
+    prefer_local: bool = False
 
 
-def read_options(section: str, options: Mapping[str, object]) -> EtcdOptions:
-    """The section of that name as configured. Raises ConfigError."""
+def read_options(section: str, options: Mapping[str, object], *, agent: bool = False) -> EtcdOptions:
+    """The section of that name as configured. Raises ConfigError.
+
+    An `agent` outlives members of etcd. A command does not, so it learns more of them only if it knows but one.
+    """
     by_dns = srv_domain(options)[0] != ""
     configured = next(
         (options[name] for name in ("proxy", "hosts", "host", "url") if options.get(name) and not by_dns), None
@@ -45,14 +50,15 @@ def read_options(section: str, options: Mapping[str, object]) -> EtcdOptions:
         raise ConfigError(
             f"{section}.hosts is missing", hint=f"List etcd's client addresses: {section}: {{hosts: [a:2379]}}."
         )
-    single = len(urls) == 1 and not options.get("proxy") and not options.get("use_proxies")
+    learns = bool(urls) and (agent or len(urls) == 1) and not options.get("proxy") and not options.get("use_proxies")
     cacert, cert, key = (str(options.get(name) or "") for name in ("cacert", "cert", "key"))
     return EtcdOptions(
         urls,
-        single,
+        learns,
         str(options.get("username") or unquote(parts[0].username or "" if parts else "")),
         str(options.get("password") or unquote(parts[0].password or "" if parts else "")),
         Tls(cacert, cert, key) if by_dns or any(url.startswith("https:") for url in urls) else None,
+        agent,
     )
 
 

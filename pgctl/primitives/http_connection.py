@@ -13,7 +13,9 @@ from typing import Any, cast
 
 from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager
 from urllib3.connection import HTTPConnection, HTTPSConnection
+from urllib3.exceptions import HTTPError
 
+from pgctl.primitives import resolver
 from pgctl.primitives.threads import Call
 
 _MOST_SERVERS = 1000
@@ -34,6 +36,7 @@ class Exchange:
         """Not read from the context, where urllib3 switches it off if it compares the names itself."""
         self.wire: socket.socket | None = None
         """The socket on which the request was sent; None if it was not sent."""
+        self.resolving = False
         self._talk = talk
         self._error: Exception | None = None
         self._cancelled = False
@@ -57,7 +60,7 @@ class Exchange:
         if call.ended.wait(timeout):
             return self._error
         self.cancel()
-        return TimeoutError()
+        return socket.gaierror(socket.EAI_AGAIN, "timed out") if self.resolving else TimeoutError()
 
     def cancel(self) -> None:
         """Forbids sending, and wakes the thread that waits on the socket. Any thread may call it."""
@@ -80,6 +83,22 @@ def _exchange() -> Exchange:
 
 
 class _Connection(HTTPConnection):
+    def _new_conn(self) -> socket.socket:
+        """Connects to the first address that accepts. TLS and the request keep the name."""
+        name, exchange = self._dns_host, _exchange()
+        exchange.resolving = True
+        *first, last = resolver.addresses(name.strip("[]"))
+        exchange.resolving = False
+        try:
+            for address in first:
+                self._dns_host = address
+                with suppress(HTTPError):
+                    return super()._new_conn()
+            self._dns_host = last
+            return super()._new_conn()
+        finally:
+            self._dns_host = name
+
     def request(self, *args: Any, **options: Any) -> None:
         if self.sock is None:
             self.connect()

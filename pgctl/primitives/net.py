@@ -326,7 +326,7 @@ def _cause(error: BaseException) -> BaseException:
 def _reason(error: BaseException) -> str:
     """The error in a few words."""
     if isinstance(error, socket.gaierror):
-        return "host name not found"
+        return "DNS does not answer" if error.errno == socket.EAI_AGAIN else "host name not found"
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, IncompleteRead):

@@ -35,8 +35,8 @@ def opened() -> Iterator[Open]:
     with contextlib.ExitStack() as stack:
         namespace = uuid.uuid4().hex
 
-        def open_store(nodes: Sequence[Etcd], **options: object) -> Store:
-            section = StoreSection("etcd3", {"hosts": [node.url for node in nodes], **options}, namespace, "prod")
+        def open_store(nodes: Sequence[Etcd], member: str = "", **options: object) -> Store:
+            section = StoreSection("etcd3", {"hosts": [node.url for node in nodes], **options}, namespace, "prod", member)
             return stack.enter_context(contextlib.closing(factory.open_store(section, SystemClock())))
 
         yield open_store
@@ -76,10 +76,10 @@ def test_a_member_that_was_left_behind_tells_nothing_old(three: Sequence[Etcd], 
 def test_members_that_are_replaced_one_by_one_are_followed(
     tmp_path: Path, opened: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No endpoint that the configuration names is left in the end; the lease has lived through it."""
+    """No endpoint of an agent's list is left in the end; the lease has lived through it."""
     monkeypatch.setattr(etcd_options, "LEARN_EVERY", Seconds(0.2))
     with services.etcd(tmp_path) as (first,), contextlib.ExitStack() as stack:
-        store = opened([first])
+        store = opened([], "a", hosts=[first.url, f"http://127.0.0.1:{services.free_ports(1)[0]}"])
         assert isinstance(store.hold("a", ttl=TTL, budget=SOON), Applied)
         second = stack.enter_context(services.joined(first, tmp_path, "second"))
         time.sleep(0.3)

@@ -23,6 +23,7 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.config.sections import RestSection
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
+from pgctl.primitives import resolver
 
 log = logging.getLogger(__name__)
 
@@ -252,5 +253,5 @@ def _networks(entry: str) -> Iterable[Network]:
 
 def _resolve(name: str) -> frozenset[Address]:
     """Raises OSError or UnicodeError."""
-    addresses = (parse(str(place[4][0])) for place in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM))
+    addresses = map(parse, resolver.addresses(name))
     return frozenset(address for address in addresses if address is not None)

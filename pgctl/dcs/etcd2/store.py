@@ -178,13 +178,15 @@ class Etcd2Store(Store):
     def __init__(self, section: StoreSection, clock: Clock, find: Finder | None = None) -> None:
         """`find` locates etcd by DNS. Raises ConfigError for wrong options. Sends no request."""
         super().__init__(clock)
-        self._client = Etcd2Client(etcd_options.read_options("etcd", section.options), clock, find)
+        self._client = Etcd2Client(
+            etcd_options.read_options("etcd", section.options, agent=bool(section.member)), clock, find
+        )
         self._base = keys.base_path(section.namespace, section.scope)
         self._lease = Etcd2Lease(self._client, f"{self._base}/{keys.LEADER}", clock)
         self._streams = Streams("etcd", clock)
 
     def log_in_with(self, section: StoreSection) -> bool:
-        self._client.log_in_with(etcd_options.read_options("etcd", section.options))
+        self._client.log_in_with(etcd_options.read_options("etcd", section.options, agent=bool(section.member)))
         return True
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:

@@ -2,8 +2,8 @@
 
 A write is sent again, or to the next endpoint, only if it certainly had no effect.
 
-If one endpoint is configured, the other members are learnt from it. An advertised address may resolve to a different host
-here. So a learnt member must report the same cluster id before it gets a password or any other request.
+The other members are learnt from the configured ones. An advertised address may resolve to a different host here.
+So a learnt member must report the same cluster id before it gets a password or any other request.
 """
 
 import logging
@@ -80,7 +80,10 @@ class Etcd3Client:
                 self._token = ""
                 raise NotSent("etcd no longer accepts the token", detail=error.detail) from error
 
-        return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
+        answer = self._endpoints.until_answered(attempt, end, repeatable=repeatable)
+        if self._access.prefer_local and path == "/kv/range":
+            self._endpoints.return_to_local(lambda url, timeout: self._post(url, path, body, timeout))
+        return answer
 
     def confirmed(self, member: str | None = None) -> Instant:
         """When the last request that needs a majority was sent, of those that this or any member answered; 0 if none."""

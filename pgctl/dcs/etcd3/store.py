@@ -91,13 +91,15 @@ class Etcd3Store(LeasedStore[int]):
 
     def __init__(self, section: StoreSection, clock: Clock, find: Finder | None = None) -> None:
         """`find` locates etcd by DNS. Raises ConfigError for wrong options. Sends no request."""
-        self._client = Etcd3Client(etcd_options.read_options("etcd3", section.options), clock, find)
+        self._client = Etcd3Client(
+            etcd_options.read_options("etcd3", section.options, agent=bool(section.member)), clock, find
+        )
         base = keys.base_path(section.namespace, section.scope)
         super().__init__(base, Etcd3Lease(self._client, f"{base}/{keys.LEADER}", clock), clock)
         self._streams = Streams("etcd", clock)
 
     def log_in_with(self, section: StoreSection) -> bool:
-        self._client.log_in_with(etcd_options.read_options("etcd3", section.options))
+        self._client.log_in_with(etcd_options.read_options("etcd3", section.options, agent=bool(section.member)))
         return True
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:

@@ -1,0 +1,86 @@
+"""Resolves host names, and goes by their last addresses while DNS does not answer.
+
+Every lookup asks DNS, so a changed address is used at once. Only an answer that the name does not exist ends what is known
+of it. Source: getaddrinfo(3).
+"""
+
+import ipaddress
+import logging
+import socket
+from contextlib import suppress
+from functools import partial
+
+from pgctl.primitives.threads import Call
+
+log = logging.getLogger(__name__)
+
+_PATIENCE = 0.2
+"""Seconds that DNS has for a name whose last addresses are known. A later answer serves the next lookup."""
+
+
+class Resolver:
+    """May be used from several threads at once."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[str, ...]] = {}
+        self._asking: dict[str, Call[tuple[str, ...]]] = {}
+        self._overdue: set[str] = set()
+        """Names whose last lookup took too long, so that none waits for the next."""
+        self._silent: set[str] = set()
+        """Names for which DNS has failed, as the log has said."""
+
+    def addresses(self, host: str) -> tuple[str, ...]:
+        """Raises OSError, UnicodeError. Only the first lookup of a name waits as long as DNS takes."""
+        if _is_address(host):
+            return (host,)
+        if host not in self._known:
+            return self._ask(host)
+        with suppress(RuntimeError):  # no more threads can be started
+            if (call := self._asking.get(host)) is None or call.ended.is_set():
+                call = self._asking[host] = Call(partial(self._ask, host), "dns")
+            if host not in self._overdue and not call.ended.wait(_PATIENCE):
+                self._overdue.add(host)
+        return self._known.get(host) or self._ask(host)
+
+    def _ask(self, host: str) -> tuple[str, ...]:
+        try:
+            places = socket.getaddrinfo(host, None, socket.AF_UNSPEC, socket.SOCK_STREAM)
+        except OSError as error:
+            if error.errno in (socket.EAI_NONAME, socket.EAI_NODATA):
+                self._known.pop(host, None)
+            elif host not in self._silent and (last := self._known.get(host)):
+                self._silent.add(host)
+                log.warning('DNS does not answer for "%s": its last address is used  address=%s', host, ",".join(last))
+            raise
+        found = self._known[host] = tuple(dict.fromkeys(_text(place[4]) for place in places))
+        self._overdue.discard(host)
+        if host in self._silent:
+            self._silent.discard(host)
+            log.info('DNS answers for "%s" again', host)
+        return found
+
+
+addresses = Resolver().addresses
+"""One for the whole process, so that what is known outlives a reload."""
+
+
+def is_this_host(host: str) -> bool:
+    """Whether this is an address of this machine, or its name. Does not ask DNS."""
+    if not _is_address(host):
+        return host == "localhost" or host.partition(".")[0] == socket.gethostname().lower().partition(".")[0]
+    with suppress(OSError), socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as trial:
+        trial.bind((host, 0))
+        return True
+    return False
+
+
+def _is_address(host: str) -> bool:
+    with suppress(ValueError):
+        ipaddress.ip_address(host)
+        return True
+    return False
+
+
+def _text(place: tuple[object, ...]) -> str:
+    """The address of a socket's place, with the scope that a link-local one needs."""
+    return f"{place[0]}%{place[3]}" if len(place) > 3 and place[3] else str(place[0])

@@ -1,0 +1,47 @@
+"""Which of a DCS's servers is asked, and for how long."""
+
+import pytest
+
+from pgctl.dcs import etcd_options
+from pgctl.dcs.endpoints import Endpoints
+from pgctl.primitives.errors import NotSent
+from pgctl.primitives.units import Seconds
+from tests.unit.agent.fakes import FakeClock, eventually
+
+FAR, LOCAL, OTHER = "http://far.test:2379", "http://127.0.0.1:2379", "http://other.test:2379"
+
+
+def refuse(url, timeout):
+    raise NotSent("refused")
+
+
+def test_an_agent_learns_members_from_a_list_too_but_not_from_proxies():
+    def learns(agent, **more):
+        return etcd_options.read_options("etcd3", {"hosts": ["a", "b"], **more}, agent=agent).learn_members
+
+    assert learns(True) and not learns(True, use_proxies=True) and not learns(False)
+
+
+def test_learnt_servers_do_not_shorten_the_time_of_the_first():
+    endpoints = Endpoints("etcd", (FAR, LOCAL, OTHER), FakeClock())
+    endpoints.learn(["http://a:1", "http://b:1", "http://c:1"])
+    assert endpoints.ask(lambda url, timeout: timeout, budget=Seconds(3), repeatable=True) == 1
+
+
+def test_servers_that_dns_has_named_stay_while_it_is_silent():
+    found = [(FAR,)]
+    endpoints = Endpoints("etcd", (), FakeClock(), lambda budget: found.pop() if found else refuse("", budget))
+    with pytest.raises(NotSent):
+        endpoints.ask(refuse, budget=Seconds(3), repeatable=True)
+    assert endpoints.ask(lambda url, timeout: url, budget=Seconds(3), repeatable=True) == FAR
+
+
+def test_the_local_server_comes_first_again_once_it_answers():
+    clock, tried = FakeClock(), []
+    endpoints = Endpoints("etcd", (FAR, LOCAL, OTHER), clock)
+    for _ in range(2):
+        endpoints.return_to_local(lambda url, timeout: tried.append(url) or refuse(url, timeout))
+    assert eventually(lambda: tried == [LOCAL]) and endpoints.urls[0] == FAR
+    clock.sleep(Seconds(10))
+    endpoints.return_to_local(lambda url, timeout: None)
+    assert eventually(lambda: endpoints.urls == (LOCAL, FAR, OTHER))
