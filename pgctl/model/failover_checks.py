@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import election, health
+from pgctl.model import election, health, sync_candidate
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
@@ -36,6 +36,8 @@ class _Case:
     now: datetime
     failover: bool
     """Whether a failover was requested. A failover that names a leader is still judged as a switchover."""
+    patroni_leads: bool
+    """Then no candidate is made synchronous."""
 
     @property
     def action(self) -> str:
@@ -75,7 +77,9 @@ def rejections(
     counts. `failover` says whether a failover was requested; if it is None, the request decides. A leader waits a moment for
     a candidate that is catching up, so that is a reason only if the answer is to be `final`.
     """
-    case = _Case(cluster, request, now, not request.switchover if failover is None else failover)
+    leader = (statuses or {}).get(cluster.leader_name or "")
+    patroni_leads = leader is not None and leader.reachable and leader.live
+    case = _Case(cluster, request, now, not request.switchover if failover is None else failover, patroni_leads)
     found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
     return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
 
@@ -90,6 +94,8 @@ def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, fi
         ignoring |= {Reason.PROMISED}  # the request stays open until the promise has ended
     elif not final and not all(status.live for status in statuses.values()):  # Patroni's are, and it does not wait
         ignoring |= election.CATCHING_UP
+    if not case.patroni_leads:
+        ignoring |= sync_candidate.waived(case.cluster, case.request)
     if not election.eligible(held, members, ignoring):
         reasons = election.explain(held, members, ignoring) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
@@ -140,14 +146,24 @@ def _at_any_time(case: _Case) -> Iterator[Rejection]:
         yield Rejection(400, "Switchover target and source are the same", _known(case), own)
 
 
+def _stays_asynchronous(case: _Case) -> str | None:
+    """Why the candidate is not synchronous, and will not be made so."""
+    member = sync_candidate.named(case.cluster, case.request)
+    if member is None or case.cluster.sync.is_standby(member.name):
+        return None
+    if case.patroni_leads:
+        return f"{member.name} is not a synchronous standby, and the leader runs Patroni, which does not make it one"
+    why = sync_candidate.obstacle(case.cluster, member)
+    return why and f"{member.name} cannot be made a synchronous standby: it {why}"
+
+
 def _at_once(case: _Case) -> Iterator[Rejection]:
     """The reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
     request, cluster, impossible = case.request, case.cluster, f"{case.action} is not possible"
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
         yield Rejection(412, "leader name does not match", _leader_is(case), f"{request.leader} is not the leader")
-    if request.switchover and case.plain_sync and request.candidate and not cluster.sync.is_standby(request.candidate):
-        own = f"{request.candidate} is not a synchronous standby"
+    if request.switchover and case.plain_sync and (own := _stays_asynchronous(case)):
         yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case), own)
     if request.candidate and not cluster.member(request.candidate):
         known = request.candidate in health.silent(cluster)

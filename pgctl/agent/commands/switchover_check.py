@@ -7,6 +7,7 @@ from datetime import datetime
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.failover import candidates
 from pgctl.ha.types.view import View
+from pgctl.model import sync_candidate
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_checks import rejections
 from pgctl.model.failover_request import FailoverRequest
@@ -26,7 +27,9 @@ def ask(
     """
     others = [(each.name, each.api_url) for each in cluster.members if each.api_url and each.name != view.me]
     if request.candidate and not cluster.sync.quorum:
-        others = [(name, url) for name, url in others if name == request.candidate]
+        # A leader's answer says whether it is one that makes the candidate synchronous.
+        asked = (request.candidate, cluster.leader_name if sync_candidate.pending(cluster, request) else None)
+        others = [(name, url) for name, url in others if name in asked]
     return {peer.name: peer for peer in client.status(others, budget=budget)} | {view.me: candidates.own_status(view)}
 
 

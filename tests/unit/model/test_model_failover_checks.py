@@ -32,6 +32,7 @@ THREE = Cluster(
 PAUSED = THREE._replace(settings=Settings(pause=True))
 SYNC = THREE._replace(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
 QUORUM = THREE._replace(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b",)))
+NOSYNC = SYNC._replace(members=(member("a"), member("b"), member("c")._replace(tags=Tags(nosync=True))))
 ALONE = THREE._replace(members=(member("a"),))
 LEADERLESS = THREE._replace(leader=None)
 
@@ -54,6 +55,8 @@ def texts(cluster: Cluster, failover_request: FailoverRequest, failover: bool | 
         (PAUSED, FailoverRequest("a", "b")),
         (SYNC, FailoverRequest("a", "b")),
         (SYNC, FailoverRequest("a")),
+        (SYNC, FailoverRequest("a", "c")),  # the leader makes it synchronous first
+        (QUORUM, FailoverRequest("a", "c")),
         (SYNC, FailoverRequest(None, "c")),  # a failover to an asynchronous member is allowed
         (QUORUM, FailoverRequest("a", "b")),
         (LEADERLESS, FailoverRequest(None, "b")),
@@ -98,7 +101,7 @@ def test_what_is_allowed(cluster: Cluster, failover_request: FailoverRequest) ->
         (THREE, FailoverRequest("a", "a"), None, (400, "Switchover target and source are the same")),
         (THREE, FailoverRequest("b", "c"), None, (412, "leader name does not match")),
         (LEADERLESS, FailoverRequest("a", "c"), None, (412, "leader name does not match")),
-        (SYNC, FailoverRequest("a", "c"), None, (412, "candidate name does not match with sync_standby")),
+        (NOSYNC, FailoverRequest("a", "c"), None, (412, "candidate name does not match with sync_standby")),
         (THREE, FailoverRequest("a", "d"), None, (412, "candidate does not exists")),
         (THREE, FailoverRequest(None, "d"), None, (412, "candidate does not exists")),
         (
@@ -119,7 +122,12 @@ def test_what_is_allowed(cluster: Cluster, failover_request: FailoverRequest) ->
             None,
             (412, "switchover is not possible: cluster does not have members except leader"),
         ),
-        (QUORUM, FailoverRequest("a", "c"), None, (412, "switchover is not possible: no good candidates have been found")),
+        (
+            QUORUM._replace(members=NOSYNC.members),
+            FailoverRequest("a", "c"),
+            None,
+            (412, "switchover is not possible: no good candidates have been found"),
+        ),
         (THREE, FailoverRequest(None, "a"), None, (412, "failover is not possible: no good candidates have been found")),
         (
             THREE._replace(members=(member("a"), member("b", nofailover=True))),
@@ -201,3 +209,18 @@ def test_with_check_timeline_a_candidate_on_an_older_timeline_is_refused() -> No
     assert failover_checks.rejections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=level) == ()
     remote = cluster._replace(settings=Settings(check_timeline=True, standby_cluster=StandbyCluster("h")))
     assert failover_checks.rejections(remote, FailoverRequest("a", "b"), now=NOW, statuses=behind) == ()
+
+
+def test_a_candidate_that_stays_asynchronous_is_refused_with_the_reason() -> None:
+    def why(cluster: Cluster, statuses: dict[str, PeerStatus] | None = None) -> list[str]:
+        found = failover_checks.rejections(cluster, FailoverRequest("a", "c"), now=NOW, statuses=statuses, final=True)
+        return [each.own_text for each in found]
+
+    source = member("b")._replace(state="running", replication_state="streaming")
+    cascade = SYNC._replace(members=(member("a"), source, member("c")._replace(tags=Tags(replicatefrom="b"))))
+    assert why(NOSYNC) == ["c cannot be made a synchronous standby: it has the tag nosync"]
+    assert why(cascade) == ["c cannot be made a synchronous standby: it streams from b by its tag replicatefrom"]
+    standby = PeerStatus("c", True, lsn=Lsn(10_000_000))
+    assert "the leader runs Patroni" in why(SYNC, {"a": PeerStatus("a", True), "c": standby})[0]
+    assert why(SYNC, {"a": PeerStatus("a", True, live=False), "c": standby}) == []
+    assert why(SYNC, {"a": PeerStatus("a", True, live=False)}) == ["no standby is eligible"]
