@@ -160,6 +160,8 @@ class Member(NamedTuple):
     replication_state: str | None = None
     delayed_by: float = 0.0
     """recovery_min_apply_delay in seconds, while its replay holds WAL back for that reason."""
+    replay_hangs: bool = False
+    """Its replay stands still for no known reason, though it has WAL to replay."""
     tags: Tags = Tags()
     pending_restart: bool = False
     pending_restart_reason: tuple[PendingParameter, ...] = ()

@@ -233,6 +233,7 @@ MEMBERS = st.builds(
     replay_lsn=st.none() | LSNS,
     replication_state=st.none() | TEXTS,
     delayed_by=st.floats(0, 2**31),
+    replay_hangs=st.booleans(),
     unready_slots=SENTENCES,
     upgrade=st.none() | st.builds(UpgradeProgress, TEXTS, *[st.integers(0, 2**53)] * 5),
     tags=TAGS,

@@ -41,6 +41,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         scheduled_restart=_read_restart(document.get("scheduled_restart")),
         checkpoint_pending="checkpoint_after_promote" in document,
         delayed_by=json_values.seconds(own.get("delayed_by")) or 0.0,
+        replay_hangs=json_values.flag(own.get("replay_hangs")),
         recent_events=events.read_list(own.get("deeds")),
         overrides=json_values.texts(own.get("overrides")),
         problems=json_values.texts(own.get("problems")),
@@ -89,6 +90,7 @@ def _write_ours(member: Member) -> dict[str, object]:
     written = {
         "deeds": [events.to_mapping(event) for event in member.recent_events],
         "delayed_by": member.delayed_by,
+        "replay_hangs": member.replay_hangs,
         "overrides": list(member.overrides),
         "failed_start": _write_failure(member.failed_start) if member.failed_start else None,
         "problems": list(member.problems),
