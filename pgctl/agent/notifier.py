@@ -30,14 +30,15 @@ class Notifier:
     def __init__(self, services: SharedServices) -> None:
         self._services = services
         self._members = Members(services.client, services.clock)
-        self._state = Alerting()
+        self._state = Alerting(restarted=True)
 
     def poll(self) -> None:
         """Judges the cluster, and sends the alert that is due, if that falls to this member."""
         services = self._services
         target = services.published_state.last_view.settings.notify
         if target is None:
-            self._state, services.published_state.alerts = Alerting(), None
+            unread = services.published_state.read().cluster is None
+            self._state, services.published_state.alerts = Alerting(restarted=unread), None
             return
         self._state, alert = alerts.step(self._state, services.name, self._read(self._members), services.clock.now())
         if alert is not None:

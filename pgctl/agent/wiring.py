@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import extension, notifier, reload, shutdown
+from pgctl.agent import extension, inspector, notifier, reload, shutdown
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands.execute import CommandExecutor
@@ -182,6 +182,7 @@ class Agent:
         for start in FEATURES.periodic:
             start(self._long_commands, lambda: self.services.lease.read().held)
         self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
+        self._long_commands.repeat(inspector.EVERY, inspector.Inspector(self.services).poll)
         if renewal.has_ca(self._configuration):
             care = HostCare(
                 lambda: self._configuration, self.services.published_state, self.services.clock, self.loop.ask_reload

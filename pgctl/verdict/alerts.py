@@ -15,7 +15,7 @@ from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import show_seconds
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level, Verdict
-from pgctl.verdict.reading import Reading, own_fields
+from pgctl.verdict.reading import Reading, Severity, own_fields
 
 WORSE_FOR = 20.0
 """Seconds for which trouble must last. A switchover or a restart is over sooner."""
@@ -26,6 +26,8 @@ RELAPSE = 900.0
 _RETRY = (5.0, 300.0)
 """The first and the longest wait after a failed delivery."""
 _MOST_FINDINGS = 5
+_NEW_FOR = 120.0
+"""Seconds for which a cluster is so new that nothing can have been reported before its agents started."""
 
 
 class Record(NamedTuple):
@@ -50,6 +52,8 @@ class Alerting(NamedTuple):
     better_since: float | None = None
     recovered_at: float | None = None
     calm_for: float = BETTER_FOR
+    restarted: bool = False
+    """Alerts were on when this agent started, so it may have forgotten a record."""
 
 
 class Alert(NamedTuple):
@@ -67,25 +71,44 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
     others.pop(me, None)
     state = _with_record(state, _latest((state.record, *(each.record for each in others.values()))), now)
     verdict, failover = judge.judge(reading), _last_failover(reading)
-    last, seen = state.record, frozenset(f"{each.check} {each.member}" for each in verdict.needs_person)
+    last, seen = state.record, _keys(verdict)
     if last.failover is None and reading.known is not None:  # what happened before alerts began is not news
         last = last._replace(failover=failover.at if failover else "")
+        if state.restarted and not _is_new(reading):  # no member remembers, so any level is news
+            last = last._replace(level=Level.UNKNOWN)
     better = verdict.level.number < last.level.number
     more = verdict.level is Level.DEGRADED and not seen <= last.findings
     worse = not better and (verdict.level is not last.level or more)
+    fewer = verdict.level is last.level and seen < last.findings
     state = state._replace(
         record=last,
         reads_dcs=reading.cluster is not None,
         worse_since=_since(state.worse_since, now) if worse else None,
-        better_since=_since(state.better_since, now) if better else None,
+        better_since=_since(state.better_since, now) if better or fewer else None,
     )
     news = failover if failover is not None and failover.at > (last.failover or "") else None
-    calm_for = state.calm_for if verdict.level is Level.HEALTHY else WORSE_FOR
+    calm_for = state.calm_for if verdict.level is Level.HEALTHY or fewer else WORSE_FOR
     lasted = now - _since(state.worse_since, now) >= WORSE_FOR or now - _since(state.better_since, now) >= calm_for
     if not (news or lasted) or now < state.retry_at or not _sends(me, {**others, me: state}):
         return state, None
     record = Record(last.serial + 1, verdict.level, seen, news.at if news else last.failover)
-    return state, Alert("failover" if news else verdict.level, reading.scope, _text(verdict, me, news), record)
+    if fewer and not news:  # not worth an alert, but what has ended is news when it returns
+        return _with_record(state, record, now), None
+    text = _text(verdict, me, news)
+    if last.level is Level.UNKNOWN and not last.serial:
+        text = f"{reading.scope}: all agents that answer have restarted, as after a power cut.\n{text}"
+    return state, Alert("failover" if news else verdict.level, reading.scope, text, record)
+
+
+def _keys(verdict: Verdict) -> frozenset[str]:
+    """An error has a second key, so that a warning that becomes one is news."""
+    errors = (f"{each.check} {each.member} error" for each in verdict.needs_person if each.severity is Severity.ERROR)
+    return frozenset((*(f"{each.check} {each.member}" for each in verdict.needs_person), *errors))
+
+
+def _is_new(reading: Reading) -> bool:
+    times = (json_values.timestamp(each.at)[0] for each in (reading.known.journal.events if reading.known else ()))
+    return not any(at is not None and (reading.now - at).total_seconds() > _NEW_FOR for at in times)
 
 
 def delivered(state: Alerting, alert: Alert, now: float) -> Alerting:
@@ -141,6 +164,8 @@ def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
         return state._replace(record=record)
     if record.level is Level.HEALTHY:
         return Alerting(record, state.reads_dcs, recovered_at=now)
+    if record.level is state.record.level and record.findings < state.record.findings:
+        return Alerting(record, state.reads_dcs, state.failure, recovered_at=now)
     relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE
     return Alerting(record, state.reads_dcs, calm_for=RELAPSE if relapse else state.calm_for)
 

@@ -13,7 +13,7 @@ from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
 from pgctl.setup import ca
 from pgctl.setup.layout import Layout
-from pgctl.verdict import cluster, members, parameters, serving
+from pgctl.verdict import cluster, members, parameters, promotion, proxies, serving
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 
@@ -71,6 +71,14 @@ def _store(reading: Reading) -> Iterator[Fact]:
         yield Fact(error.message, error.detail or "no answer in time", remedy)
 
 
+def _failsafe(reading: Reading) -> Iterator[Fact]:
+    if reading.store_error and (names := [answer.name for answer in reading.answers if answer.failsafe]):
+        remedy = "restart no member, agent or host until the DCS is back"
+        yield Fact(
+            "the primary continues in failsafe mode, and needs every member", f"reported by {', '.join(names)}", remedy
+        )
+
+
 def _etcd_members(reading: Reading) -> Iterator[Fact]:
     for vote in reading.votes:
         if vote.problem:
@@ -103,6 +111,8 @@ _START_ETCD = (
     "on one that is left: pgctl reset-votes --dry-run"
 )
 _NO_QUORUM = "Without a quorum etcd stops, and no member can be promoted."
+_NO_SERVER = "Applications that connect this way get no server, now or after a failover."
+_NOT_SENT_AGAIN = "The publisher does not send them again, and nothing reports the gap."
 _MOST_ETCD = 2 * 1024**3
 """Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
 _MUCH_ETCD = _MOST_ETCD * 3 // 4
@@ -112,15 +122,19 @@ _PROBLEM, _RISK = Impact.PROBLEM, Impact.RISK
 CHECKS = (
     Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.",
           _store, _PROBLEM),
+    Check("failsafe", _WARNING, "The primary stops accepting writes when one member does not answer it.", _failsafe, _RISK),
     Check("store-alarm", _ERROR, "No standby can be promoted, and no setting changed.", stored(cluster.alarms), _PROBLEM),
+    Check("split-brain", _ERROR, "What clients write to one of them will be lost.", members.primaries, _PROBLEM),
     Check("leader", _ERROR, "Writes fail, or soon may.", stored(cluster.leader), _PROBLEM),
     Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
+    Check("proxy", _ERROR, _NO_SERVER, proxies.unreached, _RISK),
+    Check("proxy", _ERROR, _NO_SERVER, proxies.entries, _RISK),
     Check("wraparound", _WARNING, "At the limit all writes fail, and no failover helps.", serving.wraparound, _RISK),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
           stored(cluster.candidate), _RISK),
     Check("standby", _ERROR, "This standby cannot be promoted.", stored(cluster.standbys), _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.", members.unreachable, _RISK),
-    Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True)),
+    Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable, from_here=True), _RISK),
     Check("replay", _WARNING, "A failover to it takes as long as the replay, and queries see old rows.",
           members.replay, _PROBLEM),
     Check("vote", _WARNING, _NO_QUORUM, _etcd_members, _PROBLEM),
@@ -131,6 +145,10 @@ CHECKS = (
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving, _RISK),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused), _RISK),
     Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible), _RISK),
+    Check("collation", _WARNING, "Once it is promoted, indexes on text miss rows and admit duplicates.",
+          promotion.collations, _RISK),
+    Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=True), _RISK),
+    Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=False)),
     Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
     Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
     Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),

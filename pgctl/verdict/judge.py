@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl import features
-from pgctl.model import election, events
+from pgctl.model import election, events, inspection
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
@@ -14,7 +14,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_span
-from pgctl.verdict import checks
+from pgctl.verdict import checks, proxies
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
 
@@ -25,7 +25,7 @@ class Level(StrEnum):
     HEALTHY = "healthy"
     DEGRADED = "degraded"  # it serves, and something needs a person
     DOWN = "down"  # it accepts no writes; a standby cluster has no leader
-    UNKNOWN = "unknown"  # neither the DCS nor any member answers
+    UNKNOWN = "unknown"  # no answer says whether it accepts writes
 
     @property
     def number(self) -> int:
@@ -67,8 +67,12 @@ class Verdict(NamedTuple):
 
     @property
     def needs_person(self) -> tuple[Finding, ...]:
-        """The most urgent first."""
-        return tuple(sorted((*self.problems, *self.risks), key=lambda finding: finding.severity is not Severity.ERROR))
+        """The most urgent first. Without writes, what is wrong with the standbys is a consequence, or can wait."""
+
+        def place(finding: Finding) -> tuple[bool, bool]:
+            return finding.severity is not Severity.ERROR, finding.check == "standby" and not self.writes.work
+
+        return tuple(sorted((*self.problems, *self.risks), key=place))
 
 
 def extensions() -> tuple[Extension, ...]:
@@ -83,6 +87,9 @@ def judge(reading: Reading) -> Verdict:
     problems, risks, advice = (checks.run([row for row in table if row.impact is impact], reading) for impact in Impact)
     lines = (*(line for each in added for line in each.lines(reading)), *_dcs(reading))
     found = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
+    if (unknown := _unknown(reading, found.writes)) is not None:
+        ready = Failover("unknown: the agents give no answer") if found.failover.candidates else found.failover
+        return found._replace(level=Level.UNKNOWN, summary=unknown, writes=Writes(False, "that is unknown"), failover=ready)
     level = _level(reading, found)
     return found._replace(level=level, summary=_summary(reading, found, level))
 
@@ -102,18 +109,30 @@ def document(verdict: Verdict) -> dict[str, object]:
     }
 
 
+def _unknown(reading: Reading, found: Writes) -> str | None:
+    """Why nothing can be said of writes. The DCS lists a lost leader for a ttl, so only its bad news is evidence."""
+    heard, leader = any(answer.body for answer in reading.answers), reading.by_name.get(reading.last_leader)
+    if reading.cluster is not None:
+        if not found.work and _standby_leader(reading) is None:
+            return None
+        if leader is not None and leader.refused:
+            return f"The agent of {leader.name} refuses this command: {leader.problem}."
+        return None if heard else f"The DCS lists {reading.last_leader} as the leader, but no agent answers."
+    if not heard:
+        unasked = "The DCS does not answer. To see whether writes work, run this on a host with a running agent."
+        return "Neither the DCS nor any agent answers." if reading.answers else unasked
+    all_asked = reading.last is not None and all(each.name in reading.by_name for each in reading.last.members)
+    serves = found.work or found.primary or _standby_leader(reading)
+    return None if serves or all_asked else "The DCS does not answer, and the other members were not asked."
+
+
 def _level(reading: Reading, found: Verdict) -> Level:
-    if reading.cluster is None and not any(answer.body for answer in reading.answers):
-        return Level.UNKNOWN
     if not found.writes.work and _standby_leader(reading) is None:
         return Level.DOWN
     return Level.DEGRADED if found.needs_person else Level.HEALTHY
 
 
 def _summary(reading: Reading, found: Verdict, level: Level) -> str:
-    if level is Level.UNKNOWN:
-        unasked = "The DCS does not answer. To see whether writes work, run this on a host with a running agent."
-        return "Neither the DCS nor any agent answers." if reading.answers else unasked
     if level is Level.DOWN:
         return "The standby cluster has no leader." if _follows(reading) else f"No writes: {found.writes.why}."
     leader = found.writes.primary or _standby_leader(reading)
@@ -137,7 +156,8 @@ def _standby_leader(reading: Reading) -> PeerStatus | None:
 
 
 def _running_as(reading: Reading, role: Role) -> PeerStatus | None:
-    return next((each for each in reading.statuses.values() if each.role == role and each.state == State.RUNNING), None)
+    found = (each for each in reading.statuses.values() if each.role == role and each.state == State.RUNNING)
+    return min(found, key=lambda each: each.name != reading.last_leader, default=None)
 
 
 # --- writes -----------------------------------------------------------------------------------------------------------
@@ -148,12 +168,15 @@ def writes(reading: Reading) -> Writes:
     cluster, leader = reading.known, reading.last_leader
     if (primary := _running_as(reading, Role.PRIMARY)) is not None:
         why = _not_serving(primary) or (_commits_wait(cluster, primary) if cluster is not None else None)
+        why = why or proxies.blocked(reading)
         return Writes(why is None, why or "", primary)
     if _follows(reading):
         return Writes(False, "this cluster follows another one")
     if reading.listening:
         return Writes(True, f"the agent of {leader} does not answer, and its server does")
     status = reading.statuses.get(leader)
+    if status is None and reading.cluster is None and any(answer.failsafe for answer in reading.answers):
+        return Writes(True, f"{leader} continues in failsafe mode")  # it has just asked this member
     if reading.cluster is not None and reading.cluster.leader is None:
         lost = f", and {leader} does not answer" if leader and _lost(status) else ""
         return Writes(False, f"there is no leader{' in maintenance mode' if reading.cluster.settings.pause else ''}{lost}")
@@ -202,6 +225,8 @@ def failover(reading: Reading) -> Failover:
     ranked = election.ranked(election.of_answers(cluster, reading.statuses), able)
     best, names = ranked[0], tuple(each.name for each in ranked)
     if cluster.synchronous and cluster.sync.standbys:
+        if (leader := reading.by_name.get(reading.last_leader)) and inspection.of(leader).subscriptions:
+            return Failover(f"ready, to {best.name} (synchronous, but rows of a subscription may be lost)", names)
         return Failover(f"ready, to {best.name} (synchronous: no data loss)", names, lossless=True)
     behind = lsns.lag(cluster.status.optime, best.lsn)
     loss = f"{show_bytes(behind)} of WAL would be lost" if behind else "the last commits may be lost"

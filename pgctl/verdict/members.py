@@ -5,6 +5,7 @@ from datetime import UTC
 from email.utils import parsedate_to_datetime
 
 from pgctl.model import health
+from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
@@ -59,6 +60,20 @@ _OF_AGENTS = (
     ("answered 403", "add this host to restapi.allowlist in its configuration file"),
 )
 """Part of the problem's text → fix; the first match counts."""
+
+
+def primaries(reading: Reading) -> Iterator[Fact]:
+    """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
+    names = [each.name for each in reading.answers if each.role == Role.PRIMARY and each.state == State.RUNNING]
+    plan = reading.known.upgrade if reading.known else UpgradePlan()
+    names = [name for name in names if not plan.apart(name)]
+    if len(names) > 1:
+        others = " and ".join(name for name in names if name != reading.last_leader)
+        yield Fact(
+            f"{' and '.join(names)} accept writes at once",
+            f"each of their agents answers: primary, running; the leader is {reading.last_leader or 'unknown'}",
+            f"keep clients away from {others}, and save what they wrote there. Its agent demotes it, unless paused",
+        )
 
 
 def clocks(reading: Reading) -> Iterator[Fact]:

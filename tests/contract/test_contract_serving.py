@@ -8,11 +8,13 @@ from pathlib import Path
 import psycopg2
 import pytest
 
+from pgctl.agent import inspector
 from pgctl.model.server import Phase
 from pgctl.model.serving import ID_LIMIT, Cause, Holder
+from pgctl.model.values.proxy import Proxy
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.serving import Login
-from pgctl.postgresql.sql import wraparound
+from pgctl.postgresql.sql import connection, inspection, wraparound
 from pgctl.postgresql.sql.connection import QueryFailed
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, member, soon, stop_fast
@@ -108,3 +110,24 @@ def test_a_server_that_has_stopped_for_wraparound_says_so(alpha: Member, pg_bind
         alpha.sql("CREATE TABLE public.t ()")
     found = alpha.look().wraparound
     assert found.stopped and found.cause == 'the slot "feed" holds back VACUUM'
+
+
+def test_an_inspection_finds_subscriptions_collations_and_dead_addresses(alpha: Member) -> None:
+    def inspect():
+        with connection.local(alpha.server.configured(), "inspection", soon()) as conn:
+            return inspection.read(conn, soon())
+
+    alpha.sql("CREATE SUBSCRIPTION s CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false)")
+    assert inspect().subscriptions == (), "it is disabled"
+    alpha.sql("ALTER SUBSCRIPTION s ENABLE")
+    assert inspect().subscriptions == (("postgres", "s"),)
+    alpha.sql("ALTER SUBSCRIPTION s SET (synchronous_commit = on)")
+    assert inspect().subscriptions == ()
+
+    icu = alpha.sql("SELECT collversion FROM pg_collation WHERE collname = 'de-x-icu'")
+    if icu and alpha.look().version >= 150000:
+        alpha.sql("CREATE DATABASE german TEMPLATE template0 ENCODING 'UTF8' LOCALE_PROVIDER icu ICU_LOCALE 'de'")
+        assert inspect().collations["ICU de"] == icu[0][0]
+
+    port = alpha.section.port
+    assert inspector.probe(Proxy({"a": "127.0.0.1", "b": "127.0.0.2"}), "a", port, port) == ("a", ("127.0.0.2",), ("b",))

@@ -182,7 +182,7 @@ def _verdict(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
     verdict = judge.judge(overview.reading(snapshot, NO_ANSWERS, now, wall))
     checks = ",".join(sorted({finding.check for finding in verdict.needs_person}))
     return [
-        Sample("pgctl_verdict", "0 healthy, 1 degraded, 2 down, as far as this member knows", verdict.level.number),
+        Sample("pgctl_verdict", "0 healthy, 1 degraded, 2 down, 3 unknown, as this member sees it", verdict.level.number),
         Sample("pgctl_verdict_info", "1; the label has the ids of the checks that need a person", 1,
                labels={"checks": checks}),
         Sample("pgctl_failover_ready", "1 if a standby would replace a lost leader", bool(verdict.failover.candidates)),

@@ -54,7 +54,10 @@ def reading(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall) -> 
     found = Reading(snapshot.scope, date, cluster, None, answers, None, snapshot.votes, bool(heard.listening))
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
         return found
-    error = StoreUnreachable(f"{view.me} cannot read the DCS", detail=view.dcs_problem)
+    others = [each for each in heard.statuses.values() if each.body]
+    late = view.settings.loop_wait
+    outage = others and all(each.dcs_unseen_for > late and "cluster_unlocked" in each.body for each in others)
+    error = StoreUnreachable(f"{'the members' if outage else view.me} cannot read the DCS", detail=view.dcs_problem)
     return replace(found, cluster=None, last=cluster, store_error=error, votes=(), own_etcd=bool(snapshot.votes))
 
 

@@ -13,7 +13,7 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events, holdups
+from pgctl.model import events, holdups, inspection
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
@@ -108,6 +108,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         "looked_age_s": round(max(0.0, now - snapshot.view.now), 3),
         "rule": snapshot.decision.rule if snapshot.decision else None,
         **_for_doctor(view),
+        **inspection.to_mapping(snapshot.inspection),
         **schema.write_wal_end(awaited.own_end(view)),
         **(schema.write_senders(own.senders) if own.primary else {}),
         **({"holdups": list(clients)} if (clients := holdups.of_server(server)) else {}),

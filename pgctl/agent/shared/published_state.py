@@ -17,6 +17,7 @@ from pgctl.ha.types.view import Decision, Host, Lease, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.failsafe import Promise
 from pgctl.model.health import is_leading
+from pgctl.model.inspection import Inspection
 from pgctl.model.server import Phase, Positions, Postmaster, ServerState
 from pgctl.model.values.etcd_status import EtcdStatus
 from pgctl.primitives.units import Instant, Wall
@@ -51,6 +52,7 @@ class AgentSnapshot:
     writable_at: Instant | None = None
     votes: tuple[EtcdStatus, ...] = ()
     alerts: Mapping[str, object] | None = None
+    inspection: Inspection = Inspection()
 
 
 class PublishedState:
@@ -83,6 +85,7 @@ class PublishedState:
         """The voting members of etcd, and whether each answers."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
+        self.inspection = Inspection()
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
@@ -144,7 +147,13 @@ class PublishedState:
         if server is not view.server:
             view = replace(view, server=server)
         return replace(
-            snapshot, view=view, lease=self._lease.read(), promise=self._promise.read(), votes=self.votes, alerts=self.alerts
+            snapshot,
+            view=view,
+            lease=self._lease.read(),
+            promise=self._promise.read(),
+            votes=self.votes,
+            alerts=self.alerts,
+            inspection=self.inspection,
         )
 
 

@@ -11,10 +11,10 @@ from pgctl.model.values import json_values
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
 from pgctl.setup.layout import Layout
 from pgctl.setup.proxy import access
+from pgctl.verdict.proxies import STATUS
 from pgctl.verdict.reading import Fact, Severity
 
 _ANSWER_WITHIN = 3.0
-_STATUS = "systemctl status pgctl-proxy pgctl-haproxy pgctl-pgbouncer pgctl-keepalived"
 
 
 def faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
@@ -41,11 +41,6 @@ def faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[F
 
 def of_settings(proxy: Proxy, cluster: Cluster) -> Iterator[Fact]:
     """What the settings alone show. Pure."""
-    for member in cluster.members:
-        if member.name not in proxy.hosts:
-            evidence = f"proxy.hosts has {', '.join(proxy.hosts) or 'no host'}"
-            problem = f"no proxy reaches the server of {member.name}"
-            yield Fact(problem, evidence, "on its host: pgctl setup --proxy", member.name)
     stored = cluster.config or {}
     if _pooling(access.with_proxy(stored, proxy, proxy)) != _pooling(stored):
         evidence = f"postgresql.poolers names each, and pg_hba begins with a line for {access.POOLER_SOURCE}"
@@ -69,7 +64,7 @@ def _through(address: str, login: Login, proxy: Proxy, member: str) -> Iterator[
     )
     for port, goal in ports.items():
         if why := _failure(address, port, login, writes=port == WRITE_PORT, console=port == POOLER_PORT):
-            remedy = f"on {member or 'each host'}: {_STATUS}. Between the hosts port {MEMBER_PORT} must be open"
+            remedy = f"on {member or 'each host'}: {STATUS}. Between the hosts port {MEMBER_PORT} must be open"
             yield Fact(f"{addresses.join(address, port)} does not lead to {goal}", why, remedy, member)
             return
 

@@ -34,6 +34,7 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
     if reading.known is None:
         return ()
     cluster = reading.current(reading.known)
+    end = max((each.lsn for each in reading.answers if each.primary and each.name == cluster.leader_name), default=0)
     lines = []
     for row in sorted(cluster_view.rows(cluster, for_people=True), key=lambda row: not row.leader):
         status = reading.statuses.get(row.name)
@@ -43,7 +44,7 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
         streams = status.body and not row.leader and json_values.text(status.body.get("replication_state"))
         state = streams or (status.state if status.body and status.state != row.member.state else row.state)
         known = status.replayed is not None and not row.leader
-        lag = lsns.lag(cluster.status.optime, status.replayed or 0) if known else None
+        lag = lsns.lag(end or cluster.status.optime, status.replayed or 0) if known else None
         record = own_fields(status).get("lag")
         last = record[-1] if isinstance(record, list) and record and isinstance(record[-1], list) else []
         seconds = 0.0 if lag == 0 else json_values.seconds(last[-1]) if lag and last else None

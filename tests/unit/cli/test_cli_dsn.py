@@ -100,7 +100,7 @@ def test_names_stay_names():
     assert ';Username="d@e;f";Password="g:h&""i";' in connection_strings.DRIVERS["npgsql"](odd)
 
 
-def test_doctor_names_a_member_without_proxies_and_a_pooler_that_pg_hba_has_lost():
+def test_doctor_names_a_pooler_that_pg_hba_has_lost():
     proxy = Proxy(HOSTS, pooler=True)
     config = access.with_proxy({"postgresql": {"pg_hba": ["host all all samenet md5"]}}, Proxy(), proxy)
 
@@ -109,6 +109,5 @@ def test_doctor_names_a_member_without_proxies_and_a_pooler_that_pg_hba_has_lost
         return [fact.problem for fact in doctor.of_settings(proxy, cluster)]
 
     assert problems("ab", config) == []
-    assert problems("abc", config) == ["no proxy reaches the server of c"]
     config["postgresql"]["pg_hba"].pop(0)
     assert problems("ab", config) == ["the cluster's settings do not match its poolers"]

@@ -63,6 +63,30 @@ def test_further_trouble_is_reported_and_less_is_not():
     assert members.live(600, STOPPED) == []
 
 
+def test_trouble_that_returns_to_a_degraded_cluster_is_reported_and_does_not_flap():
+    members, both = Members(), site.changed(STOPPED, "b", problems=("its disk is full",))
+    members.live(60, both)
+    assert [sent for state in (STOPPED, both) * 4 for sent in members.live(90, state)] == [("a", "degraded")]
+
+
+def test_a_warning_that_becomes_an_error_is_reported():
+    def sent(state, free):
+        reading = read(healthy(), own={"a": {"disk": {"data": {"free": free, "total": 100}}}})
+        state, alert = alerts.step(alerts.step(state, "a", reading, 0)[0], "a", reading, 30)
+        return alert and alerts.delivered(state, alert, 30)
+
+    worse = sent(sent(Alerting(), 10), 2)
+    assert worse and not sent(worse, 10)
+
+
+def test_a_restart_of_all_agents_is_reported_and_that_of_one_is_not():
+    members = Members()
+    members.states["a"] = Alerting(restarted=True)
+    assert members.live(120, healthy()) == []
+    members.states = dict.fromkeys("abc", Alerting(restarted=True))
+    assert members.live(600, healthy()) == [("a", "healthy")] and "power cut" in members.texts[0]
+
+
 def test_a_short_interruption_is_not_reported():
     members = Members()
     assert [members.live(15, state) for state in (STOPPED, healthy()) * 5] == [[]] * 10

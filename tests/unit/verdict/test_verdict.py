@@ -4,12 +4,14 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.cli.views import verdict as view
 from pgctl.model.cluster import Status
 from pgctl.model.events import Event
 from pgctl.model.lsn import Lsn
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
 from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level
@@ -106,17 +108,45 @@ def test_a_lost_primary_counts_before_its_lease_ends():
     assert judge.judge(read(healthy(), lost="a", listening=True)).level is Level.DEGRADED
 
 
-def test_a_caller_that_reaches_no_agent_goes_by_the_dcs():
+def test_a_caller_that_reaches_no_agent_believes_only_bad_news_of_the_dcs():
     verdict = judge.judge(read(healthy(), lost="abc"))
-    assert (verdict.level, verdict.failover.candidates) == (Level.HEALTHY, ("b", "c"))
-    assert {"agent a", "agent b", "agent c"} <= set(checks(verdict.advice))
+    assert (verdict.level, verdict.writes.work, verdict.failover.candidates) == (Level.UNKNOWN, False, ())
+    assert checks(verdict.needs_person) == ["agent a", "agent b", "agent c"]
+    assert judge.judge(read(site.cluster("b", "c", leader=None), lost="bc")).level is Level.DOWN
+
+
+@pytest.mark.parametrize(("name", "level"), [("a", Level.UNKNOWN), ("b", Level.DEGRADED)])
+def test_a_refused_request_is_no_good_news(name, level):
+    reading = read(healthy(), lost=name)
+    answers = tuple(replace(each, refused=each.name == name) for each in reading.answers)
+    assert judge.judge(replace(reading, answers=answers)).level is level
+
+
+@pytest.mark.parametrize(("promised", "level"), [(True, Level.DEGRADED), (False, Level.UNKNOWN)])
+def test_a_standby_without_the_dcs_that_has_asked_nobody_does_not_say_down(promised, level):
+    reading = read(None, seen=healthy(), last=healthy(), store_error=StoreUnreachable("could not reach etcd"))
+    verdict = judge.judge(replace(reading, answers=(replace(reading.by_name["b"], failsafe=promised),)))
+    assert (verdict.level, "failsafe" in checks(verdict.risks)) == (level, promised)
+
+
+def test_a_lost_primary_comes_before_the_standbys_that_miss_it():
+    cluster = site.changed(site.changed(healthy(), "b", replication_state=None), "c", replication_state=None)
+    assert checks(judge.judge(read(cluster, lost="a")).needs_person) == ["agent a", "standby b", "standby c"]
+
+
+def test_lag_is_counted_from_the_leaders_answer():
+    reading = read(healthy())
+    ahead = tuple(replace(each, lsn=Lsn(END + 10 * MB)) if each.primary else each for each in reading.answers)
+    assert [line.lag_bytes for line in view.members(replace(reading, answers=ahead))] == [None, 10 * MB, 10 * MB]
 
 
 @pytest.mark.parametrize("leader", ["a", None])
 def test_a_standby_cluster_is_down_only_without_a_leader(leader):
     cluster = site.cluster("a", "b", leader=leader, settings=Settings(standby_cluster=StandbyCluster("remote")))
     cluster = site.changed(cluster, "a", role="standby_leader") if leader else cluster
-    verdict = judge.judge(replace(read(cluster), answers=()))
+    reading = read(cluster)
+    answers = tuple(replace(one, role="standby_leader", primary=False) if one.primary else one for one in reading.answers)
+    verdict = judge.judge(replace(reading, answers=answers))
     assert (verdict.level, verdict.writes.work) == (Level.HEALTHY if leader else Level.DOWN, False)
 
 
@@ -144,3 +174,59 @@ def test_a_reclaimed_lock_is_no_change_of_leader():
     assert judge.last_change(after).what == "failover"
     moved = after._replace(journal=after.journal._replace(events=(*after.journal.events, Event(site.at(1), "lead", "b"))))
     assert judge.last_change(moved).member == "b"
+
+
+SYNCHRONOUS = Settings(synchronous_mode=SyncMode.ON)
+
+
+@pytest.mark.parametrize("sync", [SyncState(), SyncState("a", ())])
+def test_nothing_is_promised_before_a_synchronous_standby_exists(sync):
+    failover = judge.judge(read(healthy(settings=SYNCHRONOUS, sync=sync))).failover
+    assert not failover.lossless and "no data loss" not in failover.text
+
+
+def test_no_failover_is_ready_in_maintenance_mode():
+    failover = judge.judge(read(healthy(settings=Settings(pause=True)))).failover
+    assert failover == ("off: the cluster is in maintenance mode", (), False)
+
+
+def test_a_subscription_that_waits_for_no_standby_is_reported_with_its_cure():
+    own = {name: {"async_subscriptions": [{"database": "shop", "name": 'o"rders'}]} for name in "abc"}
+    reading = read(healthy(settings=SYNCHRONOUS, sync=SyncState("a", ("c",))), own=own)
+    verdict = judge.judge(with_body(reading, "a", replication=[{"application_name": "c", "sync_state": "sync"}]))
+    assert (verdict.level, checks(verdict.risks), verdict.failover.lossless) == (Level.DEGRADED, ["subscription"], False)
+    assert verdict.risks[0].remedy.endswith("""-d shop -c 'ALTER SUBSCRIPTION "o""rders" SET (synchronous_commit = on)'""")
+    verdict = judge.judge(read(healthy(), own=own))
+    assert verdict.level is Level.HEALTHY and any("synchronous_mode=on" in each.remedy for each in verdict.advice)
+
+
+def test_a_standby_that_sorts_differently_is_a_risk():
+    own = {name: {"collations": {"de_DE": version}} for name, version in (("a", "2.36"), ("b", "2.41"))}
+    assert checks(judge.judge(read(healthy(), own=own)).needs_person) == ["collation b"], "c has not said"
+
+
+def test_two_writable_servers_are_a_problem():
+    reading = read(healthy())
+    both = tuple(replace(each, role="primary", primary=True) if each.name == "b" else each for each in reading.answers)
+    assert judge.judge(replace(reading, answers=both)).problems[0].problem == "a and b accept writes at once"
+
+
+HOSTS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
+
+
+def behind(proxy, **probes):
+    own = {name: {"proxy": {"leader": "a", **probe}} for name, probe in probes.items()}
+    return judge.judge(read(healthy(settings=Settings(proxy=proxy)), own=own))
+
+
+def test_writes_work_only_if_they_work_through_the_proxies():
+    proxy, dead = Proxy(HOSTS, "10.0.0.9"), {"dead": ["10.0.0.9"]}
+    assert behind(proxy, a=dead, b=dead).headline == "prod: down. No writes: clients do not reach a through 10.0.0.9:5000."
+    assert behind(proxy, a={}, b=dead).level is Level.HEALTHY, "one gets through"
+    assert behind(proxy, a={**dead, "leader": "c"}).level is Level.HEALTHY, "that was before the switchover"
+    assert behind(Proxy({"b": "10.0.0.2"})).headline == "prod: down. No writes: no proxy reaches a."
+
+
+def test_one_dead_proxy_of_three_and_a_standby_that_none_reaches_are_risks():
+    for verdict in (behind(Proxy(HOSTS), a={"dead": ["10.0.0.2"]}), behind(Proxy(HOSTS), a={"unreached": ["b"]})):
+        assert (verdict.level, checks(verdict.risks)) == (Level.DEGRADED, ["proxy b"])

@@ -1,0 +1,59 @@
+"""What an agent finds out besides its cycles: what would not survive a promotion, and whether clients get through. Pure."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.values import json_values
+
+
+class Subscription(NamedTuple):
+    database: str
+    name: str
+
+
+class ProxyProbe(NamedTuple):
+    """What this host found twice in a row while `leader` was the primary."""
+
+    leader: str = ""
+    dead: tuple[str, ...] = ()
+    """The clients' addresses whose port for writes leads to no server."""
+    unreached: tuple[str, ...] = ()
+    """The members whose port for the other hosts' proxies accepts no connection."""
+
+
+class Inspection(NamedTuple):
+    """It is empty for a member that has not looked, such as one that runs Patroni."""
+
+    subscriptions: tuple[Subscription, ...] = ()
+    """Those that confirm rows to their publisher before a standby has them."""
+    collations: Mapping[str, str] = MappingProxyType({})
+    """The locale of each database → the version of the library that sorts by it on this host."""
+    proxy: ProxyProbe | None = None
+
+    def sorts_unlike(self, other: "Inspection") -> tuple[str, ...]:
+        """The locales of which both know a version, and not the same."""
+        return tuple(name for name, version in self.collations.items() if other.collations.get(name, version) != version)
+
+
+def to_mapping(found: Inspection) -> dict[str, object]:
+    """The fields of a member's status; empty ones are left out."""
+    fields = {
+        "async_subscriptions": [each._asdict() for each in found.subscriptions],
+        "collations": dict(found.collations),
+        "proxy": found.proxy and found.proxy._asdict(),
+    }
+    return {name: value for name, value in fields.items() if value}
+
+
+def of(answer: PeerStatus) -> Inspection:
+    """What a member has published."""
+    own = json_values.fields(answer.body.get("pgctl"))
+    proxy = json_values.fields(own.get("proxy"))
+    dead, unreached = (json_values.texts(proxy.get(key)) for key in ("dead", "unreached"))
+    return Inspection(
+        tuple(json_values.record(Subscription, each) for each in json_values.rows(own.get("async_subscriptions"))),
+        {name: str(version) for name, version in json_values.fields(own.get("collations")).items()},
+        ProxyProbe(json_values.text(proxy.get("leader")) or "", dead, unreached) if proxy else None,
+    )

@@ -1,0 +1,58 @@
+"""Checks of the path that clients take, by the agents' probes of the proxies. Pure."""
+
+from collections.abc import Iterator, Mapping
+
+from pgctl.model import addresses, hazards, inspection
+from pgctl.model.values.proxy import MEMBER_PORT, WRITE_PORT
+from pgctl.verdict.reading import Fact, Reading
+
+STATUS = "systemctl status pgctl-proxy pgctl-haproxy pgctl-pgbouncer pgctl-keepalived"
+
+
+def _dead(reading: Reading) -> Mapping[str, list[str]]:
+    """Address → who has probed it, if it has led none of them to the present leader."""
+    probes = {each.name: inspection.of(each).proxy for each in reading.answers}
+    current = {name: probe for name, probe in probes.items() if probe and probe.leader == reading.last_leader}
+    named = dict.fromkeys(address for probe in current.values() for address in probe.dead)
+    return {address: list(current) for address in named if all(address in probe.dead for probe in current.values())}
+
+
+def blocked(reading: Reading) -> str | None:
+    """Why no client gets through the proxies; None if some do, or the cluster has none."""
+    proxy = reading.known.settings.proxy if reading.known else None
+    if proxy is None or not proxy.entries:
+        return None
+    if reading.last_leader not in proxy.hosts:
+        return f"no proxy reaches {reading.last_leader}"
+    places = ", ".join(addresses.join(each, WRITE_PORT) for each in proxy.entries)
+    return (
+        f"clients do not reach {reading.last_leader} through {places}" if _dead(reading).keys() >= {*proxy.entries} else None
+    )
+
+
+def unreached(reading: Reading) -> Iterator[Fact]:
+    """Reports members that run, and that clients could not reach as the primary."""
+    cluster = reading.known
+    if cluster is None or (proxy := cluster.settings.proxy) is None:
+        return
+    for name, status in reading.statuses.items():
+        if status.state and hazards.no_proxy_reaches(cluster, status, reading.by_name.get(reading.last_leader)):
+            if name in proxy.hosts:
+                evidence = f"{addresses.join(proxy.hosts[name], MEMBER_PORT)} accepts no connection"
+                remedy = f"on its host: {STATUS}. Between the hosts port {MEMBER_PORT} must be open"
+            else:
+                evidence, remedy = f"proxy.hosts has {', '.join(proxy.hosts)}", "on its host: pgctl setup --proxy"
+            yield Fact(f"no proxy reaches the server of {name}", evidence, remedy, name)
+
+
+def entries(reading: Reading) -> Iterator[Fact]:
+    """Reports addresses that do not lead to a running primary. That of a lost host is a consequence."""
+    proxy, leader = reading.known.settings.proxy if reading.known else None, reading.statuses.get(reading.last_leader)
+    if proxy is None or leader is None or not leader.primary:
+        return
+    hosts = {address: name for name, address in proxy.hosts.items()}
+    for address, names in _dead(reading).items():
+        host = hosts.get(address, "")
+        if not host or (host in reading.statuses and reading.statuses[host].state):
+            problem = f"{addresses.join(address, WRITE_PORT)} does not lead to the primary"
+            yield Fact(problem, f"probed by {', '.join(names)}", f"on {host or 'each host'}: {STATUS}", host)
