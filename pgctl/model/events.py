@@ -73,6 +73,10 @@ class Event(NamedTuple):
     """The result of pausing the poolers."""
     disconnected: str = ""
     """The clients that were disconnected because they held it up."""
+    cause: str = ""
+    """Of a failover: what the new leader saw happen to the former one."""
+    synchronous: bool = False
+    """Of a failover: the new leader is proven to have every commit that waited for a standby, as all do by default."""
 
 
 class Reported(NamedTuple):
@@ -138,10 +142,11 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
         return None
     words = {name: json_values.text(document.get(key)) or "" for name, key in _WORDS.items()}
     timeline, refused = json_values.timeline(document.get("timeline")), _refused(document.get("refused_s"))
-    return Event(at, what, timeline=timeline, refused=refused, lost=_lost(document), **words)
+    synchronous = document.get("synchronous") is True
+    return Event(at, what, timeline=timeline, refused=refused, lost=_lost(document), synchronous=synchronous, **words)
 
 
-_SAME = ("member", "rule", "by", "why", "failed", "poolers", "disconnected")
+_SAME = ("member", "rule", "by", "why", "failed", "poolers", "disconnected", "cause")
 _WORDS = {"source": "from", "target": "to"} | dict(zip(_SAME, _SAME, strict=True))
 
 
@@ -154,6 +159,8 @@ def to_mapping(event: Event) -> dict[str, object]:
     if event.refused is not None:
         least, most = event.refused
         written["refused_s"] = least if least == most else [least, most]
+    if event.synchronous:
+        written["synchronous"] = True
     if event.lost is not None:
         written["lost_bytes"] = event.lost.size
     if event.lost is not None and event.lost.commits is not None:

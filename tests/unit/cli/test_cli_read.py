@@ -66,7 +66,8 @@ def test_events_for_people_newest_last_and_by_time(prod: FakeCluster) -> None:
     assert prod.run("history", "--events").stdout.splitlines()[1:] == [
         "2030-01-01 00:00:00  bootstrap    a; timeline 1; empty.30",
         "2030-01-02 00:00:01  pause        by alice@db1 (from 10.0.0.1)",
-        "2030-01-02 00:00:07  failover     a -> b; timeline 2; 6.5s to 14s of write downtime; race.85",
+        "2030-01-02 00:00:07  failover     a -> b; timeline 2; 6.5s to 14s of write downtime; "
+        "loss unknown; a was lost; race.85",
     ]
     assert [line[21:29] for line in prod.run("history", "--events", "-n", "1").stdout.splitlines()[1:]] == ["failover"]
 
@@ -94,7 +95,6 @@ def test_what_a_failover_lost(prod):
 def test_a_cluster_without_a_journal_says_so(prod: FakeCluster) -> None:
     result = prod.run("history", "--events")
     assert (result.exit_code, result.stdout.split(":")[0]) == (0, "no event history")
-    assert prod.run("history", "--limit", "3").exit_code == 2
     assert prod.run("history", "--events", "--since", "soon").exit_code == 2
 
 

@@ -1,5 +1,8 @@
 """`pgctl history`: past leaders by timeline; with `--events` the event history."""
 
+from collections.abc import Sequence
+from datetime import datetime
+
 import click
 
 from pgctl.cli import options, watch
@@ -8,10 +11,11 @@ from pgctl.cli.output import times
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
 from pgctl.cli.views import events as events_view
 from pgctl.cli.views import without_store
+from pgctl.model import leader_change
 from pgctl.model import lsn as lsns
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.events import LEADER_CHANGES, Journal
-from pgctl.model.history import History
+from pgctl.model.history import History, HistoryLine
 from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
 from pgctl.rest import schema
 
@@ -24,42 +28,51 @@ _LOST = "Lost WAL"
 @click.option(
     "-e", "--events", is_flag=True, help="Show all events: who became the leader, why, who asked for it, how long it took."
 )
-@click.option("-n", "--limit", type=click.IntRange(min=1), metavar="NUMBER", help="With --events: only the newest.")
-@click.option("--since", metavar="TIME", help="With --events: only since then, such as -2h, 18:00 or 2030-01-31.")
-def history(context: CommandContext, cluster: str | None, events: bool, limit: int | None, since: str | None) -> ExitCode:
+@click.option("-s", "--summary", is_flag=True, help="Show cause, downtime and loss also in a pipe, and in any format.")
+@click.option("-n", "--limit", type=click.IntRange(min=1), metavar="NUMBER", help="Only the newest.")
+@click.option("--since", metavar="TIME", help="Only since then, such as 2h, 18:00 or 2030-01-31.")
+def history(
+    context: CommandContext, cluster: str | None, events: bool, summary: bool, limit: int | None, since: str | None
+) -> ExitCode:
     """Show past leaders by timeline.
 
-    On a terminal each line shows how a timeline began: by a switchover or a failover, why or at whose request, the write
-    downtime, and what was lost. A pipe and the other formats get where each timeline ended, as patronictl has it.
+    On a terminal, or with --summary, each line shows how a timeline began: by a switchover or a failover, why or at whose
+    request, the write downtime, and what was lost. Otherwise it shows where each timeline ended, as patronictl has it.
     --events shows about the last 200 events, the newest last.
     """
-    if not events and (limit or since):
-        raise UsageError("--limit and --since are for events", hint="Add --events.")
-    start = times.parse_past(since, context.local_time())
+    if events and summary:
+        raise UsageError("--events and --summary exclude each other")
+    now = context.local_time()
+    start = (times.parse_past(since, now) or now) if since else None
     scope = context.scope(cluster)
     try:
         found = context.read_cluster(scope)
     except StoreUnreachable as error:
-        if events:
-            raise
-        text = without_store.last_reading(context, scope, schema.HISTORY)
+        text = None if events else without_store.last_reading(context, scope, schema.HISTORY)
         if text is None:
             raise
-        context.print_output(render(cluster_documents.read_history(text)))
+        lines = _select(cluster_documents.read_history(text), Journal(), start, limit)
+        context.print_output((events_view.timelines if summary else render)(lines, Journal()))
         return without_store.report_error(context, error)
     if events:
         return context.print_output(events_view.render(found.journal, start, limit))
-    output = render(found.history, found.journal)
-    if context.own_words and watch.on_terminal(context) and found.history.lines:
-        output = output._replace(pretty=(events_view.timelines(found.history, found.journal),))
-    return context.print_output(output)
+    lines = _select(found.history, found.journal, start, limit)
+    for_people = summary or (context.own_words and watch.on_terminal(context))
+    return context.print_output((events_view.timelines if for_people else render)(lines, found.journal))
 
 
-def render(history: History, journal: Journal = Journal()) -> CommandOutput:
-    """Returns the history, oldest first. Positions are X/Y for people, else bytes. The last column appears after a loss."""
+def _select(history: History, journal: Journal, since: datetime | None, limit: int | None) -> list[HistoryLine]:
+    """Returns the newest `limit` lines from `since` on. A line without a time stays if an earlier one does."""
+    began = map(leader_change.time_of, events_view.beginnings(history.lines, journal))
+    first = next((place for place, time in enumerate(began) if since is None or time >= since), len(history.lines))
+    return list(history.lines[first:][-limit if limit else 0 :])
+
+
+def render(lines: Sequence[HistoryLine], journal: Journal) -> CommandOutput:
+    """Returns the lines as patronictl has them. Positions are X/Y for people, else bytes. A loss adds the last column."""
     right = frozenset({0, 1})
     lost = {event.timeline: event.lost for event in journal.events if event.what in LEADER_CHANGES and event.lost}
-    rows = [(line, lost.get(line.timeline + 1)) for line in history.lines]
+    rows = [(line, lost.get(line.timeline + 1)) for line in lines]
     columns = (*_COLUMNS, _LOST) if any(loss for _, loss in rows) else _COLUMNS
     pretty, tsv, value = [], [], []
     for line, loss in rows:
@@ -69,4 +82,4 @@ def render(history: History, journal: Journal = Journal()) -> CommandOutput:
         cells = (line.timeline, line.lsn, *said, *((loss.size,) if loss else ()))
         value.append(dict(zip(columns, cells, strict=False)))
     table = Table(columns, tuple(pretty), right, narrow=Narrow(spare=((1,),), prose=2))
-    return CommandOutput((table if rows else "No change of leader is recorded.",), Table(columns, tuple(tsv), right), value)
+    return CommandOutput((table if rows else events_view.NO_CHANGE,), Table(columns, tuple(tsv), right), value)
