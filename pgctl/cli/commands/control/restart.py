@@ -191,7 +191,7 @@ def _restart(
     down: str | None = None
     for place, member in enumerate(members):
         if down is not None:
-            result = MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up again")
+            result = MemberResult(member.name, RequestOutcome.SKIPPED, f"because {down} did not come up as configured")
         else:
             later = [each.name for each in members[place + 1 :]]
             member_operations.announce_restart(context, member.name, later)
