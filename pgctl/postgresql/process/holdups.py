@@ -8,7 +8,10 @@ The shutdown checkpoint begins when every walsender is ready for it. A logical o
 everything, a physical one once its socket accepts more. A consumer that is disconnected loses nothing: its slot stays at the
 last change that it confirmed. A stopping server opens no session, so the walsenders are listed before.
 
-Source: PostgreSQL 15, storage/ipc/standby.c; replication/walsender.c (WalSndWaitStopping, WalSndDone).
+After that checkpoint the postmaster waits until its archiver has tried every segment. Those that it has not archived keep
+their `.ready` marks, so a server that starts again loses nothing if the archiver is ended.
+
+Source: PostgreSQL 15, storage/ipc/standby.c; replication/walsender.c (WalSndWaitStopping, WalSndDone); postmaster/pgarch.c.
 """
 
 import os
@@ -53,6 +56,8 @@ WHERE a.datid IS NOT NULL OR r.sent_lsn - coalesce(r.write_lsn, '0/0') > 65536""
 _BEFORE_CHECKPOINT = ("in production", "in archive recovery")
 _AGAIN = 0.25
 """Seconds between two signals. A walsender with a full socket needs a second one, as it tries to send its last words."""
+_LAST_SEGMENT, _ARCHIVE_WITHIN = 1.0, 3.0
+"""Seconds after the shutdown checkpoint: the archiver begins no further segment, and its command is ended."""
 
 
 def with_replay(state: ServerState, row: Mapping[str, Any], conn: Connection, deadline: Instant) -> ServerState:
@@ -101,3 +106,33 @@ class ShutdownWatch:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
         return tuple(self._receivers.values())
+
+
+class ArchiverWatch:
+    """Ends the archiver of a server that is to start again, once the server waits for nothing else."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._due = Instant(0)
+        self._safe_at: Instant | None = None
+
+    def __call__(self) -> tuple[str, ...]:
+        """Names the archiver if it has signalled it now. To be called again and again while the server stops."""
+        instance, now = self._instance, self._instance.clock.now()
+        if now < self._due:
+            return ()
+        self._due = instance.after(_AGAIN)
+        control = controldata.read_if_possible(instance)
+        if control is None or not control.cleanly_stopped:
+            return ()
+        self._safe_at = self._safe_at or now
+        postmaster = postmasters.find(instance)
+        titles = postmasters.titles(postmaster) if now >= self._safe_at + _LAST_SEGMENT else {}
+        archivers = [pid for pid, title in titles.items() if ": archiver" in title]
+        for pid in archivers:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        sending = any(": walsender" in title for title in titles.values())
+        if archivers and not sending and now >= self._safe_at + _ARCHIVE_WITHIN:
+            postmasters.send(postmaster, signal.SIGQUIT)  # which it passes on to the archiver's command
+        return ("the archiver",) if archivers else ()

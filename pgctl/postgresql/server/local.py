@@ -228,6 +228,10 @@ class Server:
         with self._session("holdups", deadline) as conn:
             return holdups.ShutdownWatch(self._instance, holdups.slow_receivers(conn, spared, deadline))
 
+    def watch_archiver(self) -> Callable[[], tuple[str, ...]]:
+        """Before the stop of a restart: what ends the archiver if it holds that up."""
+        return holdups.ArchiverWatch(self._instance)
+
     def _session(self, purpose: str, deadline: Instant) -> AbstractContextManager[Connection]:
         """The cycle's session, as the server may allow no other; else a temporary one. Raises ServerError."""
         kept = self._state.probe.session

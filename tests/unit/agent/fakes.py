@@ -263,7 +263,7 @@ class FakeServer(Server):
         self._do("check_restart")
 
     def insist(self) -> None:
-        self.insists = True
+        pass
 
     def failed_start(self) -> None:
         return None
@@ -304,6 +304,9 @@ class FakeServer(Server):
 
     def watch_shutdown(self, spared: str) -> Callable[[], tuple[str, ...]]:
         return lambda: self.holdups
+
+    def watch_archiver(self) -> Callable[[], tuple[str, ...]]:
+        return lambda: ()
 
     def run_callback(self, action: str, role: str) -> None:
         self._do(f"{action} {role}")

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from pgctl.agent.commands import results
+from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.wiring import FEATURES
 from pgctl.agent.workers.job_kinds.steps import Steps
@@ -30,7 +32,7 @@ from pgctl.ha.types.jobs import (
 from pgctl.ha.types.view import JobState
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import State
+from pgctl.model.member import FailedStart, PendingParameter, State
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
@@ -277,6 +279,23 @@ def test_a_restart_leaves_a_slow_standby_to_the_rules_and_still_reports_its_star
     runner.server.fails = {"start": [slow], "await_start": [] if comes_up else [slow]}
     found = runner.outcome(Restart())
     assert (found.owns, found.ok, found.still_starting) == (Owns.NOTHING, comes_up, not comes_up)
+
+
+@pytest.mark.parametrize(("job", "ended"), [(Restart(conf=PRIMARY), ("the archiver",)), (Stop(checkpoint=True), ())])
+def test_the_archiver_is_ended_only_for_a_server_that_starts_again(runner: JobRunner, job: Job, ended) -> None:
+    runner.server.watch_archiver = lambda: lambda: ("the archiver",)
+    assert runner.outcome(job).disconnected == ended
+
+
+@pytest.mark.parametrize("request_id", [0, 7])
+def test_a_restart_insists_only_on_request_and_tells_of_a_fallback(runner: JobRunner, request_id: int) -> None:
+    insisted, failure = [], FailedStart((PendingParameter("huge_pages", "", "on"),), "no memory")
+    runner.server.insist = lambda: insisted.append(True)
+    assert results.restarted(runner.outcome(Restart(request_id=request_id))).status == 200
+    assert bool(insisted) is bool(request_id)
+    runner.server.failed_start = lambda: failure
+    found = runner.outcome(Restart(request_id=request_id))
+    assert found.ok and results.restarted(found) == Reply(503, f"restart failed: {failure}")
 
 
 def test_a_standby_that_died_has_failed(runner: JobRunner) -> None:

@@ -35,7 +35,7 @@ def restart(steps: Steps, job: Restart) -> str:
         if job.at_once:
             steps.stop_at_once()
         else:
-            steps.shut_down(min(job.timeout, job.stop_timeout), steps.ending_slow_receivers(), drain=not job.primary)
+            steps.shut_down(min(job.timeout, job.stop_timeout), steps.ending_restart_holdups(), drain=not job.primary)
     if job.primary:
         steps.start_primary(job.conf, deadline)
     else:

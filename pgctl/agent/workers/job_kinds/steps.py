@@ -90,6 +90,16 @@ class Steps:
             return lambda: None
         return lambda: self._note_disconnected(watch(), "the shutdown")
 
+    def ending_restart_holdups(self) -> Callable[[], None]:
+        """As `ending_slow_receivers`, and ends the archiver too: it goes on after the start."""
+        receivers, archiver = self.ending_slow_receivers(), self.server.watch_archiver()
+
+        def end() -> None:
+            receivers()
+            self._note_disconnected(archiver(), "the shutdown")
+
+        return end
+
     def _note_disconnected(self, clients: tuple[str, ...], held_up: str) -> None:
         def noted(state: JobState) -> JobState:
             new = tuple(client for client in clients if client not in state.disconnected)

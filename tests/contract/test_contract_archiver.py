@@ -1,0 +1,27 @@
+"""A real server's archiver does not hold up a restart, and loses no WAL for that."""
+
+from pathlib import Path
+
+import pytest
+
+from pgctl.model.server_config import StopMode
+from tests.contract.pg_fixtures import DYNAMIC, archiving_to, member, soon
+from tests.contract.services import wait_for
+
+pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
+
+
+def test_an_archiver_that_hangs_is_ended_and_goes_on_after_the_start(tmp_path, pg_bindir, caplog):
+    archive = tmp_path / "archive"
+    command = f"until test -d {archive}; do sleep 0.05; done; {archiving_to(archive)}"
+    settings = {**DYNAMIC, "parameters": {**DYNAMIC["parameters"], "archive_mode": "on", "archive_command": command}}
+    with member(tmp_path, "alpha", pg_bindir) as alpha:
+        alpha.bootstrap(postgresql=settings)
+        ((segment,),) = alpha.sql("SELECT pg_walfile_name(pg_switch_wal())")
+        watch, ended = alpha.server.watch_archiver(), []
+        control = alpha.server.stop(StopMode.FAST, deadline=soon(), meanwhile=lambda: ended.extend(watch()))
+        assert control.cleanly_stopped and set(ended) == {"the archiver"} and "before the deadline" not in caplog.text
+        assert Path(alpha.section.data_dir, "pg_wal/archive_status", f"{segment}.ready").exists()
+        archive.mkdir()
+        alpha.server.start(alpha.primary_conf(postgresql=settings), deadline=soon())
+        wait_for((archive / segment).exists, what="the segment to be archived")
