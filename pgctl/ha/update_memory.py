@@ -9,7 +9,7 @@ from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serv
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress
 from pgctl.ha.reporting import downtime, exhaustion, own_events
 from pgctl.ha.slots import logical, lost, wanted
-from pgctl.ha.sync import evidence, release, slow
+from pgctl.ha.sync import evidence, next_step, release, slow
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 
@@ -32,6 +32,7 @@ OBSERVERS: tuple[Observer, ...] = (
     request.observe_handover,
     preferred.observe,
     evidence.observe,
+    next_step.observe,
     slow.observe,
     release.observe,
     wanted.observe,
@@ -47,7 +48,7 @@ def update(view: View, observers: Iterable[Observer] = OBSERVERS) -> Memory:
     """The memory with the news of the DCS, the server and the job."""
     memory = view.memory.put(*(observe(view) for observe in observers))
     return memory._replace(
-        cluster=view.cluster or memory.cluster,
+        cluster=view.last_read,
         settings=view.settings,
         conf=None if view.ended is not None else memory.conf,  # the job has written the configuration that it was given
         needs_operator="",

@@ -36,7 +36,7 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Revision
 from pgctl.model.history import TimelineClaim
@@ -93,6 +93,7 @@ def _may_be_shut_out(view: View, wanted: ServerConfig) -> bool:
 
 def leading(view: View) -> Plan:
     """For a leader with a running primary: repairs the cluster's keys, keeps slots, and publishes the position."""
+    assert was_read(view)
     sync, synchronous = next_step.choose(view), view.settings.synchronous
     reported, memory = report(view, callbacks.PRIMARY)
     effects = (
@@ -132,6 +133,7 @@ def unchanged(view: View, server: ServerState) -> bool:
     """Whether a cycle with this server would do no more than the last one. `view` is that one's, with the memory it left."""
     if slow.suspected(view, server) or _standing(server) != _standing(view.server):
         return False
+    assert was_read(view)
     keeping = next_step.choose(replace(view, server=server))
     return keeping.write is None and not keeping.pending
 

@@ -14,7 +14,7 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import HoldLease, SetSlots, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.model.server_config import SlotPlan
 from pgctl.model.sync import SyncState
 
@@ -24,6 +24,7 @@ AT_ONCE = 0.05
 
 def take_over_with_sync(view: View, hold: HoldLease, memory: Memory) -> Plan:
     """Acquires the leader lock, then writes `/sync`; then promotes the server, or first sets the names that it needs."""
+    assert was_read(view)
     state = sync_promotion.promotion_sync_state(view)
     names = next_step.names_for(view, state)
     taken = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.stored.revision("sync")))
@@ -34,6 +35,7 @@ def take_over_with_sync(view: View, hold: HoldLease, memory: Memory) -> Plan:
 
 def prepare_promotion(view: View) -> Plan:
     """The next step before a promotion: `/sync`, then the names that enforce it."""
+    assert was_read(view)
     if not sync_promotion.sync_is_own(view):
         return Plan(
             (WriteSync(sync_promotion.promotion_sync_state(view), view.stored.revision("sync")),), view.memory, AT_ONCE
@@ -56,6 +58,7 @@ def _promote(view: View) -> Plan:
 
 def prepare_and_promote(view: View) -> Plan:
     """The steps before a promotion, one in each cycle, and the promotion."""
+    assert was_read(view)
     ready = sync_promotion.sync_is_own(view) and sync_promotion.sync_state_enforced(view)
     return _promote(view) if ready else prepare_promotion(view)
 

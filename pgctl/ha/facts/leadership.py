@@ -20,7 +20,7 @@ from pgctl.ha.replication import own_data
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.rule import Details, fact
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import replay
@@ -262,6 +262,7 @@ def sync_names_another_leader(view: View) -> bool:
     """A failover to this member by name accepts the loss of what it lacks; nothing else overrides `/sync`."""
     request = view.stored.failover_request
     forced = request is not None and not request.switchover and asked_to_lead(view)
+    assert was_read(view)
     return view.stored.sync.active and not sync_promotion.sync_is_own(view) and not forced
 
 

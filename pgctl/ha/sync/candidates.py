@@ -6,7 +6,7 @@ Names compare without case here, and are spelt as their members spell them.
 from pgctl.ha.sync import evidence, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member, State
 from pgctl.model.server import WalSender
@@ -28,7 +28,7 @@ def quorum_mode(view: View) -> bool:
     return view.settings.synchronous_mode is SyncMode.QUORUM
 
 
-def goal(view: View, published: PublishedVoters) -> Goal:
+def goal(view: ReadView, published: PublishedVoters) -> Goal:
     """What `/sync` and PostgreSQL should say.
 
     In strict mode without a standby it stays as published, and commits wait; but not for a member that is to be forgotten,
@@ -46,12 +46,12 @@ def goal(view: View, published: PublishedVoters) -> Goal:
     return Goal(published, never_empty(planner.required_for(published)))
 
 
-def returning(view: View, published: PublishedVoters) -> Names:
+def returning(view: ReadView, published: PublishedVoters) -> Names:
     """Published standbys that run, and still have time to connect to a primary that has just started."""
     since = view.recall(SyncEvidence).run_since
     if since is None or view.now - since >= RETURN:
         return planner.NONE
-    run = {member.name for member in view.stored.members if member.state == State.RUNNING and not member.tags.nosync}
+    run = {member.name for member in view.cluster.members if member.state == State.RUNNING and not member.tags.nosync}
     return (published.voters & run) - evidence.streaming(view).keys()
 
 
@@ -60,7 +60,7 @@ def never_empty(names: RequiredStandbys) -> RequiredStandbys:
     return names if names.names else RequiredStandbys(frozenset({PLACEHOLDER}), 1)
 
 
-def chosen_names(view: View) -> tuple[str, ...]:
+def chosen_names(view: ReadView) -> tuple[str, ...]:
     """The desired names. Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those tagged nofailover
     only to fill up, or to stand in for slow ones.
     """
@@ -76,12 +76,12 @@ def chosen_names(view: View) -> tuple[str, ...]:
     return tuple(member.name for member in (*first, *more[: max(0, enough)]))
 
 
-def eligible(view: View) -> list[tuple[Member, WalSender]]:
+def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
     """Members that may be synchronous with their walsender, the best first."""
-    listed = view.stored.sync
+    listed = view.cluster.sync
     found = [
         (member, sender)
-        for member in view.stored.members
+        for member in view.cluster.members
         if (sender := evidence.streaming(view).get(member.name)) is not None
         and member.name != view.me
         and member.state == State.RUNNING
@@ -127,7 +127,7 @@ def _near_enough(view: View, found: list[tuple[Member, WalSender]]) -> list[tupl
     ]
 
 
-def _cascades(view: View, member: Member) -> bool:
+def _cascades(view: ReadView, member: Member) -> bool:
     """Whether the member should stream from another one, which streams from here directly or through others."""
     seen: set[str] = set()
     source = member.tags.replicatefrom
@@ -135,6 +135,6 @@ def _cascades(view: View, member: Member) -> bool:
         if source in evidence.streaming(view):
             return True
         seen.add(source)
-        upstream = view.stored.member(source)
+        upstream = view.cluster.member(source)
         source = upstream.tags.replicatefrom if upstream else None
     return False

@@ -98,7 +98,7 @@ def position(view: View, sender: WalSender) -> Lsn | None:
 
 def member_spelling(view: View, name: str) -> str:
     """`name` as its member spells it, also if PostgreSQL has cut it; an unknown name stays as it is."""
-    members = [member.name for member in view.stored.members]
+    members = [] if view.last_read is None else [member.name for member in view.last_read.members]
     whole = (member for member in members if member.lower() == name.lower())
     return next(whole, next((member for member in members if cut(member).lower() == name.lower()), name))
 

@@ -10,6 +10,9 @@ counts as proven. Every step that needs no proof is also safe under the names be
 A DCS that lags may show `/sync` as it was before the last write. The leader would then remove names that the present `/sync`
 needs. So a revision that this leader has overwritten is not trusted: the leader writes it back first, which fails if it is
 old.
+
+Without the DCS a primary is started with the names that it last ran with. Each write of `/sync` was decided under names in
+effect, so they enforce whatever `/sync` says by now. The last reading of `/sync` may be from before such a write.
 """
 
 from typing import NamedTuple
@@ -21,7 +24,7 @@ from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import CurrentSync, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.effects import Answer, EffectOutcome, NudgeStandbys, WriteSync
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.cluster import Revision
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncNames, SyncState, parse_sync_names, show_sync_names
@@ -55,9 +58,24 @@ class OwnSyncWrites(NamedTuple):
     upon: tuple[Revision, ...] = ()
 
 
-def choose(view: View) -> SyncStep:
+class NamesInEffect(NamedTuple):
+    """The names that the primary here was last seen to run with; None if it was not seen."""
+
+    names: str | None = None
+
+
+def observe(view: View) -> NamesInEffect:
+    """Names are changed only in cycles that have read the DCS, but may come into effect later."""
+    if view.server.phase is not Phase.PRIMARY:
+        return view.recall(NamesInEffect)
+    if was_read(view):
+        return NamesInEffect(running_names(view))
+    return view.recall(NamesInEffect) if view.server.problem else NamesInEffect(view.server.sync_names)
+
+
+def choose(view: ReadView) -> SyncStep:
     """The next step of a leader with a running primary."""
-    cluster = view.stored
+    cluster = view.cluster
     revision, running = cluster.revision("sync"), running_names(view)
     if not view.settings.synchronous:
         gone = WriteSync(SyncState(), revision) if cluster.sync.active else None
@@ -77,7 +95,7 @@ def choose(view: View) -> SyncStep:
     return _step(view, written.sync_names, revision)
 
 
-def _step(view: View, running: str, revision: Revision) -> SyncStep:
+def _step(view: ReadView, running: str, revision: Revision) -> SyncStep:
     now = current_sync(view)
     goal = sync_candidates.goal(view, now.published)
     step = planner.next_step(now, goal)
@@ -121,17 +139,17 @@ def nudge_standbys(view: View) -> tuple[NudgeStandbys, ...]:
     return (NudgeStandbys(),) if view.settings.synchronous and evidence.names and evidence.nudges < NUDGES else ()
 
 
-def running_names(view: View) -> str:
+def running_names(view: ReadView) -> str:
     """The names in effect. If the server cannot be asked: those last written, or else those that `/sync` needs."""
     if not view.server.problem:
         return view.server.sync_names
     written = view.memory.conf
-    return names_for(view, view.stored.sync) if written is None or written.sync_names is None else written.sync_names
+    return names_for(view, view.cluster.sync) if written is None or written.sync_names is None else written.sync_names
 
 
-def current_sync(view: View) -> CurrentSync:
+def current_sync(view: ReadView) -> CurrentSync:
     """The present state, for the planner."""
-    found = view.stored.sync
+    found = view.cluster.sync
     running = parse_sync_names(running_names(view))
     return CurrentSync(
         PublishedVoters(sync_evidence.member_spellings(view, found.standbys), found.quorum),
@@ -155,14 +173,17 @@ def names_for(view: View, state: SyncState) -> str:
 
 def names_at_start(view: View) -> str | None:
     """The names for a server that is about to accept writes: those that enforce what is published. A running primary keeps
-    its names.
+    its names. If neither is known, commits wait.
     """
     if not view.settings.synchronous:
         return None
-    return running_names(view) if view.server.phase is Phase.PRIMARY else names_for(view, view.stored.sync)
+    if was_read(view):
+        return running_names(view) if view.server.phase is Phase.PRIMARY else names_for(view, view.cluster.sync)
+    last = view.recall(NamesInEffect).names
+    return sync_names_text(view, sync_candidates.never_empty(RequiredStandbys(planner.NONE, 0))) if last is None else last
 
 
-def _describe(view: View, now: CurrentSync) -> tuple[str, bool]:
+def _describe(view: ReadView, now: CurrentSync) -> tuple[str, bool]:
     """The synchronous standbys, and whether to warn: in strict mode, if no member can confirm a commit."""
     listed = ", ".join(sorted(now.published.voters))
     if back := sync_candidates.returning(view, now.published):

@@ -15,14 +15,14 @@ data.
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import next_step, planner
 from pgctl.ha.sync.evidence import SyncEvidence
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncState, parse_sync_names
 
 
-def promotion_sync_state(view: View) -> SyncState:
+def promotion_sync_state(view: ReadView) -> SyncState:
     """`/sync` as it should be when this member is promoted."""
-    found = view.stored.sync
+    found = view.cluster.sync
     voters = {*found.standbys, found.leader or ""} - {"", view.me}
     keeps = view.settings.synchronous_mode_strict or sync_candidates.quorum_mode(view)
     if not keeps or not found.lists(view.me):
@@ -31,12 +31,12 @@ def promotion_sync_state(view: View) -> SyncState:
     return SyncState(view.me, tuple(sorted(known)), min(found.quorum, len(known)))
 
 
-def sync_is_own(view: View) -> bool:
+def sync_is_own(view: ReadView) -> bool:
     """Whether `/sync` names this member as its leader, or synchronous replication is off."""
-    return not view.settings.synchronous or view.stored.sync.leader == view.me
+    return not view.settings.synchronous or view.cluster.sync.leader == view.me
 
 
-def sync_state_enforced(view: View) -> bool:
+def sync_state_enforced(view: ReadView) -> bool:
     """Whether PostgreSQL waits for the standbys that `/sync` names; in strict mode it must always wait for one.
 
     The names last written to its configuration count too: the server may be about to use them.

@@ -73,5 +73,7 @@ def problem(view: View) -> str | None:
 
 
 def _confirmed(view: View) -> dict[str, Lsn]:
+    """By member. The last reading of the DCS tells members from other receivers of WAL."""
+    last = view.last_read
     found = {name: evidence.position(view, sender) for name, sender in evidence.streaming(view).items()}
-    return {name: at for name, at in found.items() if at is not None and view.stored.member(name) is not None}
+    return {name: at for name, at in found.items() if at is not None and last is not None and last.member(name)}

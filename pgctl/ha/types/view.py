@@ -6,7 +6,7 @@ decision.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import ClassVar, NamedTuple
+from typing import ClassVar, NamedTuple, TypeGuard
 
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
 from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Restart, Rewind
@@ -194,6 +194,11 @@ class View:
         return self.cluster or _UNREAD
 
     @property
+    def last_read(self) -> Cluster | None:
+        """The latest reading of the DCS, however old; None if this agent has had none."""
+        return self.cluster or self.memory.cluster
+
+    @property
     def leads(self) -> bool:
         """Whether the leader key names this member."""
         return self.stored.leader_name == self.me
@@ -243,6 +248,17 @@ class View:
     def since(self, at: Instant | None) -> float:
         """Seconds that have passed since then; 0 if there was no such moment."""
         return 0.0 if at is None else self.now - at
+
+
+@dataclass(frozen=True, slots=True)
+class ReadView(View):
+    """A view of a cycle that has read the DCS. Only a type: `was_read` tells such a view from the others."""
+
+    cluster: Cluster = field(kw_only=True)
+
+
+def was_read(view: View) -> TypeGuard[ReadView]:
+    return view.cluster is not None
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,14 +3,16 @@
 from collections.abc import Callable
 from dataclasses import replace
 
+from pgctl.ha import update_memory
 from pgctl.ha.cycle import cycle
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.sync import candidates, next_step, planner
-from pgctl.ha.sync.next_step import OwnSyncWrites
+from pgctl.ha.sync.next_step import NamesInEffect, OwnSyncWrites
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, ReadCluster, ReadServer, StartJob, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 from pgctl.model.cluster import Revision
+from pgctl.model.server import Phase, ServerState
 from tests.scenarios import reader
 
 SEEN = """
@@ -105,3 +107,11 @@ def test_a_member_with_a_long_name_is_synchronous_as_postgresql_cuts_it() -> Non
     view = reader.read(text.replace("walsender b", f"walsender {name[:63]}").strip().split("\n"))
     assert candidates.chosen_names(view) == (name,)
     assert next_step.sync_names_text(view, planner.RequiredStandbys(frozenset({name}), 1)) == f'"{name[:63]}"'
+
+
+def test_without_the_dcs_a_primary_starts_with_the_names_that_it_ran_with() -> None:
+    """Also the second time, when the job has made the agent forget the configuration."""
+    view = seen(READ)
+    _, memory = run(view, view.memory.put(NamesInEffect('"former"')), lambda _: APPLIED)
+    crashed = replace(view, cluster=None, server=ServerState(Phase.DOWN), memory=memory._replace(conf=None))
+    assert next_step.names_at_start(replace(crashed, memory=update_memory.update(crashed))) == '"b"'
