@@ -3,7 +3,7 @@
 import os
 import select
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
@@ -12,6 +12,7 @@ import psycopg2.extensions
 
 from pgctl.cli.context import CommandContext
 from pgctl.config import load, privileges
+from pgctl.model import own_sessions
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant
@@ -87,6 +88,22 @@ class Session:
             if login.fallback is None or error.message == _NO_ANSWER:
                 raise
             self._connect(host, port, login.fallback)
+
+    @classmethod
+    def own(cls, host: str, port: int, login: Login, database: str) -> Self:
+        """A session for pgctl's own statements, which the defaults of a database or role do not affect. Raises SqlError."""
+
+        def adapted(given: Login) -> Login:
+            options = {**given.options, "options": own_sessions.options()}
+            return replace(given, database=database, options=options, fallback=given.fallback and adapted(given.fallback))
+
+        with ExitStack() as stack:
+            session = cls(host, port, adapted(login))
+            stack.push(session)
+            if rest := own_sessions.rest(session._connection.server_version // 10000):
+                session.run(rest, _CONNECT_TIMEOUT)
+            stack.pop_all()
+        return session
 
     def _connect(self, host: str, port: int, login: Login) -> None:
         given: dict[str, Any] = {"user": login.username, "password": login.password, "dbname": login.database}

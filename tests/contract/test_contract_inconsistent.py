@@ -7,7 +7,7 @@ import pytest
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon, stop_fast
 
@@ -67,3 +67,27 @@ def test_a_rewind_that_was_cut_short_is_not_started_and_can_be_done_again(tmp_pa
         alpha.server.start(conf, deadline=soon())
         assert alpha.caught_up(beta)
         alpha.server.stop(StopMode.FAST, deadline=soon())
+
+
+def test_obstacles_to_a_rewind_are_not_taken_for_broken_data(tmp_path: Path, pg_bindir: Path) -> None:
+    """A source that ends pg_rewind's session; then defaults of users' choice, and a directory that the group may write."""
+    with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
+        beta.clone_of(alpha.bootstrap())
+        assert beta.caught_up(alpha)
+        beta.server.promote(deadline=soon(), point_of_no_return=lambda: True)
+        alpha.sql("CREATE TABLE public.own AS SELECT generate_series(1, 1000)")
+        alpha.server.kill()
+        conf = alpha.standby_conf(beta)
+        with pytest.raises(NotBegun, match="pg_rewind could not read"):
+            alpha.server.rewind(beta.upstream(), conf, before=lambda: beta.sql("ALTER ROLE rewinder NOLOGIN"))
+        beta.sql("ALTER ROLE rewinder LOGIN")
+
+        defaults = {"default_transaction_read_only": "on", "default_transaction_isolation": "serializable"}
+        defaults |= {"role": "pg_monitor", "intervalstyle": "iso_8601", "statement_timeout": "1"}
+        defaults |= {"idle_session_timeout": "1s"} if beta.sql("SHOW server_version_num") >= [("140000",)] else {}
+        beta.sql("; ".join(f"ALTER DATABASE postgres SET {name} = '{value}'" for name, value in defaults.items()))
+        Path(alpha.section.data_dir).chmod(0o2770)
+        alpha.server.rewind(beta.upstream(), conf)
+        alpha.server.start(conf, deadline=soon())
+        assert alpha.caught_up(beta) and alpha.look().phase is Phase.STANDBY
+        assert all(alpha.sql(f"SHOW {name}") != [(value,)] for name, value in defaults.items())

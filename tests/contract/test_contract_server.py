@@ -628,11 +628,15 @@ def test_a_server_starts_with_the_last_pg_hba_that_it_took(alpha: Member) -> Non
     assert 'invalid connection type "hst"' in alpha.look().start_error
 
 
-def test_wrong_permissions_are_named(alpha: Member) -> None:
+def test_permissions_that_the_server_refuses_are_taken_back(alpha: Member, caplog: pytest.LogCaptureFixture) -> None:
     stop_fast(alpha)
-    Path(alpha.section.data_dir).chmod(0o755)
-    error = failed_start(alpha)
-    assert "permissions" in error.message and "0700" in error.hint
+    data = Path(alpha.section.data_dir)
+    data.chmod(0o2770)
+    (data / "server.key").touch()
+    (data / "server.key").chmod(0o660)
+    alpha.server.start(alpha.primary_conf(), deadline=soon())
+    assert [path.stat().st_mode & 0o777 for path in (data, data / "server.key")] == [0o750, 0o600]
+    assert "corrected the permissions" in caplog.text
 
 
 def test_another_versions_data_is_refused(alpha: Member) -> None:

@@ -18,6 +18,7 @@ from pgctl.backup.postgresql import pgbackrest
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
+from pgctl.model import own_sessions
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import TimelineHistory
@@ -178,7 +179,7 @@ def _check(place: Instance) -> None:
         raise ServerError("the restored server ended after its recovery")
     role = place.section.superuser.username
     keywords = {"host": f"/proc/{postmaster.pid}/cwd", "port": str(place.section.port), "user": role}  # a short path
-    keywords["options"] = "-c search_path=pg_catalog -c default_transaction_read_only=off"
+    keywords["options"] = f"-c search_path=pg_catalog {own_sessions.options(files.known_major(place.data_dir))}"
 
     def ask(database: str, sql: str) -> list[connection.Row]:
         until = place.after(10 * _WITHIN)

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.config.sections import BootstrapSection
+from pgctl.model import own_sessions
 from pgctl.model.server import KeptNames
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.values import json_values
@@ -157,7 +158,9 @@ def _script(instance: Instance, section: BootstrapSection, host: str) -> None:
     )
     hosts = (host or "localhost", connection.local_host(instance, socket=False))
     with login.files_for([(one, instance.section.port) for one in hosts], role) as environment:
-        environment["PGOPTIONS"] = "-c synchronous_commit=local -c statement_timeout=0"
+        environment["PGOPTIONS"] = (
+            f"-c synchronous_commit=local {own_sessions.options(files.known_major(instance.data_dir))}"
+        )
         command = [*run.split(section.post_bootstrap), target]
         script.run_command(instance, "the post_bootstrap script", command, environment)
 

@@ -11,6 +11,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from pgctl.model import own_sessions
 from pgctl.model.server import ControlData
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, version
@@ -20,7 +21,7 @@ from pgctl.postgresql.config import last_run, paths, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
-from pgctl.postgresql.process import fallback, rewinding
+from pgctl.postgresql.process import fallback, permissions, rewinding
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection, queries, roles
 from pgctl.postgresql.wal import archive, waldump
@@ -42,6 +43,11 @@ _CAUSES = (
     (r"password authentication failed|no pg_hba.conf entry", "Check postgresql.authentication.rewind and pg_hba."),
     (r"No space left", "Free space on the disk of the data directory."),
 )  # fmt: skip
+_OF_SOURCE = (
+    r"could not connect|connection to server|server closed the connection|terminating connection|could not (send|receive)"
+    r"|could not (run query|clear search_path|prepare|fetch)|error running query"
+)
+"""pg_rewind's messages about its session with the source. Source: libpq_source.c."""
 
 
 def prepare_source(instance: Instance, source: Upstream) -> int:
@@ -67,6 +73,7 @@ def hint_for(text: str) -> str:
 def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig, control: ControlData | None) -> None:
     """See `Server.rewind`; `timeline` is the source's, `control` the present pg_control. Raises ServerError."""
     postmasters.end_orphans(instance)
+    permissions.restrict(instance)
     archive.archive_ready_segments(instance)
     config_files.signals(instance, standby=False)
     try:
@@ -143,11 +150,14 @@ def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig
     role = connection.accepted(instance, source, connection.rewind_role(instance), until)
     with login.files_for([(source.host, source.port)], role) as environment:
         # The source would take longer to compile pg_rewind's query for its files than to run it.
-        environment |= {"PGOPTIONS": "-c statement_timeout=0 -c jit=off"}
+        environment |= {"PGOPTIONS": f"-c jit=off {own_sessions.options(files.known_major(instance.data_dir))}"}
         environment |= postmasters.stale_lock_environment(instance, ())
         done = instance.run(
             command(instance, source, conf), None, variables=environment, on_line=on_line, cancelled=instance.cancelled
         )
+    if not done.ok and not changed and re.search(_OF_SOURCE, done.tail) and "No such file" not in done.tail:
+        # That says nothing of these data, and a clone needs the same source.
+        raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=done.tail, hint=hint_for(done.tail))
     if not done.ok:
         raise ServerError(f'pg_rewind from "{source.name}" failed', detail=done.tail, hint=hint_for(done.tail))
     if changed:

@@ -14,7 +14,7 @@ from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files, run
 from pgctl.postgresql.config import parameters, paths
 from pgctl.postgresql.instance import Instance, child_environment
-from pgctl.postgresql.process import controldata, rewinding, server_lock, server_log, start_errors
+from pgctl.postgresql.process import controldata, permissions, rewinding, server_lock, server_log, start_errors
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.primitives import linux
 from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
@@ -58,6 +58,7 @@ def start(
     every second. If the server fails in a language other than English, it is started once more in English to learn why.
     """
     rewinding.check(instance.data_dir)
+    permissions.restrict(instance)
     environment, words = server_environment(instance), [*command(instance, conf), *extra]
     try:
         _start(instance, words, environment, deadline, recovering)

@@ -9,14 +9,14 @@ import re
 import select
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 import psycopg2
 import psycopg2.extensions as ext
 
 from pgctl.config.sections import Credentials
-from pgctl.model import addresses
+from pgctl.model import addresses, own_sessions
 from pgctl.model.server_config import Upstream
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import conninfo, listening, run
@@ -27,7 +27,9 @@ from pgctl.primitives.units import Instant, Seconds
 
 Row = tuple[Any, ...]
 
-_SETTINGS = "-c search_path=pg_catalog -c datestyle=iso -c client_encoding=UTF8 -c statement_timeout=0 -c lock_timeout=0"
+_SETTINGS = (
+    f"-c search_path=pg_catalog -c datestyle=iso -c intervalstyle=postgres -c client_encoding=UTF8 {own_sessions.options()}"
+)
 """They override the settings of a database or role."""
 _CANCELLED_WITHIN = Seconds(0.1)
 _CONNECT = 3.0
@@ -200,7 +202,12 @@ def _open(
         if "replication" not in keywords
         else "-c datestyle=iso -c client_encoding=UTF8",
     }
-    return _first_host(instance, role, keywords_with_role, deadline)
+    with ExitStack() as stack:
+        conn = stack.enter_context(_first_host(instance, role, keywords_with_role, deadline))
+        if "replication" not in keywords and (rest := own_sessions.rest(conn.server_version // 10000)):
+            conn.rows(rest, None, deadline)
+        stack.pop_all()
+    return conn
 
 
 def _first_host(instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant) -> "Connection":

@@ -1,8 +1,6 @@
 """Reads all that the checks need: the leader's databases, and what every member's host has. Changes nothing."""
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
-from dataclasses import replace
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -13,7 +11,6 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import schema
-from pgctl.upgrade import own_sessions
 from pgctl.upgrade.cli import catalogs
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import HostReport, read_host_report
@@ -48,18 +45,7 @@ def on_leader(cluster: Cluster, login: Login) -> Callable[[str], Session]:
     """Returns a function that connects to a database on the leader. Raises PgctlError when there is no leader."""
     ((_, host, port),) = server_addresses(cluster, None, "leader")
 
-    def into(database: str, given: Login) -> Login:
-        options, fallback = {**given.options, "options": own_sessions.options()}, given.fallback
-        return replace(given, database=database, options=options, fallback=fallback and into(database, fallback))
-
-    def connect(database: str) -> Session:
-        with ExitStack() as stack:
-            session = stack.enter_context(Session(host, port, into(database, login)))
-            session.run(own_sessions.STATEMENT, _QUERY_TIMEOUT)
-            stack.pop_all()
-        return session
-
-    return connect
+    return lambda database: Session.own(host, port, login, database)
 
 
 def _physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:

@@ -11,7 +11,6 @@ from pgctl.postgresql.sql.connection import Connection, NoAnswer
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.upgrade import own_sessions
 from pgctl.upgrade.objects import Kind, listed
 
 Open = Callable[[str], Connection]
@@ -79,6 +78,6 @@ def _own(instance: Instance, session: Connection, until: Instant) -> Connection:
     """Gives the session pgctl's settings, and lets its statements end with the job."""
     session.cancelled = instance.cancelled
     with ExitStack() as stack:
-        stack.enter_context(session).rows(f"{own_sessions.STATEMENT}; {_APART}", None, until)
+        stack.enter_context(session).rows(_APART, None, until)
         stack.pop_all()
     return session

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from pgctl.model import own_sessions
 from pgctl.postgresql import files, listening, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
@@ -21,7 +22,6 @@ from pgctl.postgresql.run import Finished, never
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-from pgctl.upgrade import own_sessions
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.postgresql import column_marks, empty_data, sessions
 

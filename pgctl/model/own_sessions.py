@@ -1,4 +1,4 @@
-"""The settings of pgctl's own sessions in an upgrade. They override those of a database or role. Pure."""
+"""The settings of pgctl's own sessions and its programs'. They override those of a database or role. Pure."""
 
 _SETTINGS = {
     "statement_timeout": "0",
@@ -8,15 +8,16 @@ _SETTINGS = {
     "transaction_timeout": "0",
     "default_transaction_read_only": "off",
     "default_transaction_isolation": "read committed",
+    "standard_conforming_strings": "on",
     "role": "none",
 }
 _SINCE = {"idle_session_timeout": 14, "transaction_timeout": 17}
 """Setting → the first major version that has it. An earlier one refuses a login that names it."""
 
-_VALUES = ", ".join(f"('{name}', '{value}')" for name, value in _SETTINGS.items())
-STATEMENT = f"""SELECT pg_catalog.set_config(name, value, false) FROM (VALUES {_VALUES}) v(name, value)
-WHERE pg_catalog.current_setting(name, true) IS NOT NULL"""
-"""Sets all that the server has."""
+
+def rest(major: int) -> str:
+    """The statements for a session that began with `options()`, on a server that has turned out to be of this version."""
+    return "; ".join(f"SET {name} = {_SETTINGS[name]}" for name, since in _SINCE.items() if major >= since)
 
 
 def options(major: int = 0) -> str:
