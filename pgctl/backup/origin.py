@@ -92,9 +92,16 @@ def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath) ->
     line, wal = origin.found.line, origin.found.names
     highest = max(int(name[:8], 16) for name in wal)
     skipped = [name for name in map(continuity.history_name, range(line.timeline + 1, highest + 1)) if name not in wal]
-    restore = [*repository.program(directory), f"--set={origin.stored.backup.label}", "--type=none", "restore"]
+    restore = [*repository.program(directory), f"--set={origin.stored.backup.label}", *repository.AS_BACKED_UP, "restore"]
     copy = f"for f in {' '.join(FORMER)}; do [ ! -e $f ] || cp $f {shlex.quote(str(directory))}/former-$f; done"
-    steps = (shlex.join(restore), shlex.join(["cd", str(data_dir)]), copy, *(f"touch pg_wal/{name}" for name in skipped))
+    steps = (
+        shlex.join(restore),
+        shlex.join(["cd", str(data_dir)]),
+        "rm standby.signal",
+        "sed -i -E '/^(restore_command|recovery_target_timeline) /d' postgresql.auto.conf",  # they would override ours
+        copy,
+        *(f"touch pg_wal/{name}" for name in skipped),
+    )
     recovery = {
         "restore_command": repository.restore_command(directory),
         "recovery_target_timeline": "current" if line.timeline == origin.stored.backup.timeline else str(line.timeline),

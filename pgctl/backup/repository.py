@@ -27,9 +27,11 @@ SUFFIX = "pgbackrest"
 OWN_FILE = "repository.json"
 ARCHIVE_COMMAND = f'pgbackrest --config="$(pwd -P).{SUFFIX}/pgbackrest.conf" --stanza={STANZA} archive-push %p'
 NO_ARCHIVE = "/bin/true"
+AS_BACKED_UP = ("--type=standby", "--target-timeline=current")
+"""Options of each restore. From 2.55 on pgBackRest refuses a backup off the newest timeline unless it is told another, and
+with --type=none it cannot be told. It gets the backup's own, which needs no history file; pgctl then replaces the recovery
+settings by those for the timeline that it has chosen."""
 _S3 = r"s3://([A-Za-z0-9][A-Za-z0-9._-]*)(/.*)?"
-_FIXED = ("pg1-", "repo1-cipher", "repo1-path", "repo1-type", "repo1-s3-bucket", "repo1-retention-full", "log-", "lock-path")
-_DROPS_WAL = "archive-push-queue-max"
 
 
 class Repository(NamedTuple):
@@ -48,6 +50,12 @@ class Repository(NamedTuple):
     @property
     def is_bucket(self) -> bool:
         return self.location.startswith("s3://")
+
+    @property
+    def path(self) -> str:
+        """The directory, or the path within the bucket."""
+        bucket = re.fullmatch(_S3, self.location)
+        return (bucket[2] or "/") if bucket else self.location
 
     @property
     def digest(self) -> str:
@@ -80,17 +88,6 @@ def read_location(text: str) -> str:
     return f"s3://{bucket[1]}{path}".rstrip("/") if bucket else path
 
 
-def read_option(text: str) -> tuple[str, str]:
-    """Splits `NAME=VALUE`. Raises UsageError for an option that pgctl depends on."""
-    name, _, value = text.removeprefix("--").partition("=")
-    if not re.fullmatch("[a-z][a-z0-9-]*", name) or not value or not value.isprintable():
-        raise UsageError(f'--option "{name}" is not NAME=VALUE', hint="Such as --option process-max=8.")
-    if name == _DROPS_WAL or name.replace("repo-", "repo1-").startswith(_FIXED):
-        why = "it drops WAL in silence" if name == _DROPS_WAL else "pgctl sets it"
-        raise UsageError(f"--option {name} is not allowed", detail=why)
-    return name, value
-
-
 # --- a member's files ----------------------------------------------------------------------------------------------------
 
 
@@ -101,7 +98,7 @@ def files(repository: Repository, directory: PurePath, server: Mapping[str, obje
     place = {"repo1-type": "s3", "repo1-s3-bucket": bucket[1]} if bucket else {}
     general = {
         **place,
-        "repo1-path": (bucket[2] or "/") if bucket else repository.location,
+        "repo1-path": repository.path,
         "repo1-cipher-type": "aes-256-cbc",
         "repo1-cipher-pass": repository.passphrase,
         "repo1-bundle": "y",

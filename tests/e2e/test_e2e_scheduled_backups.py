@@ -13,7 +13,10 @@ from pathlib import Path
 import psycopg2
 import pytest
 
+from pgctl.backup import origin
+from pgctl.backup import repository as repositories
 from pgctl.model.backup import pgbackrest_needed
+from pgctl.postgresql.config import own_file
 from tests.e2e import s3
 from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.upgrading import let_pg_upgrade_in
@@ -69,6 +72,22 @@ def rows(cluster, name):
     return None
 
 
+def restored_as_by_setup(own, data):
+    """Runs the bootstrap method of `setup --from-backup`, with a member's keys."""
+    directory = data.with_suffix(".pgbackrest")
+    directory.mkdir()
+    keys = repositories.read(json.loads((own / repositories.OWN_FILE).read_text()))
+    for name, text in repositories.files(keys, directory, {"pg1-path": data}).items():
+        (directory / name).write_text(text)
+
+    def ask(words, _seconds):
+        return subprocess.check_output([*repositories.program(directory, stanza=False), *words], text=True).splitlines()
+
+    method = origin.bootstrap_method(origin.choose(ask, None, None), directory, data)
+    subprocess.run(method["command"], shell=True, check=True)
+    return data
+
+
 @pytest.fixture
 def repository(tmp_path):
     (tmp_path / "repository").mkdir()
@@ -88,6 +107,10 @@ def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, reposi
     assert found["restorable_from"] <= found["restorable_to"] and found["last_test"]["seconds"] > 0
     assert not list(repository.rglob("0*.history")), "the test has archived nothing"
 
+    first = restored_as_by_setup(own_directory(cluster, leader), repository.with_name("first"))
+    assert (first / "backup_label").exists() and not list(first.glob("*.signal"))
+    assert not own_file.values(first / "postgresql.auto.conf"), "nothing overrides the agent's recovery settings"
+
     cluster.lose_host(standby)
     cluster.end_lease(standby)
     shutil.rmtree(data_dir(cluster, standby))
@@ -96,6 +119,7 @@ def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, reposi
     cluster.wait_healthy(LONG)
     cluster.wait("the new member has the rows", lambda: rows(cluster, standby) == 2)
     assert "pgBackRest" in (data_dir(cluster, standby) / "backup_label.old").read_text(), cluster.log(standby)
+    assert cluster.query(standby, "SHOW restore_command") == [("",)] and not list(repository.glob("pgctl-probe*"))
 
     public = [cluster.raw_get(key) for key in ("backup", "config", "events")] + list(map(cluster.log, cluster.names))
     assert not any(passphrase in text for text in public)
@@ -182,6 +206,7 @@ def test_a_bucket_with_all_that_can_be_wrong(build, tmp_path):
         assert "no such bucket" in enable(location="s3://none/prod", code=1)
         assert not state(cluster).configuration
         told = enable("--restart")
+        assert not [path for path in (tmp_path / "s3").rglob("*.info*") if "pgctl-probe" in str(path)]
         (passphrase := tmp_path / "passphrase").write_text(re.search(r"\n    (\S{43})\n", told)[1])
         assert "passphrase is needed" in enable(code=2)
         assert "the passphrase is wrong" in enable("--passphrase-file", wrong, code=1)

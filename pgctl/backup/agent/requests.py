@@ -14,7 +14,7 @@ from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.backup import contents, repository, schedule
 from pgctl.backup.agent import scheduler
-from pgctl.backup.postgresql import pgbackrest
+from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.ha.types.view import View
@@ -29,7 +29,6 @@ from pgctl.rest.client import ApiCall
 
 _WITHIN = 90.0
 _STEPS = ("check", "create", "install", "share")
-_PROBE = "pgctl-probe-"
 _ARCHIVING = ("archive_mode", "archive_command", "archive_library")
 
 
@@ -126,7 +125,7 @@ def _proposed(instance: Instance, given: Repository) -> Iterator[PgBackRest]:
 
 
 def _check(tool: PgBackRest, view: View) -> HostCheck:
-    """Reads and writes the repository. The leader goes first, and leaves a file by which the others know it for the same."""
+    """Reads and writes the repository. The leader goes first, and leaves a mark by which the others know it for the same."""
     instance, given, own = tool.instance, tool.repository, view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
     if not given.is_bucket and not Path(given.location).is_dir():
@@ -138,11 +137,11 @@ def _check(tool: PgBackRest, view: View) -> HostCheck:
     archives = contents.read_archives(tool.ask)
     if view.leads and archives and not schedule.takes_over(view.stored, archives[-1].identifier, own):
         raise contents.foreign(f"its system identifier is {archives[-1].identifier}, and {own} here")
-    probe = _PROBE + given.digest[:12]
-    if not view.leads and probe not in tool.ask([contents.QUICKLY, "repo-ls"]):
+    mark = probe.PREFIX + given.digest[:12]
+    if not view.leads and mark not in probe.read(tool):
         hint = "All members need the same repository: a bucket, or a directory that each of them mounts."
         raise ServerError(f"{given.location} is not the same as on the leader", hint=hint)
-    tool.ask([contents.QUICKLY, "repo-put", probe if view.leads else f"{probe}-{view.me}"])
+    probe.write(tool, mark if view.leads else f"{mark}-{view.me}")
     if not view.server.running:
         return HostCheck()
     archiver = pgbackrest.read_archiver(instance)
@@ -166,9 +165,8 @@ def _require_unpinned(instance: Instance) -> None:
 
 def _create(tool: PgBackRest, view: View) -> HostCheck:
     """Creates the stanza, on the primary. Nothing else does, as an empty directory may be a mount point without its disk."""
-    for name in tool.ask([contents.QUICKLY, "repo-ls"]):
-        if name.startswith(_PROBE):
-            tool.ask([contents.QUICKLY, "repo-rm", name])
+    for name in probe.read(tool):
+        probe.remove(tool, name)
     if not contents.read_archives(tool.ask):
         tool.change_stanza("stanza-create")
     scheduler.own_archive(tool, view.stored, view.server.system_identifier or "", view.server.version // 10000)

@@ -66,7 +66,8 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
         return Origin()
     if wanted["adopt"]:
         raise UsageError("--adopt and --from-backup exclude each other")
-    target, found = times.parse_past(to, context.local_time()), questions.read(location, given, secrets.token_hex(16))
+    target = times.parse_past(to, context.local_time())
+    found = questions.read(location, given, secrets.token_hex(16), lasting=not copy)
     passphrase = found.passphrase or questions.ask_secret("The passphrase of the backups", "--passphrase-file")
     return FromBackup(context, found._replace(passphrase=passphrase), target, label, copy=copy)
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
-from pgctl.backup import repository
+from pgctl.backup import repository, tuning
 from pgctl.cli import options
 from pgctl.cli.output import prompt
 from pgctl.config import load
@@ -47,12 +47,12 @@ class Given(NamedTuple):
     extra: tuple[str, ...]
 
 
-def read(text: str, given: Given, salt: str) -> repository.Repository:
+def read(text: str, given: Given, salt: str, *, lasting: bool = True) -> repository.Repository:
     """The repository at this location; its passphrase is empty unless one was given. Raises UsageError, PgctlError.
 
-    Call it before root becomes another user, who could not read root's files.
+    `lasting`: the cluster goes on using its keys. Call it before root becomes another user, who could not read root's files.
     """
-    location, extra = repository.read_location(text), dict(map(repository.read_option, given.extra))
+    location, extra = repository.read_location(text), dict(map(tuning.read_option, given.extra))
     passphrase = _secret(given.passphrase_file, "PGCTL_PASSPHRASE")
     found = repository.Repository(location, passphrase, extra, salt=salt)
     if not found.is_bucket:
@@ -64,7 +64,22 @@ def read(text: str, given: Given, salt: str) -> repository.Repository:
     ca = options.read_file(given.ca_file, limit=_LONGEST) if given.ca_file else ""
     if given.ca_file and "-----BEGIN CERTIFICATE-----" not in ca:
         raise UsageError(f"{given.ca_file} holds no certificate", hint="It must be in PEM format.")
-    return found._replace(options=_of_bucket(given, keyed="repo1-s3-key-type" not in extra) | extra, ca=ca)
+    keyed = "repo1-s3-key-type" not in extra
+    token = _session_token(lasting=lasting) if keyed and not given.key_id else {}
+    return found._replace(options=_of_bucket(given, keyed=keyed) | token | extra, ca=ca)
+
+
+def _session_token(*, lasting: bool) -> dict[str, str]:
+    """The token that goes with a temporary key in the environment."""
+    token = load.environment().get("AWS_SESSION_TOKEN", "").strip()
+    if token and lasting:
+        raise UsageError(
+            "AWS_SESSION_TOKEN is set, so the key is a temporary one",
+            detail="when it expires no WAL is archived any more",
+            hint="Name a permanent key with --key-id and --secret-file, or use the hosts' role: "
+            "--option repo1-s3-key-type=auto.",
+        )
+    return {"repo1-s3-token": _one_line(token, "AWS_SESSION_TOKEN", _LONGEST)} if token else {}
 
 
 def _of_bucket(given: Given, *, keyed: bool) -> dict[str, str]:
@@ -106,8 +121,8 @@ def ask_secret(what: str, option: str) -> str:
     raise UsageError(f"{what[0].lower()}{what[1:]} is needed", hint=f"Name a file that holds it: {option} PATH.")
 
 
-def _one_line(text: str, what: str) -> str:
+def _one_line(text: str, what: str, longest: int = 1024) -> str:
     """pgBackRest's file has no quoting."""
-    if not text.strip() or not text.strip().isprintable() or len(text) > 1024:
+    if not text.strip() or not text.strip().isprintable() or len(text) > longest:
         raise UsageError(f"{what} must be one line of text")
     return text.strip()

@@ -5,7 +5,7 @@ the WAL reaches it. So the leader commits a transaction and archives all its WAL
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pgctl.backup import continuity
-from pgctl.backup.postgresql import wal_check
+from pgctl.backup.postgresql import pgbackrest, wal_check
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.archives.source import Source
@@ -58,6 +58,12 @@ class Restore(NamedTuple):
     wal: Checked
     restore_command: str
     """By which the WAL was checked."""
+    scrubbed: Callable[[str], str] = str
+    """Takes the repository's secrets out of a text."""
+
+    def explain(self, lines: Sequence[str]) -> str:
+        """See `Source.explain`."""
+        return self.source.explain([self.scrubbed(line) for line in lines])
 
 
 def has_archive(options: Options) -> bool:
@@ -91,7 +97,7 @@ def prepare(instance: Instance, goal: Goal, *, dry_run: bool = False) -> Restore
     """
     try:
         instance.progress("looking for a backup")
-        source, found = read_backups(instance)
+        (source, found), keys = read_backups(instance), pgbackrest.read_own(instance)
         own, line = _own(instance, found), find_line(instance, goal, found)
         backup = backup_lists.choose(own, goal.to, line)
         if backup is None:
@@ -114,7 +120,7 @@ def prepare(instance: Instance, goal: Goal, *, dry_run: bool = False) -> Restore
                 _commit(conn, until)
     except ServerError as error:
         raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
-    return Restore(source, backup, goal.to, line, wal, command)
+    return Restore(source, backup, goal.to, line, wal, command, keys.scrubbed if keys else str)
 
 
 def find_line(instance: Instance, goal: Goal, backups: Sequence[Backup]) -> TimelineHistory:

@@ -17,6 +17,8 @@ from pgctl.model import backup as backups
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
 from pgctl.postgresql import files, listening, run
+from pgctl.postgresql.config import parameters
+from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance, script_environment
 from pgctl.postgresql.operations import login
 from pgctl.postgresql.process import postmaster as postmasters
@@ -128,8 +130,11 @@ class PgBackRest:
 
     def restore(self, label: str, place: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
-        words = [f"--set={label}", "--type=none", f"--pg1-path={place}", *options, "--log-level-console=detail", "restore"]
-        self._run([*prefix, *repository.program(self.directory), *words], None, self.scratch)
+        words = [f"--set={label}", *repository.AS_BACKED_UP, f"--pg1-path={place}", *options, "--log-level-console=detail"]
+        self._run([*prefix, *repository.program(self.directory), *words, "restore"], None, self.scratch)
+        written = place / "postgresql.auto.conf"
+        files.write(written, config_text.without_settings(files.read_text(written) or "", parameters.RECOVERY)[0])
+        files.remove_if_there(place / "standby.signal")
 
     def _on_server(self, words: Sequence[str], seconds: float | None, cwd: Path | None) -> None:
         """Runs a command that logs in to the server, as the agent does."""

@@ -62,7 +62,7 @@ def restore(instance: Instance, wanted: Restore, reason: str) -> None:
 
         what = f"the restore of the backup {wanted.backup.label}"
         for command in wanted.source.restore(wanted.backup, staged):
-            script.run_command(replace(instance, cancelled=look), what, command, {})
+            script.run_command(replace(instance, cancelled=look), what, command, {}, wanted.explain)
         _make_ready(instance, wanted, staged)
         _remove_former(staged, reason)
         staging.finish(staged)

@@ -6,7 +6,7 @@ output goes to a file that only this user reads, and only the sizes that pg_base
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
@@ -15,8 +15,14 @@ from pgctl.primitives.errors import ServerError
 _SIZES = re.compile(r"\s*(\d+/\d+ kB \(\d+%\))")
 
 
-def run_command(instance: Instance, what: str, command: Sequence[str], environment: Mapping[str, str]) -> None:
-    """Raises ServerError if it fails, with the place of its output."""
+def run_command(
+    instance: Instance,
+    what: str,
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    explain: Callable[[Sequence[str]], str] = lambda _: "",
+) -> None:
+    """Raises ServerError if it fails, with the place of its output, and with what `explain` makes of its last lines."""
     path = instance.pgpass.parent / f"{instance.name}.script.log"
     instance.progress(f"running {what}")
     with files.writing(path):
@@ -32,4 +38,5 @@ def run_command(instance: Instance, what: str, command: Sequence[str], environme
 
         done = instance.run_script(command, None, variables=environment, on_line=keep)
     if not done.ok:
-        raise ServerError(f"{what} ended with status {done.status}", detail=f'its output is in "{path}" on its host')
+        told = (explain(done.lines), f'its output is in "{path}" on its host')
+        raise ServerError(f"{what} ended with status {done.status}", detail="; ".join(filter(None, told)))

@@ -7,7 +7,7 @@ from pathlib import PurePath
 
 import pytest
 
-from pgctl.backup import contents, origin, repository
+from pgctl.backup import contents, origin, repository, tuning
 from pgctl.backup.cli import from_backup
 from pgctl.backup.repository import Repository
 from pgctl.model.values import json_values, merge
@@ -32,7 +32,19 @@ def test_what_is_no_location(text):
 )
 def test_options_that_are_refused(text):
     with pytest.raises(UsageError):
-        repository.read_option(text)
+        tuning.read_option(text)
+
+
+@pytest.mark.parametrize(
+    "text", ["archive-queue-max=2MiB", "repo2-path=/b", "proces-max=2", "exclude=base", "process-max=x"]
+)
+def test_only_what_is_known_to_be_harmless_is_allowed(text):
+    with pytest.raises(UsageError, match=text.partition("=")[0]):
+        tuning.read_option(text)
+
+
+def test_an_allowed_option_has_one_name():
+    assert tuning.read_option("--repo-bundle-size=64MiB") == ("repo1-bundle-size", "64MiB")
 
 
 def test_a_members_files_keep_the_digest_and_the_users_options_win():
@@ -140,6 +152,7 @@ def test_the_new_timeline_comes_after_all_in_the_archive():
     chosen = origin.choose(asking(WAL, [FAILOVER, RECOVERY]), at(500), None)
     method = origin.bootstrap_method(chosen, PurePath("/d"), PurePath("/data"))
     assert method["command"].count("touch") == 1 and "touch pg_wal/00000003.history" in method["command"]
+    assert "--target-timeline=current" in method["command"]
     assert method["recovery_conf"]["recovery_target_timeline"] == "2"
 
 

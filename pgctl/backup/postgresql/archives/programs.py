@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePath
 from typing import ClassVar
 
+from pgctl.backup import contents, repository
 from pgctl.backup.postgresql.archives.source import Ask, Run, Source
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
@@ -119,7 +120,11 @@ class PgBackRest(Source):
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
         """With --type=standby pgBackRest writes the restore_command that goes with this backup."""
         words = [*self.words.program, *self.words.options_in(_PGBACKREST_CHOSEN_HERE, others=True)]
-        return ([*words, f"--set={backup.label}", "--type=standby", f"--pg1-path={place}", "restore"],)
+        return ([*words, f"--set={backup.label}", *repository.AS_BACKED_UP, f"--pg1-path={place}", "restore"],)
+
+    def explain(self, lines: Sequence[str]) -> str:
+        """Only pgBackRest's own error is quoted, and nothing of a sudo or ssh before it."""
+        return str(contents.failure(lines)) if any("ERROR: [" in line for line in lines) else ""
 
 
 def pgbackrest(section: Mapping[str, object]) -> PgBackRest | None:
@@ -129,7 +134,7 @@ def pgbackrest(section: Mapping[str, object]) -> PgBackRest | None:
 
 def _errors(stanza: Mapping[str, object]) -> Iterator[str]:
     """`info` exits with 0 also with a wrong key or passphrase."""
-    for status in (json_values.fields(repository.get("status")) for repository in json_values.rows(stanza.get("repo"))):
+    for status in (json_values.fields(repo.get("status")) for repo in json_values.rows(stanza.get("repo"))):
         if status.get("code") == _PGBACKREST_UNREADABLE:
             yield str(status.get("message")).partition("\n")[0]
 

@@ -43,3 +43,7 @@ class Source(Protocol):
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
         """The commands that restore the backup into the empty directory `place`. Raises ServerError if it cannot."""
+
+    def explain(self, lines: Sequence[str]) -> str:
+        """Why the restore that printed these lines failed, in words that hold no secret; empty if that is not known."""
+        return ""

@@ -41,3 +41,11 @@ def test_what_does_not_go_together(given):
         questions.read("s3://b", given._replace(endpoint="http://s3.example"), "")
     with pytest.raises(UsageError, match="no certificate"):
         questions.read("s3://b", given._replace(ca_file=given.secret_file), "")
+
+
+def test_a_temporary_key_serves_a_restore_and_no_archiving(given, monkeypatch):
+    monkeypatch.setattr(questions.load, "environment", lambda: {"AWS_ACCESS_KEY_ID": "id", "AWS_SESSION_TOKEN": "t" * 2000})
+    assert "repo1-s3-token" not in questions.read("s3://b", given, "").options, "it does not go with --key-id"
+    assert questions.read("s3://b", given._replace(key_id=None), "", lasting=False).options["repo1-s3-token"] == "t" * 2000
+    with pytest.raises(UsageError, match="temporary"):
+        questions.read("s3://b", given._replace(key_id=None), "")

@@ -153,8 +153,10 @@ def test_pgbackrest_is_called_as_the_replica_method_calls_it():
     (restore,) = source.restore(found, PLACE)
     assert " ".join(restore) == (
         "sudo -u backup pgbackrest --stanza=prod --config=/etc/b.conf --process-max=4 --repo=2 "
-        "--set=20261218-140000F --type=standby --pg1-path=/data/new restore"
+        "--set=20261218-140000F --type=standby --target-timeline=current --pg1-path=/data/new restore"
     )
+    assert source.explain(["P00  ERROR: [058]: target timeline 2 forked", "authorization: x"]).endswith("timeline 2 forked")
+    assert source.explain(["sudo: hush"]) == ""
 
 
 ABOUT = {"timeline": 1, "end_lsn": "0/40001A0", "end_time_timestamp": "99", "disk_usage_bytes": 9}

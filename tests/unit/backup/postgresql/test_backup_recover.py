@@ -7,9 +7,11 @@ from pathlib import Path
 import pytest
 
 from pgctl.backup.postgresql import recover, recover_beside
+from pgctl.backup.postgresql.archives import programs
 from pgctl.backup.postgresql.archives.directory import Directory
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.postgresql.wal_check import Checked
+from pgctl.backup.repository import Repository
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
 from pgctl.model.lsn import Lsn
@@ -168,3 +170,14 @@ def test_what_cannot_be_removed_is_renamed_without_what_replaces_it(tmp_path: Pa
     remove_data.remove(data, "it is old", keep="new")
     assert [path.name for path in data.iterdir()] == ["new"]
     assert [path.name for path in (tmp_path / "data.failed").iterdir()] == ["old"]
+
+
+def test_the_reason_of_a_failed_restore_is_told_without_the_keys(tmp_path):
+    source = programs.pgbackrest({"command": "sh -c 'echo ERROR: [058]: hush forked; exit 58' pgbackrest restore"})
+    instance = Instance(
+        PostgresSection(data_dir=f"{tmp_path}/data", pgpass=f"{tmp_path}/pgpass"), "p", "a", SystemClock(), {}
+    )
+    instance.data_dir.mkdir()
+    backup, scrubbed = Backup("monday", 0.0, 1, Lsn(1), 1), Repository("/r", "hush", {}).scrubbed
+    with pytest.raises(ServerError, match="<redacted> forked"):
+        recover.restore(instance, Restore(source, backup, TO, TimelineHistory(1), Checked(None, 1, 1), "cp", scrubbed), "")

@@ -1,0 +1,52 @@
+"""The marks by which `pgctl backup enable` proves that a member can write to the repository. All raise ServerError.
+
+pgBackRest has no public command that puts or removes a single file. So in a bucket a mark is an empty stanza, in a path of
+its own.
+"""
+
+from pathlib import Path
+
+from pgctl.backup import contents
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.postgresql import files
+from pgctl.primitives.errors import ServerError
+
+PREFIX = "pgctl-probe-"
+_STANZA = "--stanza=probe"
+
+
+def read(tool: PgBackRest) -> list[str]:
+    """The names of the marks."""
+    return [name for name in tool.ask([contents.QUICKLY, "repo-ls"]) if name.startswith(PREFIX)]
+
+
+def write(tool: PgBackRest, name: str) -> None:
+    """A member without data cannot create a stanza. It writes nothing to a bucket, for which it has the leader's keys."""
+    if not tool.repository.is_bucket:
+        try:
+            Path(tool.repository.location, name).write_bytes(b"")
+        except OSError as error:
+            raise _failure(error) from error
+    elif (tool.instance.data_dir / files.PG_CONTROL).exists():
+        tool.ask([*_stanza_in(tool, name), "--no-online", "stanza-create"])
+
+
+def remove(tool: PgBackRest, name: str) -> None:
+    if tool.repository.is_bucket:
+        tool.ask([_STANZA, "stop"])  # stanza-delete insists on it
+        tool.ask([*_stanza_in(tool, name), "--force", "stanza-delete"])
+        return
+    try:
+        Path(tool.repository.location, name).unlink(missing_ok=True)
+    except OSError as error:
+        raise _failure(error) from error
+
+
+def _stanza_in(tool: PgBackRest, name: str) -> list[str]:
+    path = f"{tool.repository.path.rstrip('/')}/{name}"
+    return [contents.QUICKLY, _STANZA, f"--repo1-path={path}", f"--pg1-path={tool.instance.data_dir.absolute()}"]
+
+
+def _failure(error: OSError) -> ServerError:
+    hint = "Mount it writable, with free space, and give it to the user who runs PostgreSQL, on every host."
+    return ServerError("the repository may not be written", detail=f"{error.filename}: {error.strerror}", hint=hint)
