@@ -96,3 +96,15 @@ def test_a_standby_falls_back_no_lower_than_its_primary(alpha, tmp_path, pg_bind
         beta.server.restart(conf, deadline=soon())
         assert beta.caught_up(alpha) and beta.look().failed_start is not None
         assert beta.sql("SHOW max_connections") == [("60",)]
+
+
+def test_a_crashed_primary_is_rewound_whatever_is_pending(alpha, tmp_path, pg_bindir):
+    with member(tmp_path, "beta", pg_bindir) as beta:
+        beta.clone_of(alpha).look()
+        beta.server.promote(deadline=soon(), point_of_no_return=lambda: True)
+        alpha.sql("CREATE TABLE public.diverged ()")
+        alpha.server.kill()
+        conf = replace(alpha.standby_conf(beta), postgresql=changed(alpha, **NO_START).postgresql)
+        alpha.server.rewind(beta.upstream(alpha), conf)
+        alpha.server.start(conf, deadline=soon())
+        assert alpha.caught_up(beta) and alpha.look().failed_start is not None

@@ -17,7 +17,7 @@ from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, version
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import last_run, paths, settings_copy
+from pgctl.postgresql.config import paths, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import login
@@ -78,8 +78,10 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     config_files.signals(instance, standby=False)
     try:
         with _own_log_kept(instance):
-            if control is not None and control.cleanly_stopped and _goes_further(instance, control):
-                _finish_recovery(instance)
+            # After a crash pg_rewind runs such a server itself, but with changed parameters that may keep it from starting.
+            former = fallback.former_values(instance)
+            if control is not None and (_goes_further(instance, control) if control.cleanly_stopped else former):
+                _finish_recovery(instance, former)
             _run(instance, source, timeline, conf)
     finally:
         config_files.signals(instance, standby=True)
@@ -108,7 +110,7 @@ def _goes_further(instance: Instance, control: ControlData) -> bool:
     return end is not None and end.lsn > (control.minimum_recovery_lsn or 0)
 
 
-def _finish_recovery(instance: Instance) -> None:
+def _finish_recovery(instance: Instance, arguments: list[str]) -> None:
     """Lets a single-user server replay the rest of the WAL, and write a checkpoint on the data's present timeline.
 
     pg_rewind compares the timelines of the last checkpoints, and no WAL beyond them. If a server was promoted and stopped
@@ -116,9 +118,9 @@ def _finish_recovery(instance: Instance) -> None:
     """
     log.info("the WAL continues beyond the last checkpoint: writing a new checkpoint, so that pg_rewind sees all of it")
     words = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
-    last = last_run.read(instance)
-    words += [*fallback.arguments(instance, last, last.changes(last_run.configured(instance)), standby=False), "template1"]
-    instance.run(words, None, cancelled=instance.cancelled).require("could not finish the recovery before the rewind")
+    variables = postmasters.stale_lock_environment(instance, ())
+    done = instance.run([*words, *arguments, "template1"], None, variables=variables, cancelled=instance.cancelled)
+    done.require("could not finish the recovery before the rewind")
 
 
 @contextmanager

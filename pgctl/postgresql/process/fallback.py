@@ -24,7 +24,7 @@ def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant
     last, now = last_run.read(instance), last_run.configured(instance)
     if last.still_fails(now) and not insist:
         log.warning("the server starts with the values that it last ran with for %s", ", ".join(last.failed))
-        return _start(instance, conf, deadline, arguments(instance, last, last.failed, standby=conf.standby))
+        return _start(instance, conf, deadline, _arguments(instance, last, last.failed, standby=conf.standby))
     try:
         _start(instance, conf, deadline, [])
     except ServerError as error:
@@ -43,7 +43,7 @@ def _fall_back(instance: Instance, conf: ServerConfig, deadline: Instant, failed
     """Records the failure first, so that nobody sees the server running and the change untried."""
     last_run.write(instance, failed)
     try:
-        _start(instance, conf, deadline, arguments(instance, failed, failed.failed, standby=conf.standby))
+        _start(instance, conf, deadline, _arguments(instance, failed, failed.failed, standby=conf.standby))
     except ServerError as error:
         if not isinstance(error, StillStarting):
             last_run.write(instance, before)  # the change is not what keeps it down
@@ -54,7 +54,13 @@ def _is_no_verdict(instance: Instance, error: ServerError) -> bool:
     return isinstance(error, StillStarting | StillEnding) or instance.cancelled()
 
 
-def arguments(instance: Instance, last: LastRun, names: Iterable[str], *, standby: bool) -> list[str]:
+def former_values(instance: Instance) -> list[str]:
+    """The arguments that undo all changes since the last run, for a single-user server."""
+    last = last_run.read(instance)
+    return _arguments(instance, last, last.changes(last_run.configured(instance)), standby=False)
+
+
+def _arguments(instance: Instance, last: LastRun, names: Iterable[str], *, standby: bool) -> list[str]:
     """The arguments that give these parameters their last values. A standby's limits stay as high as its primary's."""
     values = {name: last.values[name] for name in names}
     if standby:
