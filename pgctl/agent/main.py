@@ -15,7 +15,7 @@ from functools import partial
 
 from pgctl import __version__
 from pgctl.agent.rulebook import RULES
-from pgctl.agent.system import init, logs, memory
+from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.wiring import Agent, store_section
 from pgctl.config import check, load, local, machine, privileges, sample, table
 from pgctl.config.reader import Problem
@@ -174,6 +174,7 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
 def run(path: str | None, environment: Mapping[str, str]) -> int:
     """Runs the agent until it ends. Raises PgctlError if it cannot start."""
     memory.use_one_arena()
+    late_modules.read()
     configuration = _read(path, environment)
     logs.set_up(configuration.log)
     log.info(

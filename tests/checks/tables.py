@@ -111,7 +111,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("importlib", "pkgutil", "runpy", "builtins.__import__"),
-        ("dcs/factory.py", "cli/command_table.py", "cli/main.py", "features.py"),
+        ("dcs/factory.py", "cli/command_table.py", "cli/main.py", "features.py", "agent/system/late_modules.py"),
         "import-linter does not see a module whose name is computed",
         free=("importlib.metadata", "importlib.resources"),
     ),
@@ -209,7 +209,6 @@ PURE = (
 HIDDEN_IMPORTS = {
     "setup/ca.py": "an idle agent would keep `cryptography` in memory, which only admits a host or renews a certificate",
     "agent/main.py": "a parser of options stays in memory, and an agent that runs was started without any",
-    "upgrade/agent/on_server.py": "most agents never upgrade, and would keep what a live upgrade needs in memory",
     "primitives/linux.py": "the fence would keep ctypes in memory, which few Pythons need",
     "primitives/spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",
     "agent/system/logs.py": "a file that rotates brings a queue and pickle with it, and most agents log to standard error",

@@ -1,7 +1,7 @@
 """`GET /ui`: the cluster as a web page, which gets its data from this agent's REST API.
 
-It is assembled from the files in `ui` at the first request. Its policy names its own script and style by their
-digests, so a browser runs and loads nothing else, whatever a member's name or a message holds.
+It is assembled at the first request, from the files that `ui` had at the agent's start. Its policy names its own script and
+style by their digests, so a browser runs and loads nothing else, whatever a member's name or a message holds.
 """
 
 import base64
@@ -16,6 +16,7 @@ HTML = "text/html; charset=utf-8"
 
 
 _SCRIPTS = ("words.js", "judge.js", "show.js", "actions.js", "ask.js")
+_FILES = {name: (Path(__file__).with_name("ui") / name).read_bytes() for name in ("page.html", "style.css", *_SCRIPTS)}
 
 
 @cache
@@ -45,7 +46,7 @@ def reply() -> Reply:
 
 
 def _read(name: str) -> str:
-    return (Path(__file__).with_name("ui") / name).read_text("utf-8")
+    return _FILES[name].decode()
 
 
 def _digest(text: str, element: str) -> str:

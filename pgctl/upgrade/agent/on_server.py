@@ -1,8 +1,7 @@
-"""The steps of an upgrade on the local server. Their code is imported on first use: most agents never upgrade."""
+"""The steps of an upgrade on the local server."""
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.postgresql.process import postmaster as postmasters
@@ -11,23 +10,18 @@ from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.host_report import HostReport
+from pgctl.upgrade.postgresql import host
+from pgctl.upgrade.postgresql.in_place import DataUpgrade
+from pgctl.upgrade.postgresql.live import LiveUpgrade
 
-if TYPE_CHECKING:
-    from pgctl.upgrade.postgresql.in_place import DataUpgrade
-    from pgctl.upgrade.postgresql.live import LiveUpgrade
 
-
-def data_upgrade(server: Server) -> "DataUpgrade":
+def data_upgrade(server: Server) -> DataUpgrade:
     """Upgrades the server's data to another major version."""
-    from pgctl.upgrade.postgresql.in_place import DataUpgrade  # noqa: PLC0415
-
     return DataUpgrade(server.configured())
 
 
-def live_upgrade(server: Server, report: Callable[[UpgradeProgress], None] = lambda _: None) -> "LiveUpgrade":
+def live_upgrade(server: Server, report: Callable[[UpgradeProgress], None] = lambda _: None) -> LiveUpgrade:
     """The steps of a live upgrade to another major version on this server."""
-    from pgctl.upgrade.postgresql.live import LiveUpgrade  # noqa: PLC0415
-
     return LiveUpgrade(server.configured(), report)
 
 
@@ -39,7 +33,5 @@ def report(server: Server, major: int | None, budget: Seconds, cancelled: Cancel
     postmaster = postmasters.find(server.instance)
     if postmaster is None:
         raise ServerError("the server does not run")
-    from pgctl.upgrade.postgresql import host  # noqa: PLC0415
-
     instance = replace(server.configured(), cancelled=cancelled)
     return host.report(instance, postmaster.pid, major, instance.after(budget))

@@ -108,5 +108,7 @@ def read_hosts(context: CommandContext, cluster: Cluster, to: int | None = None)
 def _report(result: member_operations.MemberResult) -> HostReport | str:
     if result.status == 501:
         return "it runs Patroni, or an older pgctl"
+    if result.status == 500:  # agents of earlier releases import this code late, from the package that has replaced theirs
+        return f"{result.text}. If it still runs an earlier release than is installed: systemctl restart pgctl-agent"
     report = read_host_report(result.body) if result.status == 200 else None
     return report or result.text or str(result.outcome)

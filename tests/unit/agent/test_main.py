@@ -1,5 +1,6 @@
 """The program: arguments, exit codes, the run directory, and what systemd is told."""
 
+import shutil
 import signal
 import socket
 import stat
@@ -60,6 +61,32 @@ def test_an_agent_loads_nothing_large_that_it_has_no_use_for() -> None:
     large = {"argparse", "asyncio", "click", "concurrent", "cryptography", "unicodedata"}
     code = f"import sys, pgctl.agent.main, pgctl.dcs.etcd3.store; print([name for name in {large} if name in sys.modules])"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "[]\n"
+
+
+AFTER_AN_UPDATE = """
+import ast, importlib, pathlib, shutil, sys
+import pgctl.agent.main
+pgctl.agent.main.late_modules.read()
+late = [
+    ast.unparse(node)
+    for name, module in list(sys.modules.items()) if name.startswith("pgctl")
+    for node in ast.walk(ast.parse(pathlib.Path(module.__file__).read_text()))
+    if isinstance(node, ast.ImportFrom) and node.col_offset and node.module.startswith("pgctl")
+]
+assert late and pathlib.Path(pgctl.__file__).parents[1] == pathlib.Path.cwd()
+shutil.rmtree("pgctl")
+importlib.invalidate_caches()
+for statement in late:
+    if "fencing" not in statement:  # the fence is a program of its own
+        exec(statement)
+assert pgctl.agent.api.page.reply().status == 200
+"""
+
+
+def test_a_running_agent_needs_no_file_of_its_package(tmp_path: Path) -> None:
+    shutil.copytree(Path(main.__file__).parents[1], tmp_path / "pgctl")
+    done = subprocess.run([sys.executable, "-c", AFTER_AN_UPDATE], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
 
 
 def test_version_and_rules_and_sample(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,7 +1,5 @@
 """The jobs and long commands of upgrades, on a fake server; and that an idle agent does not load their steps."""
 
-import subprocess
-import sys
 from types import SimpleNamespace
 
 import pytest
@@ -70,9 +68,3 @@ def test_whether_the_cluster_could_roll_back_is_asked_of_its_servers(monkeypatch
 def test_what_an_upgrade_left_is_removed(monkeypatch):
     monkeypatch.setattr(on_server, "data_upgrade", lambda server: SimpleNamespace(remove_former=lambda: ["/data.pg15"]))
     assert Asked(EXTENSION.long_commands).reply(schema.UPGRADE, method="DELETE").body == "removed /data.pg15"
-
-
-def test_an_idle_agent_loads_only_what_reads_the_marks_of_an_upgrade():
-    code = "import sys, pgctl.agent.wiring; print([name for name in sys.modules if 'upgrade.postgresql.' in name])"
-    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
-    assert loaded == "['pgctl.upgrade.postgresql.place']\n"

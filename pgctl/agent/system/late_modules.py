@@ -1,0 +1,33 @@
+"""Keeps a running agent from importing a module of a later release, after an update has replaced the package.
+
+The agent imports its own modules at its start, except those that bring a large library with them. Their code is read at the
+start too, and runs at their first import.
+"""
+
+import sys
+from importlib import util
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from types import CodeType
+
+NAMES = ("pgctl.agent.system.log_file", "pgctl.setup.x509")
+
+
+class _Kept(SourceFileLoader):
+    """Finds and loads one module from memory."""
+
+    def __init__(self, name: str, path: str) -> None:
+        super().__init__(name, path)
+        self._code = super().get_code(name)
+
+    def get_code(self, fullname: str) -> CodeType | None:
+        return self._code
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        return ModuleSpec(name, self, origin=self.path) if name == self.name else None
+
+
+def read() -> None:
+    """Call once, at the start."""
+    for name in NAMES:
+        if (spec := util.find_spec(name)) is not None and isinstance(spec.loader, SourceFileLoader):
+            sys.meta_path.insert(0, _Kept(name, spec.loader.path))
