@@ -3,6 +3,7 @@
 import fcntl
 import json
 import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict
@@ -54,11 +55,14 @@ def check_directory(directory: str) -> None:
         )
 
 
+_ERROR = r"(?<=error: ).*|^[\w.]*(Error|Exception)\b.*"
+
+
 def last_error(plan: Plan) -> str | None:
-    """Returns the last error in the log of the first member that has one, else None."""
+    """Returns the last error in the log of the first member that has one, else None. A traceback's counts too."""
     for node in plan.nodes:
         with suppress(OSError), open(plan.log_file(node.name), encoding="utf-8", errors="replace") as log:
-            if errors := [line.partition("error: ")[2].strip() for line in log if "error: " in line]:
+            if errors := [found[0].strip() for line in log if (found := re.search(_ERROR, line))]:
                 return f"{node.name}: {errors[-1]}"
     return None
 

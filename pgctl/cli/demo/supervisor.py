@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 import threading
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -22,6 +23,9 @@ from pgctl.primitives.units import Seconds
 
 _STOP_TIME = 40.0
 """Seconds after which a process is killed. An agent needs them to stop its server after a checkpoint."""
+_ATTEMPTS = 5
+_STARTED_AFTER = 20
+"""Rounds of a second. A command that has run for so long is known to work."""
 _END_WITH_PARENT = 1
 """PR_SET_PDEATHSIG of prctl(2)."""
 _LIBC = ctypes.CDLL(None)
@@ -30,13 +34,26 @@ Child = subprocess.Popen[bytes]
 
 
 def run(plan: Plan, commands: Mapping[str, list[str]], ended: threading.Event) -> None:
-    """Keeps the commands running until `ended` is set. One that ends is started again within a second."""
+    """Keeps the commands running until `ended` is set. One that ends is started again within a second.
+
+    Stops all if one has never worked, and keeps failing at its start.
+    """
     children: dict[str, Child] = {}
+    rounds, failures, working = Counter[str](), Counter[str](), set[str]()
     while not ended.is_set():
         for name, command in commands.items():
-            if name not in children or children[name].poll() is not None:
-                print(f"starting {name}", flush=True)
-                children[name] = _start(command, plan.log_file(name))
+            if name in children and children[name].poll() is None:
+                rounds[name] += 1
+                working |= {name} if rounds[name] >= _STARTED_AFTER else set()
+                continue
+            if name in children and children[name].returncode > 0 and name not in working:
+                failures[name] += 1
+            if failures[name] >= _ATTEMPTS:
+                print(f"giving up: {name} has failed at its start {_ATTEMPTS} times", flush=True)
+                ended.set()
+                break
+            print(f"starting {name}", flush=True)
+            children[name], rounds[name] = _start(command, plan.log_file(name)), 0
         ended.wait(1.0)
     stop(plan, children)
 
