@@ -63,3 +63,4 @@ class Host(NamedTuple):
     """Free bytes for PostgreSQL's data."""
     has_log_directory: bool = False
     has_watchdog: bool = False
+    red_hat: bool = False

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from pathlib import Path
 
-from pgctl.config import machine, privileges
+from pgctl.config import distribution, machine, privileges
 from pgctl.model.values import json_values
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
@@ -44,6 +44,7 @@ def read(layout: Layout) -> Host:
         memory=machine.memory(),
         has_log_directory=os.access(LOGS, os.W_OK),
         has_watchdog=os.path.exists("/dev/watchdog") and has_unit("pgctl-watchdog"),
+        red_hat=distribution.is_red_hat(),
     )
 
 

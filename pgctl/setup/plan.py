@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 
+from pgctl.config import distribution
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import show_bytes
 from pgctl.setup import ca, configuration, defaults
@@ -11,13 +12,6 @@ from pgctl.setup.facts import DebianServer, Host
 from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step, psql, systemctl
 
-_PACKAGES = {
-    "postgres": "apt install postgresql",
-    "etcd": "apt install etcd-server, or name another one with --etcd",
-    "systemctl": "A host without systemd is set up by hand: docs/install.md.",
-    "pgctl-agent": "Copy the unit files of pgctl to /usr/local/lib/systemd/system: docs/install.md says how.",
-}
-"""The hint for each missing program."""
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
 STOP_ETCD = systemctl("stop", "pgctl-etcd")
 START_AGENT = systemctl("enable", "--now", "pgctl-agent")
@@ -39,7 +33,7 @@ def check(host: Host, *, etcd: bool = True) -> None:
     missing = [name for name in host.missing if etcd or not name.endswith("etcd")]
     missing += [] if host.bin_dirs else ["postgres"]
     if missing:
-        hints = dict.fromkeys(_PACKAGES.get(name, _PACKAGES["pgctl-agent"]) for name in missing)
+        hints = dict.fromkeys(_advise(name, host) for name in missing)
         raise ConfigError(f"this host lacks {', '.join(dict.fromkeys(missing))}", hint="; ".join(hints))
     if etcd and host.etcd_space is not None and host.etcd_space < _SPACE_FOR_ETCD:
         raise ConfigError(
@@ -164,3 +158,15 @@ def first_host(member: Member, host: Host, layout: Layout, text: str) -> tuple[S
         *(() if member.store else etcd),
         START_AGENT,
     )
+
+
+def _advise(missing: str, host: Host) -> str:
+    """The hint for a missing program or unit."""
+    match missing:
+        case "postgres":
+            return distribution.install_command("postgresql", red_hat=host.red_hat)
+        case "etcd":
+            return f"{distribution.install_command('etcd-server', red_hat=host.red_hat)}, or name another one with --etcd"
+        case "systemctl":
+            return "A host without systemd is set up by hand: docs/install.md."
+    return "Copy the unit files of pgctl to /usr/local/lib/systemd/system: docs/install.md says how."

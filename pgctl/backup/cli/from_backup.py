@@ -22,6 +22,7 @@ from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import times
 from pgctl.cli.setup import hosts
 from pgctl.cli.setup.origin import Origin
+from pgctl.config import distribution
 from pgctl.model import health
 from pgctl.model.backup import INCREMENTAL
 from pgctl.model.cluster import Cluster
@@ -86,7 +87,10 @@ class FromBackup(Origin):
         if text and not configuration.section(text, "bootstrap").get(_METHOD[1]):
             raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
         if shutil.which("pgbackrest") is None:
-            raise ConfigError("this host lacks pgBackRest", hint="apt install pgbackrest")
+            raise ConfigError(
+                "this host lacks pgBackRest",
+                hint=distribution.install_command("pgbackrest", red_hat=distribution.is_red_hat()),
+            )
         context.print_status(f"reading {location}")
         with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
             for name, content in repository.files(self._repository, Path(directory), {}).items():

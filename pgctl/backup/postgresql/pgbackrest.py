@@ -13,6 +13,7 @@ from typing import NamedTuple
 from pgctl.backup import contents, repository
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.repository import Repository
+from pgctl.config import distribution
 from pgctl.model import backup as backups
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
@@ -151,7 +152,8 @@ class PgBackRest:
     ) -> Sequence[str]:
         instance = self.instance
         if shutil.which("pgbackrest", path=instance.environment.get("PATH")) is None:
-            raise ServerError("pgBackRest is not installed", hint="Install it on every member: apt install pgbackrest.")
+            command = distribution.install_command("pgbackrest", red_hat=distribution.is_red_hat())
+            raise ServerError("pgBackRest is not installed", hint=f"Install it on every member: {command}.")
 
         lines: list[str] = []
 

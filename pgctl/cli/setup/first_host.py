@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts
-from pgctl.config import dcs_url, load, machine, table
+from pgctl.config import dcs_url, distribution, load, machine, table
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
@@ -128,7 +128,8 @@ def _bin_dir(here: Host, version: int | None) -> str:
     if version not in installed:
         has = ", ".join(map(str, sorted(installed))) or "none"
         raise UsageError(
-            f"PostgreSQL {version} is not installed: this host has {has}", hint=f"apt install postgresql-{version}"
+            f"PostgreSQL {version} is not installed: this host has {has}",
+            hint=distribution.install_command(f"postgresql-{version}", red_hat=here.red_hat),
         )
     return installed[version]
 

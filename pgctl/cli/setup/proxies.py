@@ -10,6 +10,7 @@ import click
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
 from pgctl.cli.setup import hosts
+from pgctl.config import distribution
 from pgctl.dcs.store import Applied
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
@@ -103,10 +104,12 @@ def install(context: CommandContext, wanted: Wanted) -> None:
         _wait_until_held(context, proxy.virtual_address)
     context.print_message(_describe(proxy))
     if lacking := [member.name for member in cluster.members if member.name not in proxy.hosts]:
-        packages = " ".join(program.name for program in programs.wanted(proxy))
+        install = distribution.install_command(
+            *(each.name for each in programs.wanted(proxy)), red_hat=distribution.is_red_hat()
+        )
         context.warn(
             f"the proxies reach only servers whose hosts run them too. On {', '.join(lacking)}: "
-            f"apt install {packages} && pgctl setup --proxy"
+            f"{install} && pgctl setup --proxy"
         )
 
 

@@ -283,7 +283,7 @@ def _keepalived(proxy: Proxy, site: Site) -> str:
 {_HEAD}global_defs {{
     vrrp_version 3
     enable_script_security
-    script_user nobody nogroup
+    script_user nobody
     max_auto_priority -1
     vrrp_garp_master_refresh 10
 }}

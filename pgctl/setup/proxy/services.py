@@ -11,7 +11,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from pgctl.config import machine, privileges
+from pgctl.config import distribution, machine, privileges
 from pgctl.model.values.proxy import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
@@ -70,7 +70,8 @@ def check(proxy: Proxy) -> None:
 def _check_installed(wanted: Sequence[Program]) -> None:
     packages = {program.name: program.name for program in wanted} | {"ip": "iproute2"}
     if missing := [package for name, package in packages.items() if shutil.which(name, path=_SBIN) is None]:
-        raise ConfigError(f"this host lacks {', '.join(missing)}", hint=f"apt install {' '.join(missing)}")
+        hint = distribution.install_command(*missing, red_hat=distribution.is_red_hat())
+        raise ConfigError(f"this host lacks {', '.join(missing)}", hint=hint)
 
 
 def _check_device(proxy: Proxy, device: str) -> None:

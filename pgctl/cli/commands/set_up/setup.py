@@ -13,13 +13,14 @@ from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.setup import applications, first_host, hosts, proxies
 from pgctl.cli.setup.origin import Origin
+from pgctl.config import distribution
 from pgctl.setup import configuration, defaults, host, plan
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
 _ORIGINS = features.load_origin()
 _origin_options: Callable[[Callable[..., None]], Callable[..., None]] = _ORIGINS.options
-_DATA = "/var/lib/postgresql/data"
+_DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
 
 
 @options.command("setup", formatted=False)
