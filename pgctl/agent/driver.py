@@ -41,6 +41,7 @@ from pgctl.ha.types.effects import (
     ReadActivity,
     ReadCluster,
     ReadJobOwnership,
+    ReadLeaseDeadline,
     ReadServer,
     ReadUpstreamHistory,
     ReclaimLease,
@@ -72,6 +73,7 @@ _POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
 _LEAST = 0.5
 """Seconds that a request gets even when the cycle's time is used up, or a twentieth of a short TTL."""
 _AT_ONCE = (
+    ReadLeaseDeadline,
     ShowView,
     AskPeers,
     AskMembers,
@@ -192,6 +194,8 @@ class Driver:
                 return replace(state, probe=services.prober.attend(state, self.settings, services.jobs.running))
             case ReadJobOwnership():
                 return services.jobs.owns
+            case ReadLeaseDeadline():
+                return services.lease.read().deadline
             case ShowView():
                 return services.published_state.set_view(request.view)
             case AskPeers():

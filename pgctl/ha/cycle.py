@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pgctl.ha import decide, readings, update_memory
+from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import foreign_timeline, outdated_dcs
@@ -23,6 +24,7 @@ from pgctl.ha.types.effects import (
     HoldLease,
     ReadCluster,
     ReadJobOwnership,
+    ReadLeaseDeadline,
     ReadServer,
     ReclaimLease,
     Request,
@@ -77,6 +79,9 @@ def cycle(start: View, rulebook: Rulebook) -> Cycle:
             history_read = view.upstream_history_read or field == "upstream_history"
             view = replace(view, upstream_history_read=history_read, **{field: (yield question)})
     view = outdated_dcs.corrected(view)  # the other members may know more
+    if view.lease.held and not view.lease.failsafe and lease_nearly_out(view):
+        # It may have been renewed while a slow DCS was read, and then the primary need not stop.
+        view = replace(view, lease=replace(view.lease, deadline=max(view.lease.deadline, (yield ReadLeaseDeadline()))))
     decision = decide.decide(view, rulebook)
     for done, effect in enumerate(decision.effects):
         answer: Answer = yield effect

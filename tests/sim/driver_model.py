@@ -71,6 +71,8 @@ class DriverModel:
                 agent.later(pause, lambda: reply(self._probed(self.look())))
             case effects.ReadJobOwnership():
                 reply(agent.jobs.look().owns)
+            case effects.ReadLeaseDeadline():
+                reply(agent.cell.read().deadline)
             case ShowView(view):
                 agent.shown = view
                 reply(None)

@@ -77,6 +77,10 @@ class ReadJobOwnership(Request[Owns]):
     """What the last job that was started owns by now."""
 
 
+class ReadLeaseDeadline(Request[Instant]):
+    """Until when the lease on the leader key lasts by now; 0 if it is not held."""
+
+
 class AskPeers(Request[tuple[PeerStatus, ...]]):
     """Status of members, all at once, each by its api_url; answers in the order of `members`.
 
