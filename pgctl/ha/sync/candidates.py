@@ -78,7 +78,7 @@ def chosen_names(view: ReadView) -> tuple[str, ...]:
 
 def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
     """Members that may be synchronous with their walsender, the best first."""
-    listed = view.cluster.sync
+    listed, stalled = view.cluster.sync, slow.stalled(view)
     found = [
         (member, sender)
         for member in view.cluster.members
@@ -89,11 +89,13 @@ def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
         and (not view.server.problem or member.replication_state == "streaming")  # else the walsender may be long gone
         and (position := evidence.position(view, sender)) is not None
         and not _hangs(view, member, position)
+        and member.name not in stalled
         and not _cascades(view, member)
     ]
-    slower = slow.standbys(view)
+    overdue, slower = slow.overdue(view), slow.standbys(view)
     found.sort(
         key=lambda one: (
+            one[0].name in overdue,  # present evidence ranks above remembered evidence
             one[0].name in slower,
             one[0].tags.nofailover,
             -one[0].tags.sync_priority,
@@ -109,8 +111,8 @@ def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
 def _hangs(view: View, member: Member, position: Lsn) -> bool:
     """Whether the standby does not answer its own agent, while commits wait for it.
 
-    PostgreSQL itself waits for wal_sender_timeout, a minute by default. The key of such a standby says `running`, without a
-    position. A standby that has all WAL delays no commit, and may only be slow to answer.
+    The key of such a standby says `running`, without a position. A standby that has all WAL delays no commit, and may only
+    be slow to answer.
     """
     return member.xlog_location is None and position < (view.server.lsn or 0)
 

@@ -190,6 +190,8 @@ def _describe(view: ReadView, now: CurrentSync) -> tuple[str, bool]:
         return f"commits wait until {', '.join(sorted(back))} has connected again", False
     if view.settings.synchronous_mode_strict and not sync_candidates.chosen_names(view):
         return "no synchronous standby: commits wait for one", True
+    if stalled := ", ".join(sorted(slow.stalled(view))):
+        return f"synchronous with {listed or 'no standby'}; connected, but confirming nothing: {stalled}", True
     if slower := ", ".join(sorted(slow.standbys(view))):
         return f"synchronous with {listed or 'no standby'}; too slow to confirm: {slower}", True
     return f"synchronous with {listed}" if listed else "no synchronous standby", False

@@ -12,6 +12,7 @@ from pgctl.ha import emptied_dcs, update_memory
 from pgctl.ha.actions import reconcile
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.reporting import member_key
+from pgctl.ha.sync import slow
 from pgctl.ha.types.view import View
 from pgctl.model import health
 from pgctl.model.documents import member as member_document
@@ -46,6 +47,20 @@ def test_a_probe_between_cycles_notices_a_standby_that_commits_wait_for() -> Non
     assert not reconcile.unchanged(before, seen(LEADER, "commits wait").server)
     assert reconcile.unchanged(before, seen(LEADER).server)
     assert reconcile.unchanged(before, seen(LEADER.replace("0/60", "0/90").replace("0/10", "0/60"), "commits wait").server)
+
+
+def test_a_probe_notices_it_also_if_it_was_slow_before_but_not_if_others_confirm() -> None:
+    assert not reconcile.unchanged(seen(LEADER, "was-slow b for 60"), seen(LEADER, "commits wait").server)
+    quorum = (LEADER.replace("'\"b\"'", '\'ANY 1 ("b","c")\''), "member c; walsender c lsn 0/60 quorum")
+    assert not slow.suspected(seen(*quorum), seen(*quorum, "commits wait").server)
+
+
+def test_a_standby_is_stalled_from_half_a_ttl_without_progress_until_it_flushes_again() -> None:
+    view = seen(LEADER)
+    for seconds, flushed, stalled in ((14, "0/10", False), (1, "0/10", True), (1, "0/11", False), (15, "0/11", True)):
+        view = replace(view, now=view.now + seconds, server=seen(LEADER.replace("0/10", flushed)).server)
+        view = replace(view, memory=update_memory.update(view))
+        assert ("b" in slow.stalled(view)) == stalled
 
 
 def test_a_slow_standby_is_a_problem_only_while_commits_wait_for_it() -> None:
