@@ -2,8 +2,9 @@
 
 A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
 `standby_leader` need both the lease and a server that was *seen* in that role. An observation does not count if it is older
-than two TTLs, or if the process has ended since. A standby with diverged data is no replica. A server that fails the probe
-passes no check, and one that has stopped for wraparound is only good for reading. `/leader` needs only the lease.
+than two TTLs, or if the process has ended since. A standby with diverged data, or whose replay hangs, is no replica. A
+server that fails the probe passes no check, and one that has stopped for wraparound is only good for reading. `/leader`
+needs only the lease.
 """
 
 from collections.abc import Mapping
@@ -11,7 +12,7 @@ from collections.abc import Mapping
 from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import serving
-from pgctl.ha.replication import divergence
+from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase
@@ -71,7 +72,7 @@ def _results(
     locked = snapshot.lease.left(now) > 0
     replica = running and role == Role.REPLICA and not view.host.tags.noloadbalance and not _diverged(snapshot)
     wanted = query.get("replication_state") in (None, body.get("replication_state"))
-    replica = replica and not _lagging(query, snapshot, now) and wanted
+    replica = replica and not _lagging(query, snapshot, now) and wanted and not replay_progress.hangs(view)
     if cluster is None and view.settings.pause:
         primary = phase is Phase.PRIMARY and not api_status.apart(view)
         standby_leader = phase is Phase.STANDBY and role == Role.STANDBY_LEADER
@@ -124,7 +125,7 @@ def ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bo
     if api_status.state(snapshot, now) != State.RUNNING or view.server.phase is not Phase.STANDBY:
         return False
     ahead = leader_position(snapshot, now)
-    if not view.server.replication_state or ahead is None:
+    if not view.server.replication_state or ahead is None or replay_progress.hangs(view):
         return False
     try:
         limit = int(parse_bytes(query["lag"]))

@@ -3,10 +3,12 @@
 Names compare without case here, and are spelt as their members spell them.
 """
 
+from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.sync import evidence, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import ReadView, View
+from pgctl.model import election, sync_candidate
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member, State
 from pgctl.model.server import WalSender
@@ -61,15 +63,36 @@ def never_empty(names: RequiredStandbys) -> RequiredStandbys:
 
 
 def chosen_names(view: ReadView) -> tuple[str, ...]:
-    """The desired names. Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those tagged nofailover
-    only to fill up, or to stand in for slow ones.
+    """The desired names: the usual ones, and the candidate of a switchover."""
+    return tuple(dict.fromkeys((*_usual(view), *_for_switchover(view))))
+
+
+def _for_switchover(view: ReadView) -> tuple[str, ...]:
+    """The candidate of a switchover that is due, or will be before the leader has had a cycle and the time to prove it.
+
+    It is added, and replaces none: the cluster keeps its failover candidates whatever becomes of the request. Commits will
+    wait for it, so it must be prompt, and have caught up.
+    """
+    named = sync_candidate.named(view.cluster, view.cluster.failover_request)
+    if named is None or failover_requests.wait_for(view) > view.settings.loop_wait + election.CATCH_UP_WITHIN:
+        return ()
+    sender = next((sender for member, sender in eligible(view) if member.name == named.name), None)
+    if sender is None or named.tags.nofailover or named.name in slow.overdue(view):
+        return ()
+    behind = lag(view.server.lsn or Lsn(0), evidence.position(view, sender) or Lsn(0))
+    return (named.name,) if sender.sync_priority > 0 or behind <= view.settings.maximum_lag_on_failover else ()
+
+
+def _usual(view: ReadView) -> tuple[str, ...]:
+    """Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those that cannot be promoted only to fill up,
+    or to stand in for slow ones.
     """
     wanted = view.settings.synchronous_node_count
     found = _near_enough(view, eligible(view))
     if not quorum_mode(view):
         return tuple(member.name for member, _ in found[:wanted])
-    first = [member for member, _ in found if not member.tags.nofailover]
-    more = [member for member, _ in found if member.tags.nofailover]
+    first = [member for member, _ in found if not member.tags.nofailover and not member.replay_hangs]
+    more = [member for member, _ in found if member not in first]
     slower = slow.standbys(view)
     prompt = sum(member.name not in slower for member in first)
     enough = max(wanted - len(first), min(wanted - prompt, sum(member.name not in slower for member in more)))
@@ -96,6 +119,7 @@ def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
     found.sort(
         key=lambda one: (
             one[0].name in overdue,  # present evidence ranks above remembered evidence
+            one[0].replay_hangs,
             one[0].name in slower,
             one[0].tags.nofailover,
             -one[0].tags.sync_priority,
@@ -109,12 +133,13 @@ def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
 
 
 def _hangs(view: View, member: Member, position: Lsn) -> bool:
-    """Whether the standby does not answer its own agent, while commits wait for it.
+    """Whether commits would wait for a standby that does not answer its own agent, or for a replay that hangs.
 
-    The key of such a standby says `running`, without a position. A standby that has all WAL delays no commit, and may only
+    The key of the former says `running`, without a position. A standby that has all WAL delays no commit, and may only
     be slow to answer.
     """
-    return member.xlog_location is None and position < (view.server.lsn or 0)
+    never_applies = member.replay_hangs and view.server.synchronous_commit == "remote_apply"
+    return (member.xlog_location is None or never_applies) and position < (view.server.lsn or 0)
 
 
 def _near_enough(view: View, found: list[tuple[Member, WalSender]]) -> list[tuple[Member, WalSender]]:
