@@ -20,6 +20,7 @@ INSPECT = {
     "history": ("inspect.history:history", "Show past leaders by timeline."),
     "explain": ("inspect.explain:explain", "Show why each member does what it does."),
     "doctor": ("inspect.doctor:doctor", "Find what is wrong or risky, and say what to do."),
+    "may-reboot": ("inspect.may_reboot:may_reboot", "Say whether a host may go down now without an outage."),
     "show-config": ("inspect.show_config:show_config", "Print the cluster-wide settings."),
     "dsn": ("inspect.dsn:dsn", "Print how to connect to a server."),
     "psql": ("inspect.psql:psql", "Open a session on a member, by default the leader."),

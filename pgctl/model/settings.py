@@ -152,7 +152,7 @@ TABLE: tuple[Setting, ...] = (
         "the last base backup is reported when it is older; 0: any age will do",
         0,
     ),
-    Setting("notify", Kind.NOTIFY, "where alerts go: `url`, a webhook, or `command`, a program"),
+    Setting("notify", Kind.NOTIFY, "where alerts go: `url`, a webhook, or `command`, a program; `heartbeat`, a URL"),
     Setting("backup_full_interval", Kind.SECONDS, "time between two full backups; 0: only on request", 0),
     Setting("backup_incremental_interval", Kind.SECONDS, "time between two incremental backups; 0: only on request", 0),
     Setting("backup_offset", Kind.SECONDS, "backups and restore tests are timed from so long after Sunday 00:00 UTC", 0),

@@ -7,11 +7,11 @@ that uses them.
 import socket
 import ssl
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, cast
 
-from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager
+from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager, ProxyManager
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import HTTPError
 
@@ -125,8 +125,9 @@ class _TlsPool(HTTPSConnectionPool):
     ConnectionCls = _TlsConnection
 
 
-def new_pools() -> PoolManager:
-    """Pools whose requests must run in an `Exchange`."""
-    pools = PoolManager(num_pools=_MOST_SERVERS, maxsize=_MOST_IDLE, retries=False)
+def new_pools(proxy: str = "", proxy_headers: Mapping[str, str] | None = None) -> PoolManager:
+    """Pools whose requests must run in an `Exchange`. With the URL of a web `proxy` they connect through that."""
+    options: dict[str, Any] = {"num_pools": _MOST_SERVERS, "maxsize": _MOST_IDLE, "retries": False}
+    pools = ProxyManager(proxy, proxy_headers=proxy_headers, **options) if proxy else PoolManager(**options)
     pools.pool_classes_by_scheme = {"http": _Pool, "https": _TlsPool}
     return pools

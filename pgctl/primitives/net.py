@@ -4,7 +4,7 @@ A caller that writes must know whether the other side can have read the request.
 nothing left this host. `NoReply`: the request may have been carried out, and no complete answer came. A complete answer is a
 `Response`, whatever its status.
 
-The client repeats no request, follows no redirect, asks for no compression, and takes no proxy from the environment.
+The client repeats no request, follows no redirect, asks for no compression, and uses a web proxy only if it is given one.
 """
 
 import base64
@@ -159,8 +159,8 @@ class _Server(NamedTuple):
 class Http:
     """A client for any number of servers, which keeps connections; may be used from several threads at once."""
 
-    def __init__(self, tls: Tls | None = None, *, clock: Clock | None = None) -> None:
-        """Raises ConfigError for unusable TLS files."""
+    def __init__(self, tls: Tls | None = None, *, clock: Clock | None = None, proxy: str = "") -> None:
+        """`request` goes through the web `proxy`, if there is one. Raises ConfigError for it, and for unusable TLS files."""
         self._clock = clock or SystemClock()
         tls = tls or Tls()
         files = (tls.cacert, tls.cert, tls.key)
@@ -169,7 +169,7 @@ class Http:
             renewed()
         self._context = lambda: renewed().current()
         self._check_host = tls.check_host
-        self._pools = new_pools()
+        self._pools = new_pools(*_read_proxy(proxy)) if proxy else new_pools()
         self._under_way: set[Exchange] = set()
         self._closed = self._aborted = False
 
@@ -227,6 +227,8 @@ class Http:
     ) -> tuple[Exchange, BaseHTTPResponse]:
         """Sends the request, and calls `read` with the answer, both within `timeout`."""
         server, target = _split(url)
+        if pools.proxy is not None and server.scheme == "http":  # https goes through a tunnel
+            target = f"http://{server.place}{target}"
         given = {"user-agent": "pgctl", **(headers or {})}
         if any("\r" in text or "\n" in text for pair in given.items() for text in pair):
             raise NotSent(f"the request to {server.place} was not sent", detail="a header holds a line break")
@@ -239,7 +241,15 @@ class Http:
                 raise ConnectionError("closed meanwhile")
             pool = pools.connection_from_host(server.host, server.port, server.scheme)
             response = pool.urlopen(
-                method, target, body, given, redirect=False, timeout=timeout, preload_content=False, decode_content=False
+                method,
+                target,
+                body,
+                given,
+                redirect=False,
+                assert_same_host=False,
+                timeout=timeout,
+                preload_content=False,
+                decode_content=False,
             )
             responses.append(response)
             read(response)
@@ -269,6 +279,32 @@ def _split(url: str) -> tuple[_Server, str]:
     except (ValueError, KeyError) as error:
         raise NotSent("this is not the address of an HTTP server", detail=url.rpartition("@")[2]) from error
     return server, (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+
+
+def web_proxy(url: str, environment: Mapping[str, str]) -> str:
+    """The proxy for a URL by https_proxy, http_proxy and no_proxy, in either case; empty for none, as for loopback."""
+
+    def variable(name: str) -> str:
+        return environment.get(name, environment.get(name.upper(), "")).strip()
+
+    server, _ = _split(url)
+    exempt = [each.strip().lstrip(".").lower() for each in variable("no_proxy").split(",")]
+    named = any(each in ("*", server.place) or f".{server.host}".endswith(f".{each}") for each in exempt if each)
+    loopback = server.host in ("localhost", "::1") or server.host.startswith("127.")
+    return "" if named or loopback else variable(f"{server.scheme}_proxy")
+
+
+def _read_proxy(proxy: str) -> tuple[str, Mapping[str, str]]:
+    """Its URL without the login, and the header with that. The error quotes nothing, as there may be a password."""
+    url = proxy if "://" in proxy else f"http://{proxy}"
+    try:
+        server, _ = _split(url)
+    except NotSent:
+        server = None
+    if server is None or server.scheme != "http" or not server.host:
+        raise ConfigError("the web proxy is not http://[USER:PASSWORD@]HOST:PORT", hint="See https_proxy and http_proxy.")
+    login = basic(unquote(urlsplit(url).username or ""), unquote(urlsplit(url).password or ""))
+    return f"http://{server.place}", {f"proxy-{name}": value for name, value in login.items()}
 
 
 def _headers(response: BaseHTTPResponse) -> Mapping[str, str]:

@@ -11,21 +11,23 @@ from tests.unit.cli.fake_cluster import FakeAgent
 pytestmark = pytest.mark.e2e
 
 SECRET = "/services/T0/s3cr3t"
+BEAT = "/ping/s3cr3t"
 
 
 class Webhook(FakeAgent):
     @property
     def setting(self):
-        return {"notify": {"url": self.url.replace("/patroni", SECRET)}}
+        return {"notify": {"url": self.url.replace("/patroni", SECRET), "heartbeat": self.url.replace("/patroni", BEAT)}}
 
     def received(self, event):
-        return [body for _, _, body in self.asked if body["pgctl"]["event"] == event]
+        return [body for _, _, body in self.changes() if body["pgctl"]["event"] == event]
 
 
 @pytest.fixture
 def webhook():
     made = Webhook()
     made.answers["POST", SECRET] = (200, "ok")
+    made.answers["GET", BEAT] = (200, "OK")
     yield made
     made.close()
 
@@ -42,6 +44,7 @@ def all_poll(cluster):
 def test_a_failover_is_reported_and_the_url_stays_secret(build, webhook):
     cluster = build(settings=webhook.setting).start()
     leader = cluster.wait_leader()
+    cluster.wait("a heartbeat arrives", lambda: ("GET", BEAT, {}) in webhook.asked)
     assert cluster.pgctl("notify", "--test").returncode == 0 and len(webhook.received("test")) == 1
     assert "s3cr3t" not in get(cluster, leader, "/config")
     cluster.wait("all members watch the cluster", lambda: all_poll(cluster))

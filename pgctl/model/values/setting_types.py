@@ -34,10 +34,11 @@ class StandbyCluster(NamedTuple):
 
 
 class Notify(NamedTuple):
-    """Where alerts go: to a webhook, or to a program."""
+    """Where alerts go: to a webhook, or to a program. `heartbeat` is requested while clients can write."""
 
     url: str = ""
     command: str = ""
+    heartbeat: str = ""
 
     def __repr__(self) -> str:
         return "Notify(...)"  # the URL is a secret
@@ -161,13 +162,14 @@ def _notify(value: object) -> tuple[Notify | None, str]:
     """Reads `notify`. No error quotes a value, because the URL is a secret."""
     section = json_values.mapping(value)
     if section is None or not section.keys() <= set(Notify._fields):
-        raise ValueError("must be a mapping with the key url or command, such as notify.url=https://...")
+        raise ValueError("must be a mapping with the keys url, command or heartbeat, such as notify.url=https://...")
     given = {key: text for key, text in section.items() if text not in (None, "")}
-    if len(given) > 1 or not all(isinstance(text, str) and text.strip() for text in given.values()):
-        raise ValueError("must have one text: either url or command")
+    if given.keys() >= {"url", "command"} or not all(isinstance(text, str) and text.strip() for text in given.values()):
+        raise ValueError("must have one text: either url or command, and perhaps a heartbeat")
     found = Notify(**{key: str(text).strip() for key, text in given.items()})
-    if found.url and not (re.fullmatch(_URL, found.url) and _names_server(found.url)):
-        raise ValueError("has a url that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")
+    for key, url in (("url", found.url), ("heartbeat", found.heartbeat)):
+        if url and not (re.fullmatch(_URL, url) and _names_server(url)):
+            raise ValueError(f"has a {key} that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")
     return (found if given else None), ""
 
 

@@ -1,0 +1,44 @@
+"""`pgctl may-reboot`: the gate before a host goes down."""
+
+import click
+
+from pgctl.cli import choices, options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import survey
+from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.config import load
+from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.verdict import reboot
+
+
+@options.command("may-reboot")
+@options.cluster
+@click.option("-m", "--member", metavar="NAME", help="Whose host.  [default: this one]", shell_complete=choices.members)
+def may_reboot(context: CommandContext, cluster: str | None, member: str | None) -> ExitCode:
+    """Say whether a host may go down now without an outage.
+
+    For `pgctl may-reboot && systemctl reboot`. Exits with status 1 if the cluster needs the host: as a leader that no
+    standby could replace, as a synchronous or the last standby, for the quorum of etcd, or for the clients' address. Exits
+    with status 4 if the DCS does not answer. Changes and reserves nothing: take one host at a time.
+    """
+    scope = context.scope(cluster)
+    name = member or _own_name(context, scope)
+    reading = survey.read(context, scope)
+    known = sorted({*reading.by_name, *(vote.name for vote in reading.votes)})
+    if reading.cluster is not None and name not in known:
+        raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known)}.")
+    reasons = reboot.blockers(reading, name)
+    if reading.cluster is not None and context.own_etcd and not reading.votes:
+        reasons += ("the members of etcd could not be read, so its quorum is unknown",)
+    lines = (f"{name} must stay up:", *(f"  {each}" for each in reasons)) if reasons else (f"{name} may go down now.",)
+    value = {"cluster": scope, "member": name, "may_reboot": not reasons, "reasons": list(reasons)}
+    table = Table(tuple(value), ((scope, name, str(not reasons).lower(), "; ".join(reasons)),))
+    code = reading.store_error.exit_code if reading.store_error else ExitCode.FAILED if reasons else ExitCode.DONE
+    return context.print_output(CommandOutput(lines, table, value, code=code))
+
+
+def _own_name(context: CommandContext, scope: str) -> str:
+    document = load.ctl_document(load.ctl_path(context.options.config_file))[0]
+    if not document.get("name") or document.get("scope") != scope:
+        raise UsageError(f"the configuration here names no member of {scope}", hint="Name one with --member.")
+    return str(document["name"])

@@ -1,0 +1,15 @@
+"""Which member requests the heartbeat URL. Pure."""
+
+from pgctl.verdict import judge
+from pgctl.verdict.judge import Level
+from pgctl.verdict.reading import Reading, own_fields
+
+EVERY, AGAIN = 60.0, 15.0
+"""Seconds between two heartbeats, and after one that failed."""
+
+
+def falls_to(me: str, reading: Reading) -> bool:
+    """Only while the cluster serves. The leader sends it; for one that runs Patroni, the first member that does not."""
+    agents = [each.name for each in reading.answers if own_fields(each)]
+    sender = min(agents, key=lambda name: (name != reading.last_leader, name), default=None)
+    return sender == me and judge.judge(reading).level in (Level.HEALTHY, Level.DEGRADED)

@@ -1,0 +1,88 @@
+"""Whether a host may go down now without an outage. Pure.
+
+Only what the host provides counts: a standby that is broken may be rebooted, however degraded the cluster is.
+"""
+
+from collections.abc import Iterator
+
+from pgctl.model import hazards, health
+from pgctl.model.cluster import Cluster
+from pgctl.model.member import State
+from pgctl.verdict import judge
+from pgctl.verdict.judge import Level, Verdict
+from pgctl.verdict.reading import Reading
+
+
+def blockers(reading: Reading, name: str) -> tuple[str, ...]:
+    """A sentence for each reason why the host of that member, or of that etcd member, must stay up."""
+    verdict, cluster = judge.judge(reading), reading.cluster
+    if cluster is None:
+        return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
+    if verdict.level is Level.UNKNOWN:
+        return (f"the state of the cluster is unknown. {verdict.summary}",)
+    role = _of_leader(reading, cluster, verdict) if name == cluster.leader_name else _of_standby(reading, cluster, name)
+    return (*role, *_of_etcd(reading, name), *_of_proxies(reading, cluster, name))
+
+
+def _streaming(reading: Reading, cluster: Cluster) -> set[str]:
+    """The standbys that stream by their own answers."""
+    found = (each for each in reading.answers if each.state == State.RUNNING and each.name != cluster.leader_name)
+    return {each.name for each in found if each.body.get("replication_state") == "streaming"}
+
+
+def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
+    """Whether strict mode would find no synchronous standby without these."""
+    left = (reading.by_name[name] for name in _streaming(reading, cluster) - set(gone))
+    strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
+    return strict and all(each.tags.nosync for each in left)
+
+
+def _of_leader(reading: Reading, cluster: Cluster, verdict: Verdict) -> Iterator[str]:
+    leader = reading.statuses.get(reading.last_leader)
+    if not verdict.failover.candidates:
+        yield f"it is the leader, and failover is {verdict.failover.text}"
+        return
+    best = verdict.failover.candidates[0]
+    if cluster.alarms:
+        yield f"it is the leader, and {cluster.alarms[0].problem}"
+    if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader):
+        yield f"{best} would take over, which {hazard}"
+    if _commits_would_wait(reading, cluster, best):
+        yield f"{best} would take over without a synchronous standby, and with synchronous_mode_strict commits would wait"
+
+
+def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+    streaming, status = _streaming(reading, cluster), reading.statuses.get(name)
+    leader = reading.statuses.get(cluster.leader_name or "")
+    if leader is None or leader.state != State.RUNNING:
+        if status is not None and status.state == State.RUNNING:
+            yield "no leader runs, and this member may be needed to take over"
+    elif name not in streaming and not (health.is_streaming(cluster.member(name)) and not reading.by_name[name].body):
+        return
+    elif _commits_would_wait(reading, cluster, name):
+        yield "no other standby can be synchronous, and with synchronous_mode_strict commits would wait"
+    elif cluster.settings.pause and cluster.synchronous and cluster.sync.is_standby(name):
+        yield "it is a synchronous standby, and the cluster is in maintenance mode: commits could wait for it"
+    elif streaming <= {name} and (missing := _missing(cluster, name)):
+        yield f"it is the last standby that streams: wait for {', '.join(missing)}"
+
+
+def _missing(cluster: Cluster, name: str) -> list[str]:
+    """The other standbys that are meant to stream."""
+    others = (each for each in health.with_silent(cluster) if each.name not in (name, cluster.leader_name))
+    return [each.name for each in others if not each.tags.nostream]
+
+
+def _of_etcd(reading: Reading, name: str) -> Iterator[str]:
+    answering = {vote.name for vote in reading.votes if not vote.problem}
+    if name in answering and len(answering) - 1 <= len(reading.votes) // 2:
+        yield f"etcd would lose its quorum: {len(answering) - 1} of its {len(reading.votes)} members would be left"
+
+
+def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+    proxy, leader = cluster.settings.proxy, reading.by_name.get(cluster.leader_name or "")
+    if proxy is None or leader is None:
+        return
+    up = (each for each in reading.answers if each.body and each.name in proxy.hosts)
+    if [each.name for each in up if not hazards.no_proxy_reaches(cluster, each, leader)] == [name]:
+        yield f"no other host has a working proxy{f' for {proxy.virtual_address}' if proxy.virtual_address else ''}"

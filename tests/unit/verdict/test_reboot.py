@@ -1,0 +1,70 @@
+"""Which hosts may go down, and who sends the heartbeat."""
+
+import json
+
+import pytest
+
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.sync import SyncState
+from pgctl.model.values import program_settings
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.verdict import heartbeat, reboot
+from tests.unit.agent import site
+from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.verdict.readings import healthy, read
+
+STRICT = Settings(synchronous_mode=SyncMode.ON, synchronous_mode_strict=True)
+VOTES = (EtcdStatus("a", ""), EtcdStatus("b", ""), EtcdStatus("c", ""))
+PROXY = Settings(proxy=Proxy({"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}, "10.0.0.9"))
+SORTS = {name: {"collations": {"de_DE": "2.36" if name == "a" else "2.41"}} for name in "abc"}
+CASES = {
+    "healthy": (read(healthy(), votes=VOTES), ""),
+    "a pair": (read(site.cluster("a", "b", leader="a")), ""),
+    "maintenance mode": (read(healthy(settings=Settings(pause=True))), "a"),
+    "no standby": (read(site.cluster("a", leader="a")), "a"),
+    "the previous host is not back": (read(healthy(), lost="c"), "b"),
+    "a strict pair": (read(site.cluster("a", "b", leader="a", settings=STRICT, sync=SyncState("a", ("b",)))), "ab"),
+    "an etcd member is lost": (read(healthy(), votes=(*VOTES[:2], EtcdStatus("c", "", "timed out"))), "ab"),
+    "one proxy is left": (read(healthy(settings=PROXY), own={"a": {"proxy": {"unreached": ["a", "c"]}}}), "b"),
+    "the standbys sort differently": (read(healthy(), own=SORTS), "a"),
+    "no leader": (read(site.cluster("b", "c", leader=None)), "bc"),
+    "no answer": (read(healthy(), lost="abc"), "abc"),
+    "no DCS": (read(None, seen=healthy(), last=healthy(), store_error=StoreUnreachable("no etcd")), "abc"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_which_hosts_must_stay_up(case):
+    reading, needed = CASES[case]
+    assert "".join(name for name in reading.by_name if reboot.blockers(reading, name)) == needed
+
+
+def test_the_command_asks_for_this_host_or_a_named_one(tmp_path):
+    prod = FakeCluster(tmp_path)
+    try:
+        prod.create({"pause": True})
+        assert prod.run("may-reboot").exit_code == 2
+        prod.configure("name: a\n")
+        refused = prod.run("may-reboot")
+        assert refused.exit_code == 1 and "maintenance mode" in refused.stdout
+        assert json.loads(prod.run("may-reboot", "-m", "b", "-f", "json").stdout)["may_reboot"] is True
+        assert "z is not a member" in prod.run("may-reboot", "-m", "z").stderr
+    finally:
+        prod.close()
+
+
+def test_one_member_sends_the_heartbeat_and_only_while_clients_can_write():
+    def senders(reading):
+        return [name for name in "abc" if heartbeat.falls_to(name, reading)]
+
+    assert senders(read(site.cluster("a", "b", "c", leader="b"), lost="c")) == ["b"]
+    assert senders(read(healthy(), lost="a")) == []
+    assert senders(read(healthy(settings=PROXY), own={"a": {"proxy": {"leader": "a", "dead": ["10.0.0.9"]}}})) == []
+
+
+def test_the_heartbeat_url_is_hidden_and_survives_a_write_back():
+    stored = {"notify": {"heartbeat": "https://example.org/s3cr3t"}}
+    shown = program_settings.without_secrets(stored)
+    assert "s3cr3t" not in str(shown) and program_settings.with_secrets(shown, stored) == stored
