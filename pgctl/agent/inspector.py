@@ -17,8 +17,8 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 
 EVERY = 3.0
-_ON_A_STANDBY = 30.0
-"""Seconds between two readings of a standby's catalogs. Its libraries change with a restart, which is read at once."""
+_UNASKED, _ASKED = 30.0, 0.5
+"""Seconds for which a reading of the catalogs is good, and one of a primary's for a request. A restart ends that."""
 _WITHIN = Seconds(2.0)
 _GSSENC_REQUEST = bytes.fromhex("0000000804d21630")
 """A server answers it before any login. Unlike after an SSLRequest, it logs nothing when the client then leaves."""
@@ -30,16 +30,26 @@ class Inspector:
         self._catalogs = Inspection()
         self._read: tuple[Postmaster | None, float] = None, 0.0
         self._probed = ProxyProbe()
+        self._proxy: ProxyProbe | None = None
+        services.published_state.renew_inspection = self._renew
 
     def poll(self) -> None:
         published = self._services.published_state
-        self._read_catalogs(published.last_view)
-        published.inspection = self._catalogs._replace(proxy=self._probe(published.read().cluster))
+        self._read_catalogs(published.last_view, _UNASKED)
+        self._proxy = self._probe(published.read().cluster)
+        published.inspection = self._catalogs._replace(proxy=self._proxy)
 
-    def _read_catalogs(self, view: View) -> None:
+    def _renew(self) -> None:
+        """Runs in a thread of the REST API, so that `pgctl status` shows a subscription as it is now."""
+        published = self._services.published_state
+        if published.last_view.server.phase is Phase.PRIMARY:
+            self._read_catalogs(published.last_view, _ASKED)
+            published.inspection = self._catalogs._replace(proxy=self._proxy)
+
+    def _read_catalogs(self, view: View, good_for: float) -> None:
         """Keeps the last findings while the server cannot be asked, or should not be: a failure is no good news."""
         server, (postmaster, at) = view.server, self._read
-        due = server.phase is Phase.PRIMARY or postmaster != server.postmaster or view.now - at >= _ON_A_STANDBY
+        due = postmaster != server.postmaster or self._services.clock.now() - at >= good_for
         owned = view.running is not None and view.running.owns is not Owns.NOTHING
         if not due or owned or server.phase not in (Phase.PRIMARY, Phase.STANDBY) or any(server.probe):
             return
@@ -47,7 +57,7 @@ class Inspector:
         deadline = instance.after(2 * _WITHIN)
         with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_WITHIN) as conn:
             self._catalogs = inspection.read(conn, deadline)
-        self._read = server.postmaster, view.now
+        self._read = server.postmaster, self._services.clock.now()
 
     def _probe(self, cluster: Cluster | None) -> ProxyProbe | None:
         """A failure counts from its second time under one primary, so that a switchover or a reload is none."""

@@ -27,7 +27,7 @@ for n in 2 3; do on $n systemctl restart pgctl-etcd; done
 says 1 "shop: healthy"
 
 say "the primary's host is rebooted"
-on 1 "pgctl list --check >/dev/null && systemctl stop pgctl-agent"
+on 1 "pgctl may-reboot && systemctl stop pgctl-agent"
 scripts/hosts.sh crash 1
 scripts/hosts.sh power 1
 says 1 "shop: healthy"

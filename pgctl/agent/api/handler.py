@@ -49,6 +49,7 @@ _HANDED_ON_AT_ONCE = 3
 _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
+_CATALOGS_WITHIN = 0.25
 _POSITIONS_WITHIN = Seconds(0.5)
 """Less than another member waits for the answer: a slow server must not make its agent seem gone."""
 BECOMING_PRIMARY = 0.5
@@ -104,7 +105,7 @@ class RequestHandler:
         self._asked_at = Instant(0)
         """When the server was last asked for its positions."""
         self._handing_on = Turns(_HANDED_ON_AT_ONCE)
-        self._lanes = {name: Lane(name) for name in ("checks", "promises", "documents", "positions", "members")}
+        self._lanes = {name: Lane(name) for name in ("checks", "promises", "documents", "positions", "members", "catalogs")}
         self._lanes["handed on"] = Lane("handed on", _HANDED_ON_AT_ONCE)
 
     def start(self) -> None:
@@ -149,6 +150,9 @@ class RequestHandler:
                 self._handing_on.release()
         if (good_for := self._positions_good_for(request)) is not None:
             request = yield from self._with_positions(request, good_for)
+        if request.detailed:
+            with suppress(Refused):  # the answer then has the last findings
+                yield from self._in("catalogs", self._published_state.renew_inspection, _CATALOGS_WITHIN)
         if request.asks_for_primary:
             yield from self._await_primary()
         if request.asks_members:

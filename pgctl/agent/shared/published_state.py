@@ -86,6 +86,8 @@ class PublishedState:
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
         self.inspection = Inspection()
+        self.renew_inspection: Callable[[], None] = lambda: None
+        """Queries the server for `inspection`, unless that has just been done."""
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
