@@ -33,7 +33,7 @@ RULES =
 # make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: files of scripts/hosts-test
 PARTS =
 
-.PHONY: help demo demo-stop test check release-check docs simulate chaos overload mutate fuzz bench services deb deb-test hosts-test venv clean
+.PHONY: help demo demo-stop test check release-check docs simulate chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean
 
 help:
 	@echo 'make demo       a cluster to try things on, until Ctrl-C (NODES=3, DCS=sqlite|etcd3|consul, FRESH=1, DETACH=1)'
@@ -50,6 +50,7 @@ help:
 	@echo 'make bench      the benchmarks (PEER=patroni: the same life beside a released Patroni, in ratios)'
 	@echo 'make services   PostgreSQL, etcd, Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest, Barman, Prometheus and a browser, by apt'
 	@echo 'make deb        a package for hosts with this release of Debian or Ubuntu'
+	@echo 'make dist       that package, a wheel and a source archive, with checksums'
 	@echo 'make deb-test   try that package under a systemd of its own (as root, some minutes)'
 	@echo 'make hosts-test three bare Debians become a cluster by that package, and lose their power (as root; PARTS="faults ...", IP="4 6")'
 	@echo 'make clean      remove what was built here'
@@ -102,6 +103,9 @@ services:
 
 deb:
 	@scripts/deb.sh
+
+dist:
+	@scripts/dist.sh
 
 deb-test:
 	@scripts/deb-test.sh

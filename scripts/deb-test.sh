@@ -48,7 +48,8 @@ echo "It goes, and its server with it"
 dpkg -r pgctl
 fails pgrep postgres
 fails systemctl cat pgctl-agent 2>/dev/null
-[ "$(find /etc /usr /opt -name '*pgctl*' 2>/dev/null | sort | tr '\n' ' ')" = "/etc/needrestart/conf.d/pgctl.conf /etc/pgctl $file " ]
+[ "$(find /etc /usr /opt -name '*pgctl*' 2>/dev/null | sort | tr '\n' ' ')" = \
+    "/etc/apt/apt.conf.d/02autoremove-pgctl /etc/needrestart/conf.d/pgctl.conf /etc/pgctl $file " ]
 END
     fail "the package does not do all of this" "The last line above tells where it ended."
 say "all of this works"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# deb.sh: makes dist/pgctl_VERSION_ARCHITECTURE.deb, for hosts with this machine's release of Debian or Ubuntu.
+# deb.sh: makes dist/pgctl_VERSION~SYSTEM_ARCHITECTURE.deb, for hosts with this machine's release of Debian or Ubuntu.
 #
 # It holds a virtual environment for /opt/pgctl, with the libraries that pgctl needs and the client of every DCS, since
 # those of a release may be too old. It runs on the release's own Python. Prints the package's path.
@@ -12,7 +12,9 @@ command -v dpkg-deb >/dev/null || fail "there is no dpkg-deb on this machine" "M
 python=$(interpreter /usr/bin/python3) && "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
     fail "/usr/bin/python3 is not there, or older than 3.11" "Install python3, or make the package on a newer release."
 "$python" -c 'import ensurepip, venv' 2>/dev/null || install_packages python3-venv
-version=$("$python" -c 'import pgctl; print(pgctl.__version__)')
+# With "~" the package for a later system is the newer one. Debian's testing and unstable have no number.
+version=$(scripts/version.sh)
+version=$version~$(. /etc/os-release && echo "$ID${VERSION_ID:-$VERSION_CODENAME}")
 
 place=$(mktemp -d)
 trap 'rm -rf "$place"' EXIT
@@ -20,16 +22,20 @@ trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 root=$place/root
 home=$root/opt/pgctl
-mkdir -p "$place/source" "$root/DEBIAN" "$root/usr/bin" "$root/usr/lib" "$root/etc/pgctl"
+mkdir -p "$root/DEBIAN" "$root/usr/bin" "$root/usr/lib" "$root/etc/pgctl"
 chmod 755 "$root"
 
 say "making the environment for /opt/pgctl"
-cp -R pgctl completion docs monitoring systemd setup.cfg pyproject.toml LICENSE README.md "$place/source"
+scripts/source.sh "$place/source"
 "$python" -m venv --without-pip "$home"
 # Python's own pip, from the archive that it comes in: to install it first would take longer than all else.
 pip=$("$python" -c 'import ensurepip, glob
 print(next(iter(glob.glob("/usr/share/python-wheels/pip-*.whl") + glob.glob(ensurepip.__path__[0] + "/_bundled/pip-*.whl"))))')
-"$python" "$pip/pip" -qq --disable-pip-version-check --python "$home/bin/python" install --no-compile "$place/source[all]" >&2
+"$python" "$pip/pip" -qq --disable-pip-version-check --python "$home/bin/python" install --no-compile \
+    --constraint scripts/bundled.txt "$place/source[all]" >&2
+bundled=$("$python" "$pip/pip" --disable-pip-version-check --python "$home/bin/python" list --format=freeze --exclude pgctl-ha)
+unpinned=$(echo "$bundled" | tr _ - | grep -vixFf scripts/bundled.txt || true)
+[ -z "$unpinned" ] || fail "the package would bundle what is not pinned: $unpinned" "Add it to scripts/bundled.txt."
 find "$home/bin" "$home/pyvenv.cfg" -type f -exec sed -i "s|$home|/opt/pgctl|g" {} +
 "$python" -m compileall -q -s "$root" -p / "$home/lib"
 
@@ -40,6 +46,20 @@ mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
 sed -i 's|/usr/local/|/usr/|g' "$root"/usr/lib/systemd/system/pgctl-*.service
 ln -s /opt/pgctl/bin/pgctl /opt/pgctl/bin/pgctl-agent "$root/usr/bin"
 
+mkdir -p "$root/usr/share/doc/pgctl"
+cat LICENSE - >"$root/usr/share/doc/pgctl/copyright" <<END
+
+The package bundles these libraries. Each has its licence in its folder *.dist-info, below /opt/pgctl/lib.
+
+$bundled
+
+psycopg2-binary holds libpq (PostgreSQL License), OpenSSL (Apache-2.0, in /usr/share/common-licenses), and what they link to:
+
+$(ls "$home"/lib/python*/site-packages/psycopg2_binary.libs)
+END
+
+# Any server will do. "postgresql" alone would add the newest one where the repository of postgresql.org is in use.
+servers=postgresql$(printf ' | postgresql-%s' $(seq 19 -1 13))
 cat >"$root/DEBIAN/control" <<END
 Package: pgctl
 Version: $version
@@ -47,7 +67,7 @@ Architecture: $(dpkg --print-architecture)
 Maintainer: The pgctl authors
 Section: database
 Priority: optional
-Depends: ${python##*/}, postgresql
+Depends: ${python##*/}, $servers
 Recommends: pgbackrest, etcd-server
 Description: keeps a PostgreSQL cluster available
  A daemon beside each server, pgctl-agent, and a command line, pgctl, by which
@@ -65,7 +85,12 @@ cat >"$root/etc/needrestart/conf.d/pgctl.conf" <<'END'
 # A restart of the agent moves the primary, and etcd must restart on one host at a time. `pgctl upgrade` restarts what is due.
 $nrconf{override_rc}{qr(^pgctl-)} = 0;
 END
-echo /etc/needrestart/conf.d/pgctl.conf >"$root/DEBIAN/conffiles"
+mkdir -p "$root/etc/apt/apt.conf.d"
+cat >"$root/etc/apt/apt.conf.d/02autoremove-pgctl" <<'END'
+// Debian protects only the versions of the servers that it manages itself, and a member's is not one of them.
+APT::NeverAutoRemove { "^postgresql-[0-9]+(-.*)?$"; };
+END
+printf '%s\n' /etc/needrestart/conf.d/pgctl.conf /etc/apt/apt.conf.d/02autoremove-pgctl >"$root/DEBIAN/conffiles"
 cat >"$root/DEBIAN/prerm" <<'END'
 #!/bin/sh
 [ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
