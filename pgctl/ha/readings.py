@@ -4,7 +4,7 @@ from pgctl.ha import vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import candidates, crash_recovery, preferred, serving, switchover
+from pgctl.ha.failover import candidates, crash_recovery, preferred, serving, switchover, vote
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
@@ -35,6 +35,8 @@ def peers(view: View) -> AskPeers | None:
         heard = last is not None and not health.is_leading(last)
         unheard = not (heard or vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view))
         return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
+    if where is Situation.CUT and (voters := vote.members_to_ask(view)) is not None:
+        return voters
     if serving.overdue(view):
         return AskPeers(candidates.electorate(view))
     stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)

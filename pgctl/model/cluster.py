@@ -11,8 +11,9 @@ from pgctl.model.history import History, TimelineClaim
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName
 from pgctl.model.settings import Settings
-from pgctl.model.sync import SyncState
+from pgctl.model.sync import SyncState, waits_for_standby
 from pgctl.model.upgrade import Step, UpgradePlan
+from pgctl.model.values import json_values
 
 Revision = NewType("Revision", int)
 """The version of one key, as its DCS counts; 0 means that the key is absent."""
@@ -25,6 +26,8 @@ class Status(NamedTuple):
     slots: Mapping[str, int] = MappingProxyType({})
     retain_slots: tuple[str, ...] = ()
     lost_slots: tuple[str, ...] = ()
+    local_commits: str = ""
+    """See `ServerState.local_commits`. It is here because it must outlast the leader's key."""
 
 
 class Leader(NamedTuple):
@@ -86,6 +89,16 @@ class Cluster(NamedTuple):
     def synchronous(self) -> bool:
         """Whether `/sync` decides who may be promoted."""
         return self.sync.active and self.settings.synchronous
+
+    @property
+    def local_commits(self) -> str:
+        """What sets synchronous_commit so low that commits wait for no standby, in words; empty if nothing is known to.
+
+        A Patroni leader does not say, so the cluster's parameters count too.
+        """
+        parameters = json_values.fields(self.settings.postgresql.get("parameters"))
+        lowered = not waits_for_standby(parameters.get("synchronous_commit", "on"))
+        return self.status.local_commits or ("the server" if lowered else "")
 
     @property
     def failsafe_members(self) -> Mapping[str, str]:

@@ -36,7 +36,8 @@ class Verdict(NamedTuple):
 
 def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Verdict:
     """The verdict on that member's data. The status of a running `leader` is more recent than the DCS."""
-    lag = lsns.lag((leader.lsn if leader else 0) or cluster.status.optime, received(member, leader))
+    written = (leader.lsn if leader else 0) or cluster.status.optime
+    lag = lsns.lag(written, received(member, leader)) if not member.reachable or member.lacks(written) else 0
     timeline = max(cluster.history.timeline, (leader.timeline if leader else 0) or 0)
     # In a standby cluster no member is promoted: timelines are the remote primary's.
     old = member.timeline is not None and member.timeline < timeline and cluster.settings.standby_cluster is None
@@ -76,4 +77,4 @@ def lost_wal(cluster: Cluster, member: PeerStatus) -> int:
     """
     if cluster.leader is not None or not cluster.synchronous or not cluster.sync.is_standby(member.name):
         return 0
-    return max(0, cluster.status.slots.get(slot_name(member.name), 0) - member.lsn)
+    return member.lacks(cluster.status.slots.get(slot_name(member.name), 0))

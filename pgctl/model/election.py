@@ -1,21 +1,19 @@
 """Which members may become the primary, and which of them goes first. Pure, over the DCS and what members publish.
 
-An automatic failover, a switchover, a dry run, `doctor` and the status page all ask `blocker` and `rank`, so they give the
-same answer.
+A switchover and its dry run ask `blocker` and `rank`. What they amount to in an automatic failover is in `failover_outcome`.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pgctl.model import data_verdict, health, replay
+from pgctl.model import data_verdict, health, replay, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.data_verdict import DataState, Verdict
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
-from pgctl.model.server import UNANSWERED
 from pgctl.model.settings import SyncMode
 from pgctl.primitives.units import show_bytes
 
@@ -34,9 +32,18 @@ class Election(NamedTuple):
     """The former leader has just stopped for a switchover, which must lose nothing."""
     failsafe_void: bool = False
     """No member can still be the leader in failsafe mode, so `/failsafe` keeps none out."""
+    promises_over: bool = False
+    """The election is held after the promises of failsafe mode have ended."""
+    made_synchronous: bool = False
+    """It is held after the leader has made the candidate a synchronous standby."""
     former_leader: str | None = None
+    """The leader before this election, unless that is the member that holds it."""
+    seen_leader: str | None = None
+    """The last leader that whoever holds the election has seen at work."""
+    kept_voters: tuple[str, ...] = ()
+    """The members whose votes take the place of `/sync` in an emptied DCS."""
     sources: tuple[PeerStatus, ...] = ()
-    """The standbys that may not be promoted, and from which a candidate can fetch WAL: see `with_sources`."""
+    """The standbys that may not be promoted, and from which a candidate can fetch WAL: `failover_outcome` finds them."""
 
 
 class Reason(Enum):
@@ -60,12 +67,30 @@ class Reason(Enum):
     SLOT_NOT_READY = auto()
 
 
-CATCHING_UP = frozenset({Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY})
-"""What ends by itself while the primary runs, as after a restart or a burst of writes."""
-TEMPORARY = frozenset({Reason.UNREACHABLE, Reason.PROMISED, Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG})
-"""What may end while there is no leader: a member with no other blocker is worth waiting for."""
-MAY_NOT_LEAD = frozenset({Reason.NOFAILOVER, Reason.WATCHDOG, Reason.NOT_IN_FAILSAFE})
-"""What keeps a member out permanently, and says nothing against its WAL."""
+_CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
+_LESS_WAL = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
+_TEMPORARY = {*_LESS_WAL, Reason.UNREACHABLE, Reason.PROMISED}
+
+
+class Assume(Enum):
+    """What a question about a member takes for granted, as the reasons that do not count then."""
+
+    NOTHING = frozenset[Reason]()
+    ANSWERS = frozenset({Reason.UNREACHABLE})
+    CATCHES_UP = frozenset(_CATCHING_UP)
+    """The primary keeps running for a moment, as after a restart or a burst of writes."""
+    RETURNS = frozenset({*_CATCHING_UP, Reason.UNREACHABLE})
+    """The same for a member that is away, or was not asked."""
+    ENOUGH_WAL = frozenset(_LESS_WAL)
+    """The caller compares the WAL itself."""
+    FETCHES = frozenset({*_LESS_WAL, Reason.TIMELINE, Reason.NOT_IN_FAILSAFE})
+    """It gets the WAL of another standby."""
+    ANY_DATA = frozenset({Reason.UNREACHABLE, Reason.IS_PRIMARY, Reason.TIMELINE})
+    """Its data is accepted as it is, running or not."""
+    RECOVERS = frozenset(_TEMPORARY)
+    """What may end while there is no leader has ended."""
+    STAYS_STANDBY = frozenset({*_TEMPORARY, Reason.NOFAILOVER, Reason.WATCHDOG, Reason.NOT_IN_FAILSAFE, Reason.PARTITIONED})
+    """Only its WAL is wanted."""
 
 
 class Blocker(NamedTuple):
@@ -74,12 +99,28 @@ class Blocker(NamedTuple):
     reason: Reason
     text: str
 
+    @property
+    def lacks_wal(self) -> bool:
+        """Whether the member is kept out because it may lack commits."""
+        return self.reason in {*_LESS_WAL, Reason.TIMELINE}
 
-def blocker(election: Election, member: PeerStatus, ignoring: Collection[Reason] = ()) -> Blocker | None:
+
+def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTHING) -> Blocker | None:
     """The first reason why that member cannot become the primary; None if it is eligible."""
     data = data_verdict.judge(election.cluster, member, election.leader)
     found = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_slots(election, member))
-    return next((each for each in found if each.reason not in ignoring), None)
+    return next((each for each in found if each.reason not in assume.value), None)
+
+
+def worth_waiting_for(election: Election, member: PeerStatus) -> bool:
+    """Whether that member is eligible, or may become so without a leader. Waiting for any other would never end."""
+    return blocker(election, member, Assume.RECOVERS) is None
+
+
+def only_a_source(election: Election, member: PeerStatus) -> bool:
+    """Whether that member may not be promoted, and nothing speaks against streaming its WAL."""
+    sound = not member.tags.nostream and blocker(election, member, Assume.STAYS_STANDBY) is None
+    return sound and not worth_waiting_for(election, member)
 
 
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
@@ -107,44 +148,28 @@ def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatu
     return tuple(sorted(by_name, key=lambda member: rank(election, member), reverse=True))
 
 
-def eligible(election: Election, members: Collection[PeerStatus], ignoring: Collection[Reason] = ()) -> tuple[str, ...]:
+def eligible(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """The names of those that could take over now, best first."""
-    if Reason.NOT_SYNCHRONOUS not in ignoring and missing_quorum(election, members):
+    if Reason.NOT_SYNCHRONOUS not in assume.value and _missing_quorum(election, members):
         return ()
-    return tuple(member.name for member in ranked(election, members) if blocker(election, member, ignoring) is None)
+    return tuple(member.name for member in ranked(election, members) if blocker(election, member, assume) is None)
 
 
-def explain(election: Election, members: Collection[PeerStatus], ignoring: Collection[Reason] = ()) -> tuple[str, ...]:
+def explain(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """A sentence for each member that could not take over, or one for all of them."""
-    if missing := missing_quorum(election, members):
+    if missing := _missing_quorum(election, members):
         return (missing.text,)
-    found = ((member.name, blocker(election, member, ignoring)) for member in ranked(election, members))
+    found = ((member.name, blocker(election, member, assume)) for member in ranked(election, members))
     return tuple(f"{name} {each.text}" for name, each in found if each is not None)
 
 
-def with_sources(election: Election, members: Collection[PeerStatus]) -> Election:
-    """The automatic election with the standbys whose WAL is the cluster's, but that may not be promoted.
-
-    In synchronous mode only those that `/sync` names count, and only while none that it names could take over by itself.
-    """
-    cluster, sync = election.cluster, election.cluster.sync
-    if not cluster.settings.failover_catchup_timeout or cluster.settings.standby_cluster is not None:
-        return election
-    standbys = [each for each in members if each.reachable and (not cluster.synchronous or sync.lists(each.name))]
-    kept_out = [each for each in standbys if blocker(election, each, TEMPORARY) is not None]
-    if cluster.synchronous and not sync.quorum and any(not blocker(election, each, {Reason.PROMISED}) for each in standbys):
-        return election
-    sound = (each for each in kept_out if not each.tags.nostream and not blocker(election, each, TEMPORARY | MAY_NOT_LEAD))
-    return election._replace(sources=tuple(sound))
-
-
-def missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
+def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
     """With quorum commit, whether too few standbys answer to prove that one of them has every commit."""
     sync = election.cluster.sync
-    if not election.cluster.synchronous or not sync.quorum or _accepts_losses(election):
+    if not election.cluster.synchronous or not sync.quorum or election.made_synchronous or _accepts_losses(election):
         return None
     voters = sum(member.reachable and not member.primary and sync.is_standby(member.name) for member in members)
-    text = f"{voters} of the {sync.quorum + 1} quorum members needed answer"
+    text = f"only {voters} of the {sync.quorum + 1} quorum standbys that are needed can be reached"
     return None if voters > sync.quorum else Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 
@@ -154,19 +179,13 @@ def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: Fa
     if leader is not None and not leader.state and request is not None and not request.switchover:
         cluster, leader = cluster._replace(leader=None), None  # its agent is gone, so the request outlasts its lease
     # Whether `/failsafe` still binds depends on how long there has been no leader, which only the members know.
-    return Election(cluster, request, leader, failsafe_void=cluster.leader is None)
+    return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
 
 
 def candidates(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
     """The answers of all members except the leader. One that gave none is unreachable."""
     others = (member.name for member in cluster.members if member.name != cluster.leader_name)
     return tuple(statuses.get(name) or PeerStatus(name, False) for name in others)
-
-
-def blockers_now(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, Blocker | None]:
-    """For each member except the leader, why it could not take over if the leader failed now."""
-    election, members = of_answers(cluster, statuses), candidates(cluster, statuses)
-    return {member.name: blocker(election, member) or missing_quorum(election, members) for member in members}
 
 
 def stored_status(member: Member) -> PeerStatus:
@@ -191,9 +210,9 @@ def _of_member(election: Election, member: PeerStatus, data: Verdict) -> Iterato
     """What keeps a member out however much WAL it has."""
     cluster, recovery_target = election.cluster, election.request.restored_to if election.request else ""
     if not member.reachable and _switching_primary(election) and member.state in (State.STARTING, State.RESTARTING):
-        yield Blocker(Reason.NOT_STREAMING, f"is {member.state}")
+        yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
     elif not member.reachable:
-        yield Blocker(Reason.UNREACHABLE, f"does not answer ({member.problem})" if member.problem else "does not answer")
+        yield Blocker(Reason.UNREACHABLE, member.why_unreachable)
     if recovery_target:
         # Restored data carries the tag nofailover, which only prevents an automatic failover to it.
         if member.restored_to != recovery_target:
@@ -208,7 +227,7 @@ def _of_member(election: Election, member: PeerStatus, data: Verdict) -> Iterato
         yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
     if member.dcs_unseen_for > cluster.settings.ttl:
         yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
-    if member.failsafe:
+    if member.failsafe and not election.promises_over:
         yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
     if member.primary:
         yield Blocker(Reason.IS_PRIMARY, "is not a standby")
@@ -226,9 +245,10 @@ def _of_replication(election: Election, member: PeerStatus, data: Verdict) -> It
     if not _accepts_losses(election):
         # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
         unlisted = cluster.synchronous and not cluster.sync.lists(member.name) and not _has_wal_of_source(election, member)
-        if unlisted and (led or settings.synchronous_mode is SyncMode.ON):
+        if unlisted and not election.made_synchronous and (led or settings.synchronous_mode is SyncMode.ON):
             yield Blocker(Reason.NOT_SYNCHRONOUS, "is not synchronous")
-        if led and settings.synchronous and settings.synchronous_mode_strict and _refuses_agent(cluster.member(member.name)):
+        stored = cluster.member(member.name)
+        if settings.synchronous and settings.synchronous_mode_strict and stored is not None and stored.unanswered:
             yield Blocker(Reason.NO_LOGIN, "cannot be promoted with synchronous_mode_strict while its agent cannot log in")
         if data.state is DataState.STALE:
             yield Blocker(Reason.STALE, data.evidence)
@@ -263,9 +283,10 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
         return cluster.settings.maximum_lag_on_failover  # writes wait until it has the rest
     if request is not None or election.planned:
         return None if _accepts_losses(election) or cluster.settings.standby_cluster is not None else 0
-    # What a member with every synchronous commit lacks was never acknowledged.
-    complete = cluster.synchronous and (sync.leads(member.name) or (sync.quorum == 0 and sync.is_standby(member.name)))
-    return None if complete or _has_wal_of_source(election, member) else cluster.settings.maximum_lag_on_failover
+    # What a member with every synchronous commit lacks was never acknowledged, unless some commits do not wait.
+    confirmed = (sync.quorum == 0 and sync.is_standby(member.name)) or _has_wal_of_source(election, member)
+    complete = cluster.synchronous and (sync.leads(member.name) or (confirmed and not cluster.local_commits))
+    return None if complete else cluster.settings.maximum_lag_on_failover
 
 
 def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
@@ -286,7 +307,7 @@ def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> I
     """A primary sends its last WAL only to the standbys that are connected while it stops."""
     stored = cluster.member(member.name)
     if member.state in (State.STOPPING, State.RESTARTING):
-        yield Blocker(Reason.NOT_STREAMING, f"is {member.state}")
+        yield Blocker(Reason.NOT_STREAMING, states.predicate(member.state))
     if stored is not None and stored.tags.replicatefrom not in (None, leader.name):
         return
     connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
@@ -308,7 +329,3 @@ def _is_led(election: Election, member: PeerStatus) -> bool:
 
 def _accepts_losses(election: Election) -> bool:
     return election.request is not None and not election.request.switchover
-
-
-def _refuses_agent(member: Member | None) -> bool:
-    return member is not None and any(problem.startswith(UNANSWERED) for problem in member.problems)

@@ -10,7 +10,7 @@ from datetime import datetime
 
 from pgctl.model import election, health, sync_candidate
 from pgctl.model.cluster import Cluster
-from pgctl.model.election import Reason
+from pgctl.model.election import Assume
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
@@ -85,19 +85,17 @@ def rejections(
 
 
 def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
-    ignoring = frozenset[Reason]()
+    assume = Assume.NOTHING
     if statuses is None:
-        statuses = {member.name: election.stored_status(member) for member in case.others}
-        ignoring = election.CATCHING_UP | {Reason.UNREACHABLE}
+        statuses, assume = {member.name: election.stored_status(member) for member in case.others}, Assume.RETURNS
     held, members = election.of_answers(case.cluster, statuses, case.request), election.candidates(case.cluster, statuses)
+    held = held._replace(made_synchronous=not case.patroni_leads and sync_candidate.pending(case.cluster, case.request))
     if not final and held.cluster.leader is None:
-        ignoring |= {Reason.PROMISED}  # the request stays open until the promise has ended
-    elif not final and not all(status.live for status in statuses.values()):  # Patroni's are, and it does not wait
-        ignoring |= election.CATCHING_UP
-    if not case.patroni_leads:
-        ignoring |= sync_candidate.waived(case.cluster, case.request)
-    if not election.eligible(held, members, ignoring):
-        reasons = election.explain(held, members, ignoring) or (f"{case.request.candidate} is the leader already",)
+        held = held._replace(promises_over=True)  # the request stays open until then
+    elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):
+        assume = Assume.CATCHES_UP  # Patroni's statuses are live, and it does not wait
+    if not election.eligible(held, members, assume):
+        reasons = election.explain(held, members, assume) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
         yield Rejection(412, text, " ".join(f"{reason}." for reason in reasons), "no standby is eligible")
 

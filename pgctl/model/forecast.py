@@ -9,7 +9,7 @@ from typing import NamedTuple
 from pgctl.model import election, holdups, replay
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
-from pgctl.model.election import Election, Reason
+from pgctl.model.election import Assume, Election
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.health import is_streaming
@@ -177,14 +177,13 @@ def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[st
     """The member that the request names, else those that could take over, best first. One that is unreachable may return."""
     held = election.of_answers(cluster, statuses, request)
     ranked = election.ranked(held, election.candidates(cluster, statuses))
-    temporary = election.CATCHING_UP | {Reason.UNREACHABLE}
-    return tuple(each for each in ranked if request.candidate or election.blocker(held, each, temporary) is None)
+    return tuple(each for each in ranked if request.candidate or election.blocker(held, each, Assume.RETURNS) is None)
 
 
 def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
     name = status.name
     if not status.reachable:
-        return f"  {name}: does not answer" + (f" ({status.problem})" if status.problem else "")
+        return f"  {name}: {status.why_unreachable}"
     lag = lsns.lag(cluster.status.optime, status.lsn)
     synchronous = ", synchronous" if cluster.sync.active and cluster.sync.is_standby(name) else ""
     slots = f", logical slots not ready: {', '.join(status.unready_slots)}" if status.unready_slots else ""
@@ -209,7 +208,7 @@ def of_reinit(cluster: Cluster, members: Sequence[Member], unready: Mapping[str,
     steps = [f"{member.name} is stopped, its data is deleted, and cloned again." for member in ready]
     left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
     stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
-    able = election.eligible(Election(cluster), stored, {Reason.NOT_SYNCHRONOUS})  # another standby becomes synchronous
+    able = election.eligible(Election(cluster, made_synchronous=True), stored)
     steps.append(f"Until then {', '.join(able) or 'no member'} could take over from {cluster.leader_name or 'a leader'}.")
     strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not left
     writes = WritesWait("until a clone streams, for no other standby can be synchronous" if strict else NO_WAIT)

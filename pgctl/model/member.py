@@ -177,6 +177,8 @@ class Member(NamedTuple):
     """Keys of the cluster's `postgresql` section for which its own file has another value."""
     problems: tuple[str, ...] = ()
     """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
+    unanswered: bool = False
+    """Its server runs, and gives its agent no session."""
     warnings: tuple[str, ...] = ()
     """Weaknesses that break nothing: `pgctl list --check` shows them."""
     unready_slots: tuple[str, ...] = ()

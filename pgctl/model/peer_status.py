@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from pgctl.model import lsn as lsns
 from pgctl.model import sync
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
@@ -46,6 +47,10 @@ class PeerStatus:
     """False: its positions are from a cycle in which there was a leader, so it may have received more WAL since."""
     final: bool = False
     """`lsn` is the end of all WAL that it has, and was read when there was no leader any more."""
+    detached: bool | None = None
+    """It has no upstream, so it confirms no commit. None: it does not say, as Patroni and earlier releases."""
+    next_record_end: Lsn | None = None
+    """See `ServerState.next_record_end`."""
     last_promotion: History = History()
     """The last line of `/history` that it has kept beside its data."""
     unbound: bool = False
@@ -74,6 +79,17 @@ class PeerStatus:
 
     def senders_to(self, name: str) -> tuple[WalSender, ...]:
         return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))
+
+    def lacks(self, position: int) -> int:
+        """Bytes up to that flushed position that it does not have; 0 if no complete record is among them."""
+        return 0 if position < (self.next_record_end or 0) else lsns.lag(position, self.position)
+
+    @property
+    def why_unreachable(self) -> str:
+        """Follows its name in a sentence."""
+        if self.state:
+            return f"reports no WAL position (state: {self.state})"
+        return f"does not answer ({self.problem})" if self.problem else "does not answer"
 
     @property
     def outdated(self) -> bool:

@@ -15,7 +15,7 @@ from pgctl.model.serving import ProbeResult, Wraparound
 from pgctl.model.timeline import TimelineHistory
 
 UNANSWERED = "the server runs, and does not tell its state"
-"""How the problem of a server that gives its agent no session begins. Other members read it in the member key."""
+"""How the problem of a server that gives its agent no session begins. Earlier releases read it in the member key."""
 
 
 class Phase(StrEnum):
@@ -186,6 +186,12 @@ class ServerState:
     wal_end: WalEnd | None = None
     """For a server that is down or starting: the end of its WAL on disk. None if unknown, or for an incomplete base backup.
     """
+    next_record_end: Lsn | None = None
+    """Where the record would end that has only begun after the last complete one, if the server gets no more WAL.
+
+    An open transaction has its WAL flushed by whole pages. So a position that was published or confirmed may lie inside
+    that record, and after a crash the WAL ends before that position, though no commit is missing.
+    """
     wal_written_at: float | None = None
     """For a primary that crashed: when it last wrote WAL, in seconds since 1970."""
     receive_lsn: Lsn | None = None
@@ -200,12 +206,16 @@ class ServerState:
     """Replay has come to the end of the WAL that is here."""
     replication_state: str | None = None
     """`streaming`, `in archive recovery` or None."""
+    detached: bool = False
+    """This standby has neither a WAL receiver nor a primary_conninfo."""
     upstream_lsn: Lsn | None = None
     """How far the upstream has written, as a standby last heard from it."""
     senders: tuple[WalSender, ...] = ()
     slots: tuple[Slot, ...] = ()
     sync_names: str = ""
     synchronous_commit: str = "on"
+    local_commits: str = ""
+    """What lowers synchronous_commit so that commits wait for no standby, in words: the server, a database or a role."""
     commits_wait: bool = False
     """A commit waits for a synchronous standby."""
     checkpointer_idle: bool = True

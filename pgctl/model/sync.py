@@ -34,6 +34,11 @@ def name_error(name: str) -> str | None:
     return None
 
 
+def waits_for_standby(synchronous_commit: object) -> bool:
+    """Whether commits wait for synchronous standbys at this level, in any of PostgreSQL's spellings."""
+    return str(synchronous_commit).strip().lower() not in ("local", "off", "false", "no", "0")
+
+
 def cut(name: str) -> str:
     """As much of a member's name as PostgreSQL keeps, and compares."""
     return name.encode(errors="replace")[:LONGEST_NAME].decode(errors="ignore")

@@ -7,7 +7,6 @@ goes, for whatever reason, the choice is the usual one again.
 
 from pgctl.model import health, sync
 from pgctl.model.cluster import Cluster
-from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
 
@@ -34,8 +33,3 @@ def pending(cluster: Cluster, request: FailoverRequest | None) -> bool:
     """Whether the candidate is not synchronous yet, and can be made so."""
     member = named(cluster, request)
     return member is not None and not cluster.sync.lists(member.name) and obstacle(cluster, member) is None
-
-
-def waived(cluster: Cluster, request: FailoverRequest | None) -> frozenset[Reason]:
-    """The blockers of the candidate that the leader will remove."""
-    return frozenset({Reason.NOT_SYNCHRONOUS} if pending(cluster, request) else ())

@@ -128,6 +128,8 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         holdups=json_values.texts(own.get("holdups")),
         # Patroni asks its server for each answer, and one that has begun to stream has no further WAL of its own.
         final=json_values.flag(own.get("final_lsn")) if "pgctl" in body else bool(received),
+        detached=json_values.flag(own["detached"]) if "detached" in own else None,
+        next_record_end=json_values.position(own.get("next_record_end")),
         last_promotion=cluster_documents.read_promotion(own),
         unbound=json_values.flag(own.get("unbound")),
         up_to_date="pgctl" not in body or any(map(json_values.flag, (body.get("cluster_unlocked"), own.get("current_lsn")))),

@@ -32,7 +32,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     if cluster.settings.pause:
         start, resume = reading.command("start"), reading.command("resume")
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
-    if able := [name for name, why in reading.blockers(cluster).items() if why is None]:
+    if able := reading.outcome(cluster).candidates:
         return f"wait: {' or '.join(able)} can take over. If it does not: {reading.command('explain', '-v')}"
     synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
     complete = " or ".join((health.last_leader(cluster) or "the former primary", *synchronous))
@@ -102,11 +102,11 @@ def _kept_slot(cluster: Cluster, name: str) -> str:
 
 def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Checks that a standby could take over if the leader failed now."""
-    blockers = reading.blockers(cluster)
-    if cluster.leader_name is None or None in blockers.values():
+    outcome = reading.outcome(cluster)
+    if cluster.leader_name is None or outcome.candidates:
         return
     alone = len(cluster.members) < 2 and not health.silent(cluster)
-    evidence = " ".join(f"{name} {blocker.text}." for name, blocker in blockers.items() if blocker)
+    evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(outcome.blockers.items()) if blocker)
     yield Fact(
         f"no member could take over from {cluster.leader_name}",
         "it is the only member" if alone else evidence or "no other member reports to the DCS",
@@ -118,13 +118,12 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
 def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports standbys that stream but are not eligible."""
     reported = health.problems_by_member(cluster).keys()
-    held = election.of_answers(cluster, reading.at_failure)
-    for member in election.candidates(cluster, reading.at_failure) if cluster.leader else ():
+    for name, blocker in sorted(reading.outcome(cluster).blockers.items()) if cluster.leader else ():
         # Any standby may become a synchronous one, and the tag nofailover is intended.
-        blocker = election.blocker(held, member, {Reason.NOT_SYNCHRONOUS})
-        if member.name in reported or not member.body or blocker is None or blocker.reason is Reason.NOFAILOVER:
+        if blocker is None or blocker.reason in (Reason.NOT_SYNCHRONOUS, Reason.NOFAILOVER):
             continue
-        name = member.name
+        if name in reported or not reading.statuses[name].body:
+            continue
         yield Fact(f"{name} could not be promoted", f"{name} {blocker.text}.", reading.command("explain", name), name)
 
 

@@ -5,10 +5,10 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl import features
-from pgctl.model import election, events, inspection
-from pgctl.model import lsn as lsns
+from pgctl.model import events, inspection
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
+from pgctl.model.failover_outcome import Outcome
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
@@ -216,21 +216,26 @@ def failover(reading: Reading) -> Failover:
         return Failover("not possible while the DCS does not answer")
     if cluster.settings.pause:
         return Failover("off: the cluster is in maintenance mode")
-    blockers = reading.blockers(cluster)
-    if not blockers:
+    outcome = reading.outcome(cluster)
+    if not outcome.blockers:
         return Failover("not possible: there is no standby")
-    able = [reading.statuses[name] for name, blocker in blockers.items() if blocker is None]
-    if not able:
-        return Failover("not possible: " + "; ".join(f"{name} {each.text}" for name, each in blockers.items() if each))
-    ranked = election.ranked(election.of_answers(cluster, reading.statuses), able)
-    best, names = ranked[0], tuple(each.name for each in ranked)
-    if cluster.synchronous and cluster.sync.standbys:
-        if (leader := reading.by_name.get(reading.last_leader)) and inspection.of(leader).subscriptions:
-            return Failover(f"ready, to {best.name} (synchronous, but rows of a subscription may be lost)", names)
-        return Failover(f"ready, to {best.name} (synchronous: no data loss)", names, lossless=True)
-    behind = lsns.lag(cluster.status.optime, best.lsn)
-    loss = f"{show_bytes(behind)} of WAL would be lost" if behind else "the last commits may be lost"
-    return Failover(f"ready, to {best.name} (asynchronous: {loss})", names)
+    if not outcome.candidates:
+        reasons = (f"{name} {each.text}" for name, each in sorted(outcome.blockers.items()) if each)
+        return Failover("not possible: " + "; ".join(reasons))
+    fetch = f" with the last WAL of {outcome.source}" if outcome.source else ""
+    wait = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
+    ready, leader = f"ready, to {outcome.candidates[0]}{fetch}{wait}", reading.by_name.get(reading.last_leader)
+    if outcome.lossless and leader and inspection.of(leader).subscriptions:
+        return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
+    return Failover(f"{ready} ({_loss(cluster, outcome)})", outcome.candidates, outcome.lossless)
+
+
+def _loss(cluster: Cluster, outcome: Outcome) -> str:
+    if outcome.lossless:
+        return "synchronous: no data loss"
+    loss = f"{show_bytes(outcome.behind)} of WAL would be lost" if outcome.behind else "the last commits may be lost"
+    lowered = cluster.synchronous and cluster.local_commits
+    return f"{lowered} lowers synchronous_commit: {loss}" if lowered else f"asynchronous: {loss}"
 
 
 def _dcs(reading: Reading) -> tuple[tuple[str, str], ...]:

@@ -2,17 +2,16 @@
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
-from pgctl.model import data_verdict, election, health
+from pgctl.model import data_verdict, election, failover_outcome, health
 from pgctl.model.cluster import Cluster
-from pgctl.model.election import Blocker
-from pgctl.model.lsn import Lsn
+from pgctl.model.failover_outcome import Outcome
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
@@ -133,22 +132,9 @@ class Reading:
 
         return cluster._replace(members=tuple(map(advanced, cluster.members)))
 
-    @property
-    def at_failure(self) -> Mapping[str, PeerStatus]:
-        """The statuses as an election would see them, a `ttl` after the leader has failed.
-
-        The leader's position is then its last one in the DCS, and the promises of failsafe mode have ended.
-        """
-        if self.cluster is None or (leader := self.cluster.leader_name) is None:
-            return self.statuses
-        return {
-            name: replace(each, lsn=Lsn(0)) if name == leader else replace(each, failsafe=False)
-            for name, each in self.statuses.items()
-        }
-
-    def blockers(self, cluster: Cluster) -> Mapping[str, Blocker | None]:
-        """For each standby, why it could not take over if the leader failed now."""
-        return election.blockers_now(cluster, self.at_failure)
+    def outcome(self, cluster: Cluster) -> Outcome:
+        """What happens if the leader fails now, or does since it has."""
+        return failover_outcome.if_leader_fails(cluster, self.statuses)
 
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""

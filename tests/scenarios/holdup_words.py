@@ -10,6 +10,10 @@ promoted b  timeline 2  [says c]               kept beside the data here, or tol
 kept-names  [members a,b]  [slots feed]        after `server`: what it has kept of `/sync` and `/status`
 fetching 5  |  outdated 90                     after `memory`: seconds of fetching WAL; of a leader in spite of a lost one
 setting failover_catchup_timeout 0             after `cluster`
+attached c  |  detached c                      after `peer c`: it says that it still has an upstream, or that it has none
+next-record 0/50  [on c]                       after `server` or that peer: where the record after its last one would end
+local-commits 'the role app'                   after `cluster`: what the leader has found to lower synchronous_commit
+unanswered b                                   after `member b`: its key says that its server gives its agent no session
 """
 
 from dataclasses import replace
@@ -17,6 +21,7 @@ from dataclasses import replace
 from pgctl.ha.replication.outdated_dcs import Outdated
 from pgctl.ha.sync.slow import Confirmations
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model import lsn as lsns
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import KeptNames
@@ -81,6 +86,32 @@ def setting(draft, words):
     draft.cluster = draft.cluster._replace(settings=draft.cluster.settings._replace(**{name: words.number(name)}))
 
 
+def attached(draft, words):
+    _change_peer(draft, words.first(), detached=False, live=False)
+
+
+def detached(draft, words):
+    _change_peer(draft, words.first(), detached=True, live=False)
+
+
+def next_record(draft, words):
+    end = lsns.parse(words.first())
+    if name := words.value("on"):
+        _change_peer(draft, name, next_record_end=end)
+    else:
+        draft.server = replace(draft.server, next_record_end=end)
+
+
+def local_commits(draft, words):
+    draft.cluster = draft.cluster._replace(status=draft.cluster.status._replace(local_commits=words.first()))
+
+
+def unanswered(draft, words):
+    name = words.first()
+    members = tuple(each._replace(unanswered=each.name == name) for each in draft.cluster.members)
+    draft.cluster = draft.cluster._replace(members=members)
+
+
 READERS = {
     "replay": replay,
     "commits": commits,
@@ -92,4 +123,9 @@ READERS = {
     "fetching": fetching,
     "outdated": outdated,
     "setting": setting,
+    "unanswered": unanswered,
+    "attached": attached,
+    "detached": detached,
+    "next-record": next_record,
+    "local-commits": local_commits,
 }

@@ -121,7 +121,7 @@ def _mappings(value: object) -> list[Mapping[str, object]]:
 
 def _takeover(cluster: Cluster, heard: Heard, known: Reading, now: Instant) -> Document:
     """Why each member could not take over (empty if it could), and `within_s`: when a lost leader's lease expires."""
-    blockers = sorted(known.blockers(cluster).items())
+    blockers = sorted(known.outcome(cluster).blockers.items())
     found: Document = {"members": [{"name": name, "why": blocker.text if blocker else ""} for name, blocker in blockers]}
     leader = cluster.leader_name or ""
     if leader in heard.silent_since and leader != heard.listening:

@@ -113,6 +113,8 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         **(schema.write_senders(own.senders) if own.primary else {}),
         **({"holdups": list(clients)} if (clients := holdups.of_server(server)) else {}),
         **({"final_lsn": True} if own.final else {}),
+        **({"detached": own.detached} if server.phase is Phase.STANDBY else {}),
+        **({"next_record_end": own.next_record_end} if own.next_record_end else {}),
         **cluster_documents.write_promotion(server.last_promotion),
         **({"unbound": True} if failsafe.unbound(view, snapshot.promise, now) else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),

@@ -23,7 +23,7 @@ Texts = Mapping[str, str]
 """Annotations of one object, by name."""
 
 _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
-    keys.STATUS: ("optime", "slots", "retain_slots", "lost_slots"),
+    keys.STATUS: ("optime", "slots", "retain_slots", "lost_slots", "local_commits"),
     keys.SYNC: ("leader", "sync_standby", "quorum"),
     keys.FAILOVER: ("leader", "member", "scheduled_at"),
 }

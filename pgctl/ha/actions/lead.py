@@ -232,7 +232,7 @@ def give_way(view: View) -> Plan:
     """
     plan = release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
-    names = () if takeover.eligible(view) else takeover.substitutes(view)
+    names = () if takeover.outcome(view).candidates else takeover.substitutes(view)
     named = (name_candidates(view, names),) if names else ()
     return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=crash_recovery.why_give_way(view) or "")
 
@@ -311,9 +311,9 @@ def wait_ineligible(view: View) -> Plan:
 
 
 def wait_for_rivals(view: View) -> Plan:
-    names, sync = ", ".join(candidates.rivals(view)), view.stored.sync
-    reason = f"{names} should take over instead" if names else f"{max(0, candidates.votes(view))} of {sync.quorum} votes"
-    if not names and (missing := ", ".join(candidates.missing_voters(view))):
+    names, sync, own = ", ".join(candidates.rivals(view)), view.stored.sync, candidates.standing(view)
+    reason = f"{names} should take over instead" if names else f"{max(0, own.votes)} of {sync.quorum} votes"
+    if not names and (missing := ", ".join(own.missing_voters)):
         reason = f"the DCS has lost its keys, and {missing} may have synchronous commits that are missing here"
         hint = f"start {missing}, or accept the loss with: pgctl failover --candidate {view.me}"
         view = replace(view, memory=view.memory._replace(needs_operator=f"{reason}; {hint}"))
@@ -342,6 +342,10 @@ def fetch_wal(view: View) -> Plan:
     missing = show_bytes(lsns.lag(source.lsn, view.server.lsn or Lsn(0)))
     wake_in = FETCHED if view.since(since) < view.settings.failover_catchup_timeout else SOON
     return Plan(effects, view.memory.put(vacancy._replace(fetching_since=since)), wake_in, f"{missing} from {source.name}")
+
+
+def detach(view: View) -> Plan:
+    return replace(wait_soon(view), effects=reconcile.detach(view))
 
 
 def ask_again(view: View) -> Plan:

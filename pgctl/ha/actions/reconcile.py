@@ -8,7 +8,7 @@ from dataclasses import replace
 from pgctl.ha import emptied_dcs
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
-from pgctl.ha.failover import failsafe
+from pgctl.ha.failover import failsafe, vote
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary
@@ -142,7 +142,7 @@ def _standing(server: ServerState) -> tuple[object, ...]:
     """All that a leader acts upon, except positions."""
     senders = {(sender.application_name, sender.client_addr, sender.state) for sender in server.senders}
     return (server.phase, server.postmaster, server.timeline, server.checkpoint_timeline, server.sync_names,
-            server.synchronous_commit, server.pending_restart, senders)  # fmt: skip
+            server.synchronous_commit, server.local_commits, server.pending_restart, senders)  # fmt: skip
 
 
 def topology(view: View) -> Effects:
@@ -228,7 +228,9 @@ def following(view: View) -> Plan:
     if view.server.phase in (Phase.STANDBY, Phase.DOWN):
         # A server that starts, stops or does not answer may still be a primary.
         effects += fence(view, armed=False)
-    if led or memory.conf is not None:
+    if vote.must_detach(view):
+        effects += detach(view)
+    elif led or memory.conf is not None:
         # Without a leader a new agent knows no upstream, so the server keeps the one that it has.
         effects += conf(view, upstreams.standby_conf(view))
     if led:
@@ -238,6 +240,11 @@ def following(view: View) -> Plan:
     if view.server.phase is Phase.STANDBY:
         effects += callbacks.first(view, callbacks.REPLICA)
     return Plan(tuple(effects), memory)
+
+
+def detach(view: View) -> Effects:
+    """Takes the upstream from this standby."""
+    return conf(view, replace(upstreams.standby_conf(view), upstream=None))
 
 
 def quiet(view: View) -> Plan:

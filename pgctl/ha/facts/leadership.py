@@ -14,6 +14,7 @@ from pgctl.ha.failover import (
     serving,
     switchover,
     takeover,
+    vote,
 )
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
@@ -188,6 +189,11 @@ def led_in_failsafe_mode(view: View) -> bool:
     return failsafe.promised(view)
 
 
+@fact("another member reports an election that needs the vote of this one", "no election is known to need a vote from here")
+def vote_needed(view: View) -> bool:
+    return vote.must_detach(view)
+
+
 @fact(
     "a member has not yet noticed that the leader is gone",
     "every member that answers has noticed that the leader is gone",
@@ -240,7 +246,7 @@ def candidate_available(view: View) -> bool:
 
 
 def _candidates(view: View) -> tuple[str, ...]:
-    return takeover.eligible(view) or takeover.substitutes(view) or catch_up.able(view)
+    return takeover.outcome(view).candidates or takeover.substitutes(view)
 
 
 @fact(
@@ -262,8 +268,7 @@ def sync_names_another_leader(view: View) -> bool:
     """A failover to this member by name accepts the loss of what it lacks; nothing else overrides `/sync`."""
     request = view.stored.failover_request
     forced = request is not None and not request.switchover and asked_to_lead(view)
-    assert was_read(view)
-    return view.stored.sync.active and not sync_promotion.sync_is_own(view) and not forced
+    return was_read(view) and view.cluster.sync.active and not sync_promotion.sync_is_own(view) and not forced
 
 
 @fact("another member was promoted meanwhile", "no other member was promoted meanwhile", _show_timelines)
@@ -279,4 +284,4 @@ def cluster_moved_on(view: View) -> bool:
 )
 def outvoted(view: View) -> bool:
     """A vote is the answer of a member in `/sync` that has no more WAL than this one."""
-    return bool(candidates.rivals(view)) or not candidates.elected(view)
+    return bool(candidates.rivals(view)) or not candidates.standing(view).elected

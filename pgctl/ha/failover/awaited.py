@@ -18,6 +18,7 @@ both have just started, as after a power cut. If only an agent has ended, the ot
 over. That member reports nothing and may never return, so it has only a ttl.
 """
 
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from pgctl.ha.failover import candidates, crash_recovery
@@ -28,7 +29,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import election, health
+from pgctl.model import election
 from pgctl.model import lsn as lsns
 from pgctl.model.member import Role, slot_name
 from pgctl.model.peer_status import PeerStatus
@@ -56,7 +57,7 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
         peer
         for peer in (*view.peers, *without_key)
         if _may_have_more(view, peer) and _time_left(view, peer) > 0
-        if candidates.worth_waiting_for(view, peer) or _only_a_source(view, peer)
+        if election.worth_waiting_for(candidates.election_for(view), peer) or _only_a_source(view, peer)
     )
 
 
@@ -64,10 +65,8 @@ def _only_a_source(view: View, peer: PeerStatus) -> bool:
     """Whether that is a synchronous standby of this member that cannot take over, but has sound WAL for `catch_up`."""
     sync = view.stored.sync
     own_standby = view.stored.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
-    if not own_standby or not view.settings.failover_catchup_timeout or candidates.worth_waiting_for(view, peer):
-        return False
-    harmless = {*election.TEMPORARY, *election.MAY_NOT_LEAD, election.Reason.PARTITIONED}
-    return election.blocker(candidates.election_for(view), peer, harmless) is None
+    fetches = own_standby and bool(view.settings.failover_catchup_timeout)
+    return fetches and election.only_a_source(candidates.election_for(view), peer)
 
 
 def _may_have_more(view: View, peer: PeerStatus) -> bool:
@@ -78,13 +77,13 @@ def _may_have_more(view: View, peer: PeerStatus) -> bool:
         return _has_newer_data(view, peer)
     if view.stored.synchronous:
         return _lacks_witness(view) and _unheard_synchronous(view, peer)
-    return not view.leads and _ahead(view, peer)
+    return not view.leads and peer in candidates.standing(view).awaited
 
 
 def _lacks_witness(view: View) -> bool:
     """Whether the data here may be stale, and no member answers that was up to date at the last write of `/status`."""
     known = max(view.stored.status.optime, 1)
-    return own_data.unverified(view) and not any(peer.position >= known for peer in view.peers or ())
+    return own_data.unverified(view) and all(peer.lacks(known) for peer in view.peers or ())
 
 
 def _unheard_synchronous(view: View, peer: PeerStatus) -> bool:
@@ -117,32 +116,14 @@ def _has_newer_data(view: View, peer: PeerStatus) -> bool:
     end = own_data.wal_end(view)
     if end is None:
         return False
+    own = replace(own_data.status(view), wal_end=end)
     if peer.reachable:
         return peer.timeline == end.timeline and peer.lsn > end.lsn and _only_a_source(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved
-    confirmed = starts and view.stored.status.slots.get(slot_name(peer.name), 0) > end.lsn
+    confirmed = starts and own.lacks(view.stored.status.slots.get(slot_name(peer.name), 0)) > 0
     return confirmed or _unheard_synchronous(view, peer)
-
-
-def _ahead(view: View, peer: PeerStatus) -> bool:
-    """Whether that member has more WAL. If nothing is known of it, only the last leader may have more."""
-    if peer.reachable or peer.wal_end is None:
-        return _starts(view, peer)
-    if peer.wal_end != UNKNOWN_END:
-        return peer.wal_end.lsn > (view.server.lsn or 0)
-    lines = view.stored.history.lines
-    last = view.recall(Vacancy).former_leader or (lines[-1].leader if lines else "")
-    return last in ("", peer.name)
-
-
-def _starts(view: View, peer: PeerStatus) -> bool:
-    """Whether the last leader's agent is probably about to start."""
-    if not peer.unserved or view.recall(Vacancy).former_leader is not None:
-        return False
-    member, lines = view.stored.member(peer.name), view.stored.history.lines
-    return lines[-1].leader == peer.name if lines else member is not None and health.is_leading(member)
 
 
 def describe(view: View) -> str:

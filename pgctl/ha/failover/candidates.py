@@ -1,19 +1,10 @@
 """The election as this member sees it: whom to ask, whether it may take over, and who goes first. Pure.
 
-`model.election` decides eligibility and rank. This adds what only a member knows, and the votes of quorum commit.
+`model.failover_outcome` holds the election, and has its proof. This adds what only a member knows, and how long it waits.
 
-Invariant. A member that answers, has more WAL and is eligible is never passed over, unless `/sync` says otherwise. That also
-holds while its server recovers (`awaited`). Two equal members may both try, and one of them acquires the leader lock. An
-unreachable member holds no other back: with asynchronous replication maximum_lag_on_failover limits the loss.
-
-With synchronous replication the invariant of `sync.planner` holds instead. The winner and its voters are `quorum` + 1
-members of `/sync`, and the winner is behind none of them; in priority mode the quorum is 0. Then the winner has every
-acknowledged commit, so a member with still more WAL gets only a moment to go first. The leader that `/sync` names needs no
-votes. But its data directory may have been replaced, so it lets a voter with more WAL go first for two TTLs: a new agent may
-not acquire the lock in the first one. A position counts as a vote only if it was read after the leader was gone.
-
-In priority mode a member that `/sync` does not name may win like this too, but only if those that it names may not be
-promoted (`catch_up`).
+With synchronous replication the winner has every acknowledged commit, so a member with still more WAL gets only a moment to
+go first. But the data directory of the leader that `/sync` names may have been replaced, so that one lets a voter with more
+WAL go first for two TTLs: a new agent may not acquire the lock in the first one.
 """
 
 from dataclasses import replace
@@ -27,11 +18,11 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.view import View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import data_verdict, election
-from pgctl.model.data_verdict import DataState
-from pgctl.model.election import Blocker, Election, Reason
+from pgctl.model import election, failover_outcome
+from pgctl.model.election import Assume, Blocker, Election, Reason
+from pgctl.model.failover_outcome import Standing
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Member, Role
+from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import show_seconds
 
@@ -97,7 +88,7 @@ def unaware_members(view: View) -> tuple[str, ...]:
 
 def election_for(view: View, request: FailoverRequest | None = None) -> Election:
     """The election on that request, or the automatic one."""
-    return _automatic(view) if request is None else _automatic(view)._replace(request=request, sources=())
+    return _automatic(view)._replace(request=request)
 
 
 @derived
@@ -105,14 +96,25 @@ def _automatic(view: View) -> Election:
     stored, former = view.stored.failover_request, view.recall(Vacancy).former_leader
     switchover = stored is not None and stored.switchover and failover_requests.wait_for(view) == 0
     fresh = view.stored.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
-    held = Election(
+    return Election(
         view.stored,
         leader=own_data.status(view) if view.leads else None,
         planned=switchover and fresh and remote_primary.section(view) is None,
         failsafe_void=failsafe.topology_void(view),
         former_leader=former if former != view.me and view.stored.leader is None else None,
+        seen_leader=former,
+        kept_voters=emptied_dcs.voters(view),
     )
-    return election.with_sources(held, view.peers or ())
+
+
+@derived
+def standing(view: View) -> Standing:
+    """This member's place in the automatic election."""
+    own = own_status(view)
+    if vacancy.duration(view) > RIVAL_GRACE:
+        # Patroni does not rank by logical slots, and may wait for this member. So they hold it back only for a moment.
+        own = replace(own, unready_slots=())
+    return failover_outcome.standing(election_for(view), own, view.peers or ())
 
 
 def own_status(view: View) -> PeerStatus:
@@ -136,7 +138,7 @@ def withdrawn(view: View) -> str | None:
 
 def own_blocker(view: View) -> Blocker | None:
     """Why this member may not take over in an automatic failover."""
-    found = election.blocker(election_for(view), own_status(view))
+    found = standing(view).blocker
     if found is None and (wait := backoff(view)) > 0:
         return Blocker(Reason.WITHDRAWN, f"still gets WAL, and waits {show_seconds(wait)} more for primary_race_backoff")
     return found
@@ -149,22 +151,21 @@ def own_blocker_on_request(view: View) -> Blocker | None:
     not pass over a member with more WAL.
     """
     request = view.stored.failover_request or FailoverRequest()
-    found = election.blocker(election_for(view, request), own_status(view), {Reason.UNREACHABLE})
+    found = election.blocker(election_for(view, request), own_status(view), Assume.ANSWERS)
     if found is not None or not request.switchover:
         return found
-    if not elected(view):
+    if not standing(view).elected:
         return Blocker(Reason.NOT_SYNCHRONOUS, "lacks the votes that confirm that it has every commit")
     if view.stored.synchronous or request.restored_to or remote_primary.section(view) is not None:
         return None  # what others have beyond was never acknowledged, is given up, or is on the remote primary
-    own = view.server.lsn or 0
-    ahead = ", ".join(peer.name for peer in view.peers or () if peer.position > own and worth_waiting_for(view, peer))
+    further = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
+    ahead = ", ".join(peer.name for peer in further if election.worth_waiting_for(election_for(view), peer))
     return Blocker(Reason.LAG, f"is behind {ahead}, and no WAL may be lost") if ahead else None
 
 
 def own_blocker_for_any_data(view: View) -> Blocker | None:
     """Why this member may not become the leader even if its data is accepted as it is, running or not."""
-    of_server = {Reason.UNREACHABLE, Reason.IS_PRIMARY, Reason.TIMELINE}
-    return election.blocker(election_for(view, FailoverRequest(candidate=view.me)), own_status(view), of_server)
+    return election.blocker(election_for(view, FailoverRequest(candidate=view.me)), own_status(view), Assume.ANY_DATA)
 
 
 def backoff(view: View) -> float:
@@ -187,60 +188,9 @@ def backoff(view: View) -> float:
 # --- the others -------------------------------------------------------------------------------------------------------
 
 
-def worth_waiting_for(view: View, peer: PeerStatus) -> bool:
-    """Whether that member is eligible, or may become so. Waiting for any other would never end."""
-    return election.blocker(election_for(view), peer, election.TEMPORARY) is None
-
-
 def rivals(view: View) -> tuple[str, ...]:
-    """Members that answer, and go before this one."""
-    cluster, current = view.stored, election_for(view)
-    if cluster.synchronous and vacancy.duration(view) > _rival_grace(view):
-        return ()
-    # Patroni does not rank by logical slots, and may wait for this member. So they hold it back only for a moment.
-    own = election.rank(current, own_data.status(view) if vacancy.duration(view) > RIVAL_GRACE else own_status(view))
-    peers = (peer for peer in view.peers or () if peer.reachable and worth_waiting_for(view, peer))
-    listed = (peer for peer in peers if not cluster.synchronous or cluster.sync.lists(peer.name))
-    return tuple(peer.name for peer in listed if election.rank(current, peer) > own)
-
-
-def _rival_grace(view: View) -> float:
+    """Members that go before this one, while they have time left."""
     grace = 2 * view.settings.ttl if view.stored.sync.leads(view.me) else RIVAL_GRACE
-    return max(grace, view.settings.primary_start_timeout) if own_data.stale(view) else grace
-
-
-def votes(view: View) -> int:
-    """The number of other members in `/sync` that have no more WAL than this one; one less if this one is not listed."""
-    sync = view.stored.sync
-    return sum(sync.lists(peer.name) and _gives_vote(view, peer) for peer in view.peers or ()) - (not sync.lists(view.me))
-
-
-def missing_voters(view: View) -> tuple[str, ...]:
-    """The members whose votes this one lacks in an emptied DCS. One without data has no commit to lose."""
-    agreed = {peer.name.lower() for peer in view.peers or () if peer.role == Role.UNINITIALIZED or _gives_vote(view, peer)}
-    return tuple(name for name in emptied_dcs.voters(view) if name.lower() not in agreed)
-
-
-def elected(view: View) -> bool:
-    """Whether this member has the votes that `/sync` asks for. The leader that it names has every commit, and needs none."""
-    sync = view.stored.sync
-    if not view.stored.synchronous:
-        return not missing_voters(view)
-    return votes(view) >= sync.quorum or sync.leads(view.me)
-
-
-def _gives_vote(view: View, peer: PeerStatus) -> bool:
-    heard = peer.reachable and peer.up_to_date and not peer.primary and bool(peer.lsn)
-    return heard and _has_its_commits(view, peer) and not _is_ahead(view, peer)
-
-
-def _has_its_commits(view: View, peer: PeerStatus) -> bool:
-    """A member that has lost what it confirmed proves nothing by having little WAL."""
-    foreign = data_verdict.judge(view.stored, peer).state is DataState.FOREIGN
-    return not foreign and not data_verdict.lost_wal(view.stored, peer)
-
-
-def _is_ahead(view: View, peer: PeerStatus) -> bool:
-    """A later timeline is ahead of any position on an earlier one; an unknown timeline counts as equal."""
-    own, theirs = view.server.timeline, peer.timeline
-    return theirs > own if own is not None and theirs is not None and own != theirs else peer.lsn > (view.server.lsn or 0)
+    if own_data.stale(view):
+        grace = max(grace, view.settings.primary_start_timeout)
+    return () if view.stored.synchronous and vacancy.duration(view) > grace else standing(view).rivals

@@ -13,7 +13,8 @@ from pgctl.ha.failover import candidates, takeover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View
-from pgctl.model import election, replay
+from pgctl.model import replay
+from pgctl.model.election import Assume
 from pgctl.model.peer_status import PeerStatus
 
 ANSWER_WITHIN = 2.0
@@ -34,7 +35,7 @@ def complete_candidates(view: View) -> tuple[str, ...]:
     request, control = view.stored.failover_request, view.server.control
     if control is None:
         return ()
-    names = takeover.eligible(view, request, election.CATCHING_UP)
+    names = takeover.eligible(view, request, Assume.CATCHES_UP)
     able = [peer for peer in view.peers or () if peer.name in names]
     back = request is not None and bool(request.restored_to)
     complete = [peer for peer in able if back or peer.lsn >= control.checkpoint_lsn]

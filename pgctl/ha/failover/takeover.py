@@ -14,33 +14,42 @@ In the last two cases members may have more or less of the acknowledged commits,
 Invariant. Such a member is named in `/sync` only while the server here is no primary, and acknowledges nothing.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from pgctl.ha.failover import candidates
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.view import View
-from pgctl.model import election
-from pgctl.model.election import Reason
+from pgctl.model import election, failover_outcome
+from pgctl.model.election import Assume, Election
+from pgctl.model.failover_outcome import Outcome
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase, WalEnd
 
 
-def eligible(view: View, request: FailoverRequest | None = None, ignoring: Collection[Reason] = ()) -> tuple[str, ...]:
-    """The members that could take over now, best first."""
-    return election.eligible(candidates.election_for(view, request), view.peers or (), {*ignoring, *_waived(view)})
+def eligible(view: View, request: FailoverRequest | None = None, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+    """The members to which this leader could hand over now, best first."""
+    return election.eligible(_election(view, request), view.peers or (), assume)
+
+
+def outcome(view: View) -> Outcome:
+    """What happens if this leader releases the leader lock."""
+    return failover_outcome.outcome(_election(view), view.peers or ())
 
 
 def explain(view: View, request: FailoverRequest | None = None) -> str:
-    """Why each member could not take over."""
-    reasons = election.explain(candidates.election_for(view, request), view.peers or (), _waived(view))
+    """Why each member could not take over: on that request, or in an automatic failover."""
+    if request is None:
+        reasons = tuple(f"{name} {each.text}" for name, each in outcome(view).blockers.items() if each)
+    else:
+        reasons = election.explain(_election(view, request), view.peers or ())
     return "; ".join(reasons) or "there is no other candidate"
 
 
-def _waived(view: View) -> tuple[Reason, ...]:
+def _election(view: View, request: FailoverRequest | None = None) -> Election:
     """Stale data gives way even to a member that must first wait for its promise to this one to end."""
-    return (Reason.PROMISED,) if own_data.stale(view) else ()
+    return candidates.election_for(view, request)._replace(promises_over=own_data.stale(view))
 
 
 # --- on a request -----------------------------------------------------------------------------------------------------
@@ -61,7 +70,7 @@ def catching_up(view: View, request: FailoverRequest) -> bool:
     since = view.recall(DueRequest).since
     if since is None or view.now - since > election.CATCH_UP_WITHIN or view.server.phase is not Phase.PRIMARY:
         return False
-    return not eligible(view, request) and bool(eligible(view, request, election.CATCHING_UP))
+    return not eligible(view, request) and bool(eligible(view, request, Assume.CATCHES_UP))
 
 
 def refusal(view: View) -> str | None:
@@ -112,7 +121,7 @@ def substitutes_for_backup(view: View) -> tuple[str, ...]:
 def _eligible_but_for_sync(view: View) -> dict[str, WalEnd]:
     """With the ends of their WAL, which the callers compare with the data here instead of the last leader's position."""
     ends = {peer.name: WalEnd(peer.timeline or 0, peer.lsn) for peer in view.peers or ()}
-    return {name: ends[name] for name in eligible(view, ignoring={Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG})}
+    return {name: ends[name] for name in eligible(view, assume=Assume.ENOUGH_WAL)}
 
 
 def _most_advanced(ends: Mapping[str, WalEnd]) -> tuple[str, ...]:

@@ -57,6 +57,8 @@ def status(view: View) -> PeerStatus:
         tags=view.host.tags,
         watchdog_failed=bool(view.host.watchdog_error),
         final=leaderless and at_end,
+        detached=server.detached,
+        next_record_end=server.next_record_end,
         live=False,
         identifier=server.system_identifier or "",
         restored_to=server.restored_to,
@@ -140,4 +142,6 @@ def _written(view: View, own: WalEnd) -> WalEnd:
     unrecorded = _unrecorded_timeline(view)
     stored = Lsn(0) if unrecorded else view.stored.status.optime  # until then it is the former leader's
     lsn = max([stored, *(peer.position for peer in standbys if peer.timeline == (unrecorded or own.timeline))])
+    if own.lsn < lsn < (view.server.next_record_end or 0):
+        lsn = own.lsn  # it lies inside the record that follows
     return WalEnd(max(own.timeline, view.stored.history.timeline, unrecorded), lsn)

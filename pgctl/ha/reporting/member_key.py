@@ -170,6 +170,7 @@ def member(view: View) -> Member:
         recent_events=view.recall(OwnEvents).recent_events,
         overrides=server.overrides,
         problems=problems(view),
+        unanswered=up and bool(server.problem),
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),
         archive_problems=archive_problems(view),
@@ -201,6 +202,7 @@ def status(view: View) -> Status:
         slots=wanted_slots.positions(view),
         retain_slots=wanted_slots.retained(view).names,
         lost_slots=lost_slots.names(view),
+        local_commits=view.server.local_commits if view.server.lsn and not view.server.problem else before.local_commits,
     )
 
 

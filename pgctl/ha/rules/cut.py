@@ -5,7 +5,7 @@ unless `failsafe_mode` lets it continue. Standbys stay up for reading.
 """
 
 from pgctl.ha.actions import failsafe, lead, pause
-from pgctl.ha.facts import backup, cluster, jobs, server
+from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.types.rule import rule
 
 CUT = (
@@ -79,6 +79,12 @@ CUT = (
         "the lease is lost or about to end, and the server is down: start it as a standby for reading",
         [server.lease_nearly_out, server.server_down, ~cluster.foreign_data, ~backup.restored],
         lead.start_standby,
+    ),
+    rule(
+        "cut.55",
+        "another member reports an election that needs the vote of this one: stop receiving from the former primary",
+        [leadership.vote_needed],
+        lead.detach,
     ),
     rule(
         "cut.60",

@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl, urlsplit, urlunsplit
 from pgctl.model import addresses, events
 from pgctl.model.documents import tags
 from pgctl.model.member import FailedStart, Member, MemberName, PendingParameter, Role, ScheduledRestart, SettingsCopy
+from pgctl.model.server import UNANSWERED
 from pgctl.model.upgrade import UpgradeProgress
 from pgctl.model.values import json_values
 
@@ -26,6 +27,7 @@ def read_member(name: str, text: str) -> Member:
 def from_mapping(name: str, document: Mapping[str, object]) -> Member:
     """Builds a member from its parsed document."""
     own = json_values.fields(document.get(OURS))
+    problems = json_values.texts(own.get("problems"))
     return json_values.record(
         Member,
         document,
@@ -44,7 +46,9 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         replay_hangs=json_values.flag(own.get("replay_hangs")),
         recent_events=events.read_list(own.get("deeds")),
         overrides=json_values.texts(own.get("overrides")),
-        problems=json_values.texts(own.get("problems")),
+        problems=problems,
+        # Earlier releases say so only among their problems.
+        unanswered=json_values.flag(own.get("unanswered")) or any(each.startswith(UNANSWERED) for each in problems),
         warnings=json_values.texts(own.get("warnings")),
         unready_slots=json_values.texts(own.get("unready_slots")),
         archive_problems=json_values.texts(own.get("archive")),
@@ -94,6 +98,7 @@ def _write_ours(member: Member) -> dict[str, object]:
         "overrides": list(member.overrides),
         "failed_start": _write_failure(member.failed_start) if member.failed_start else None,
         "problems": list(member.problems),
+        "unanswered": member.unanswered,
         "warnings": list(member.warnings),
         "unready_slots": list(member.unready_slots),
         "archive": list(member.archive_problems),

@@ -132,6 +132,7 @@ class Probe:
         timeline = control.checkpoint_timeline if down and control else None
         crashed = down and control is not None and control.state in ("in production", "in crash recovery")
         hints = control is not None and (control.checksums or control.wal_log_hints)
+        end = self._find_wal_end(control) if phase in (Phase.DOWN, Phase.STARTING) else None
         return ServerState(
             phase,
             postmaster=postmaster,
@@ -139,7 +140,8 @@ class Probe:
             version=files.known_major(self._instance.data_dir) * 10000,
             system_identifier=control.system_identifier if control else None,
             timeline=timeline,
-            wal_end=self._find_wal_end(control) if phase in (Phase.DOWN, Phase.STARTING) else None,
+            wal_end=end,
+            next_record_end=waldump.next_record_end(self._instance, end) if end else None,
             wal_written_at=segments.last_write(self._instance) if crashed else None,
             checkpoint_timeline=timeline,
             can_rewind=self._can_rewind(hints),
@@ -196,7 +198,7 @@ class Probe:
             last = replace(self._from_files(phase, postmaster), control=None)
         now = without_session.bring_up_to_date(self._instance, last, phase, control, postmaster)
         self._last = now
-        return replace(now, problem=f"{UNANSWERED}: {problem}")
+        return replace(now, detached=False, problem=f"{UNANSWERED}: {problem}")
 
     @property
     def session(self) -> Connection | None:
@@ -221,6 +223,7 @@ class Probe:
         else:
             timeline = int(row["wal_file"][:8], 16)
         hints = "on" in (settings.get("wal_log_hints"), settings.get("data_checksums"))
+        replayed = WalEnd(timeline, reached.replay_lsn) if reached.replay_lsn and not streaming else None
         archive = "in archive recovery" if recovering and settings.get("restore_command") else None
         return ServerState(
             reached.phase,
@@ -229,11 +232,14 @@ class Probe:
             system_identifier=row["system_identifier"],
             timeline=timeline,
             replication_state="streaming" if streaming else archive,
+            next_record_end=waldump.next_record_end(self._instance, replayed) if replayed else None,
+            detached=row["detached"],
             upstream_lsn=queries.position(heard),
             senders=queries.senders(row["senders"]),
             slots=queries.slots(row["slots"]),
             sync_names=settings.get("synchronous_standby_names") or "",
             synchronous_commit=settings.get("synchronous_commit") or "on",
+            local_commits=queries.local_commits(row),
             commits_wait=row["commits_wait"],
             checkpointer_idle=row["checkpointer"] in queries.IDLE_CHECKPOINTER,
             pending_restart=pending_restart.parameters(

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pgctl.model import lsn as lsns
+from pgctl.model import sync
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, Positions, Slot, WalSender
 from pgctl.model.values import json_values
@@ -46,7 +47,16 @@ FROM pg_settings s WHERE context = 'postmaster' ORDER BY name"""
 """The parameters that only a start sets, also those of extensions."""
 
 _LOOK = f"""
-SELECT json_build_object({_POSITIONS},
+SELECT json_build_object(
+  'detached', r.recovery AND current_setting('primary_conninfo') = ''
+              AND NOT EXISTS (SELECT FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL),
+  {_POSITIONS},
+  'commit_levels', (SELECT json_agg(json_build_array(
+                             concat_ws(' in ', 'the role ' || pg_get_userbyid(nullif(setrole, 0)),
+                                       (SELECT 'the database ' || datname FROM pg_database WHERE oid = setdatabase)),
+                             split_part(item, '=', 2)) ORDER BY setdatabase, setrole)
+                    FROM pg_db_role_setting, unnest(setconfig) item
+                    WHERE split_part(item, '=', 1) = 'synchronous_commit'),
   'version', current_setting('server_version_num'),
   'system_identifier', (SELECT system_identifier::text FROM pg_control_system()),
   'checkpoint_timeline', c.timeline_id,
@@ -87,6 +97,7 @@ SELECT json_build_object({_POSITIONS},
 FROM (SELECT pg_is_in_recovery() AS recovery) r, pg_control_checkpoint() c
 """
 """Everything that `probe` needs, in one round trip. `pg_stat_get_wal_receiver` has a row even without a receiver.
+`detached` is read before the positions, so that they are final if it holds.
 
 Before PostgreSQL 15 statistics are read from a file that their collector writes when asked, which may take seconds.
 """
@@ -141,6 +152,12 @@ def read_state(conn: connection.Connection, deadline: Instant) -> Mapping[str, A
 def position(text: str | None) -> Lsn | None:
     """A pg_lsn column; PostgreSQL's 0/0 means none."""
     return (lsns.parse(text) or None) if text else None
+
+
+def local_commits(state: Mapping[str, Any]) -> str:
+    """See `ServerState.local_commits`. This session has the server's level, unless a database or role has given it one."""
+    levels = [*(state["commit_levels"] or ()), ("the server", state["settings"].get("synchronous_commit") or "on")]
+    return next((who or "every role" for who, level in levels if not sync.waits_for_standby(level)), "")
 
 
 def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:

@@ -31,6 +31,9 @@ _SEGMENT_HEADER = struct.Struct("=HHIQI4xQII")
 """A segment's first header: magic, flags, timeline, address, rest of a record, system identifier, segment and page size."""
 _PAGE_HEADER = 24
 """Bytes of the header of each other page."""
+_RECORD_HEADER = struct.Struct("=I4xQ")
+"""The beginning of a record: its length, and the position of the record before. Source: xlogrecord.h, XLogRecord."""
+_SHORTEST_RECORD = 24
 _ADDRESS = 8
 """Where a page's header has its address."""
 _PAGES_BEFORE = 16
@@ -102,6 +105,30 @@ def end_of_record(begin: Lsn, length: int, segment: int, page: int) -> Lsn:
         at, left = Lsn(at + room), left - room
         at = Lsn(at + (_SEGMENT_HEADER.size if at % segment == 0 else _PAGE_HEADER))
     return Lsn(at + left)
+
+
+def next_record_end(instance: Instance, end: WalEnd) -> Lsn | None:
+    """Where the record after `end` would end, if it reaches into another page; None if no such record has begun on disk.
+
+    What follows the last record may be left over in a recycled segment. Such bytes do not point back into the WAL before.
+    A header that is not all there stands for the shortest record.
+    """
+    size = segments.size(instance)
+    try:
+        name = segments.name_of(end.timeline, end.lsn, size) if size else ""
+        first = _first_page(instance, name) if name else None
+        if first is None or first.address != segments.start_of(name, size):
+            return None
+        page = first.page
+        begin = end.lsn + (0 if end.lsn % page else _PAGE_HEADER if end.lsn % size else _SEGMENT_HEADER.size)
+        with open(instance.wal_dir / name, "rb", buffering=0) as file:
+            header = os.pread(file.fileno(), min(_RECORD_HEADER.size, page - begin % page), begin % size)
+    except OSError:
+        return None
+    length, previous = _RECORD_HEADER.unpack(header) if len(header) == _RECORD_HEADER.size else (0, 0)
+    genuine = end.lsn - size < previous < end.lsn
+    found = end_of_record(Lsn(begin), max(length if genuine else 0, _SHORTEST_RECORD), size, page)
+    return found if found > begin - begin % page + page else None
 
 
 class _FirstPage(NamedTuple):

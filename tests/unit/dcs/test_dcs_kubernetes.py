@@ -122,6 +122,7 @@ def test_what_is_written_is_what_patroni_reads() -> None:
         "slots": '{"a":5}',
         "retain_slots": None,
         "lost_slots": None,
+        "local_commits": None,
         "pgctl/status": "S",
         "pgctl/status.text": None,
     }

@@ -1,5 +1,7 @@
 """Facts: the sentence for either answer, with the values at hand."""
 
+from dataclasses import replace
+
 import pytest
 
 from pgctl.agent.rulebook import RULES
@@ -88,4 +90,4 @@ def test_who_has_data_of_another_version_can_neither_take_over_nor_be_waited_for
     leads = Cluster("c", Leader(MemberName("a"), Revision(1)), initialize="7720705254727724237")
     view = View(Instant(9), Wall(9), Host(MemberName("a"), "", "", ""), ServerState(Phase.DOWN), leads, peers=(peer,))
     assert RULES.facts["candidate_available"](view) == fit
-    assert candidates.rivals(view) == (("b",) if fit else ())
+    assert candidates.rivals(replace(view, cluster=leads._replace(leader=None))) == (("b",) if fit else ())

@@ -7,7 +7,7 @@ import pytest
 from pgctl.model import data_verdict, election
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.data_verdict import DataState
-from pgctl.model.election import Election, Reason
+from pgctl.model.election import Assume, Election, Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
@@ -105,7 +105,7 @@ def test_a_switchover_goes_by_what_the_primary_knows_of_its_standby():
 def test_only_a_switchover_waits_for_a_standby_whose_server_is_coming_up(state, waited_for):
     silent = PeerStatus("b", False, state=state)
     assert not any(election.eligible(held, [silent]) for held in ELECTIONS.values())
-    waiting = [name for name, held in ELECTIONS.items() if election.eligible(held, [silent], election.CATCHING_UP)]
+    waiting = [name for name, held in ELECTIONS.items() if election.eligible(held, [silent], Assume.CATCHES_UP)]
     assert waiting == (["switchover"] if waited_for else [])
 
 
@@ -137,7 +137,7 @@ def test_with_quorum_commit_nobody_is_eligible_while_too_few_voters_answer():
     cluster = LED._replace(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b", "c"), 1))
     held, members = Election(cluster, FailoverRequest("a")), (member(), member("c", reachable=False))
     assert election.eligible(held, members) == ()
-    assert election.explain(held, members) == ("1 of the 2 quorum members needed answer",)
+    assert election.explain(held, members) == ("only 1 of the 2 quorum standbys that are needed can be reached",)
     assert election.eligible(held, (member(), member("c"))) == ("b", "c")
 
 

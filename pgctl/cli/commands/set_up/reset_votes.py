@@ -8,8 +8,7 @@ from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
 from pgctl.cli.setup import hosts
-from pgctl.model import election, health
-from pgctl.model.election import Reason
+from pgctl.model import failover_outcome, health
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.values.etcd_status import EtcdStatus, verdict
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
@@ -18,7 +17,6 @@ from pgctl.setup import configuration, host, plan
 from pgctl.setup.etcd_members import EtcdMembers
 
 _PRIMARY_WITHIN = 180.0
-_MAY_LACK_COMMITS = (Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG, Reason.TIMELINE)
 _GIVES_UP = """\
 {name} will be the only etcd member. This gives up:
   - the etcd members {lost}
@@ -86,9 +84,9 @@ def _await_primary(context: CommandContext, name: str) -> str:
             leader = statuses.get(cluster.leader_name or "")
             if leader is not None and leader.reachable and health.is_leading(cluster.leader_member):
                 return leader.name
-            blocker = election.blockers_now(cluster, statuses).get(name) if cluster.leader is None else None
+            blocker = None if cluster.leader else failover_outcome.if_leader_fails(cluster, statuses).blockers.get(name)
             why = f"{name} {blocker.text}" if blocker else ""
-            if blocker and blocker.reason in _MAY_LACK_COMMITS:
+            if blocker and blocker.lacks_wal:
                 context.print_progress(name, f"is promoted by a failover, and the commits that it lacks are lost ({why})")
                 switchover.run(context, cluster, FailoverRequest(None, name), statuses, "failover")
         context.clock.sleep(Seconds(1.0))

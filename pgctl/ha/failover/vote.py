@@ -1,0 +1,48 @@
+"""When a synchronous standby stops receiving from the former primary, so that its position counts in an election. Pure.
+
+`model.failover_outcome` says why that is needed. The standby gets an upstream again only from a reading of the DCS that has
+a leader, so it confirms nothing before it knows the result. A standby that cannot read the DCS learns of the election from a
+member that can.
+"""
+
+from pgctl.ha.failover import candidates, failsafe
+from pgctl.ha.types.effects import AskPeers
+from pgctl.ha.types.view import View
+from pgctl.model import election, failover_outcome
+from pgctl.model.cluster import Cluster
+from pgctl.model.server import Phase
+from pgctl.model.settings import SyncMode
+
+
+def must_detach(view: View) -> bool:
+    """Whether an election is under way that another member may win by the position here."""
+    cluster, peers = view.last_read, view.peers or ()
+    if cluster is None or not _may_confirm(view, cluster) or any(peer.primary for peer in peers):
+        return False
+    if view.cluster is None:
+        # Patroni's positions are final whether there is a leader or not.
+        return _votes_count(cluster) and any(peer.final and not peer.live for peer in peers)
+    if cluster.leader is not None or candidates.backoff(view) > 0 or failover_outcome.primary_retired(cluster, peers):
+        return False
+    return _votes_count(cluster) or election.only_a_source(candidates.election_for(view), candidates.own_status(view))
+
+
+def members_to_ask(view: View) -> AskPeers | None:
+    """For a voter that cannot read the DCS: the members that may know of an election. The leader may be gone."""
+    last = view.memory.cluster
+    if view.cluster is not None or last is None or view.server.detached:
+        return None
+    if not _votes_count(last) or not _may_confirm(view, last):
+        return None
+    others = tuple((each.name, each.api_url) for each in last.members if each.api_url and each.name != view.me)
+    return AskPeers(others, frozenset(name for name, _ in others if last.sync.leads(name)))
+
+
+def _may_confirm(view: View, cluster: Cluster) -> bool:
+    """A leader in failsafe mode needs its standbys, and in a pause the server is left as it is."""
+    listed = cluster.synchronous and cluster.sync.is_standby(view.me) and view.server.phase is Phase.STANDBY
+    return listed and not cluster.settings.pause and not failsafe.promised(view)
+
+
+def _votes_count(cluster: Cluster) -> bool:
+    return cluster.sync.quorum > 0 or cluster.settings.synchronous_mode is SyncMode.QUORUM

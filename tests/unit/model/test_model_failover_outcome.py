@@ -1,0 +1,76 @@
+"""What happens if the leader fails now."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.model import failover_outcome
+from pgctl.model.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.election import Reason
+from pgctl.model.lsn import Lsn
+from pgctl.model.member import Member, Tags
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.server import WalEnd
+from pgctl.model.settings import Settings, SyncMode
+from pgctl.model.sync import SyncState
+
+MB = 2**20
+END = Lsn(1000 * MB)
+ASYNCHRONOUS = Cluster("prod", Leader("a", Revision(1)), tuple(map(Member, "abc")), status=Status(END))
+SYNCHRONOUS = ASYNCHRONOUS._replace(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
+QUORUM = ASYNCHRONOUS._replace(settings=Settings(synchronous_mode=SyncMode.QUORUM), sync=SyncState("a", ("b", "c"), 1))
+GONE = {"reachable": False, "lsn": Lsn(0)}
+
+
+def outcome(cluster, **changes):
+    standing_by = PeerStatus("", True, lsn=END, timeline=1, up_to_date=False, detached=False)
+    statuses = {name: replace(standing_by, name=name, primary=name == "a", **changes.get(name, {})) for name in "abc"}
+    return failover_outcome.if_leader_fails(cluster, statuses)
+
+
+def test_the_synchronous_standby_is_promoted_without_a_loss():
+    found = outcome(SYNCHRONOUS, b={"lsn": END - 30 * MB})
+    assert (found.candidates, found.source, found.lossless) == (("b",), "", True)
+    assert found.blockers["c"].reason is Reason.NOT_SYNCHRONOUS
+
+
+def test_another_standby_is_promoted_with_the_wal_of_one_that_may_not_be():
+    found = outcome(SYNCHRONOUS, b={"tags": Tags(nofailover=True)}, c={"lsn": END - 30 * MB})
+    assert (found.candidates, found.source, found.behind, found.lossless) == (("c",), "b", 0, True)
+    without_fetching = SYNCHRONOUS._replace(settings=SYNCHRONOUS.settings._replace(failover_catchup_timeout=0))
+    assert outcome(without_fetching, b={"tags": Tags(nofailover=True)}).candidates == ()
+
+
+@pytest.mark.parametrize(
+    "lowered",
+    [
+        {"status": Status(END, local_commits="the role app")},
+        {"settings": SYNCHRONOUS.settings._replace(postgresql={"parameters": {"synchronous_commit": "LOCAL"}})},
+        {"settings": SYNCHRONOUS.settings._replace(postgresql={"parameters": {"synchronous_commit": False}})},
+    ],
+)
+def test_where_commits_do_not_wait_the_limit_holds_and_nothing_is_promised(lowered):
+    cluster = SYNCHRONOUS._replace(**lowered)
+    assert (outcome(cluster).candidates, outcome(cluster).lossless) == (("b",), False)
+    far = outcome(cluster, b={"lsn": END - 30 * MB})
+    assert (far.candidates, far.blockers["b"].reason) == ((), Reason.LAG)
+
+
+def test_a_quorum_needs_its_voters():
+    assert outcome(QUORUM, b={"lsn": END - 8}).candidates == ("c", "b")
+    alone = outcome(QUORUM, c=GONE)
+    assert (alone.candidates, alone.blockers["b"].reason) == ((), Reason.NOT_SYNCHRONOUS)
+
+
+def test_the_loss_is_counted_from_the_position_that_the_leader_has_now():
+    found = outcome(ASYNCHRONOUS, a={"lsn": END + 10 * MB}, c={"lsn": END - 8})
+    assert (found.candidates, found.behind, found.lossless) == (("b", "c"), 10 * MB, False)
+
+
+def test_a_standby_that_recovers_with_more_wal_is_awaited():
+    found = outcome(ASYNCHRONOUS, b={"lsn": END - 8}, c={**GONE, "wal_end": WalEnd(1, END)})
+    assert (found.candidates, found.awaited) == (("b",), ("c",))
+
+
+def test_a_promise_to_the_leader_ends_with_it():
+    assert outcome(SYNCHRONOUS, b={"failsafe": True}).candidates == ("b",)
