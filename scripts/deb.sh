@@ -49,7 +49,7 @@ ln -s /opt/pgctl/bin/pgctl /opt/pgctl/bin/pgctl-agent "$root/usr/bin"
 mkdir -p "$root/usr/share/doc/pgctl"
 cat LICENSE - >"$root/usr/share/doc/pgctl/copyright" <<END
 
-The package bundles these libraries. Each has its licence in its folder *.dist-info, below /opt/pgctl/lib.
+The package bundles these libraries. The folder *.dist-info of each holds or names its licence, below /opt/pgctl/lib.
 
 $bundled
 
