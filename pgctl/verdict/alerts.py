@@ -9,10 +9,10 @@ partition, or the loss of a sender just after it has sent, can repeat it.
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from pgctl.model import leader_change
 from pgctl.model.events import Event
 from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
-from pgctl.primitives.units import show_seconds
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading, Severity, own_fields
@@ -94,7 +94,7 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
     record = Record(last.serial + 1, verdict.level, seen, news.at if news else last.failover)
     if fewer and not news:  # not worth an alert, but what has ended is news when it returns
         return _with_record(state, record, now), None
-    text = _text(verdict, me, news)
+    text = _text(verdict, me, leader_change.describe(reading.known.journal, news) if news and reading.known else "")
     if last.level is Level.UNKNOWN and not last.serial:
         text = f"{reading.scope}: all agents that answer have restarted, as after a power cut.\n{text}"
     return state, Alert("failover" if news else verdict.level, reading.scope, text, record)
@@ -123,7 +123,7 @@ def failed(state: Alerting, why: str, now: float) -> Alerting:
 
 def trial(me: str, reading: Reading) -> Alert:
     """The alert of `pgctl notify --test`."""
-    return Alert("test", reading.scope, f"This is a test of pgctl's alerts.\n{_text(judge.judge(reading), me, None)}")
+    return Alert("test", reading.scope, f"This is a test of pgctl's alerts.\n{_text(judge.judge(reading), me)}")
 
 
 def body(alert: Alert) -> dict[str, object]:
@@ -185,21 +185,10 @@ def _last_failover(reading: Reading) -> Event | None:
     return max((each for each in found if not each.failed), key=lambda each: each.at, default=None)
 
 
-def _text(verdict: Verdict, me: str, failover: Event | None) -> str:
+def _text(verdict: Verdict, me: str, failover: str = "") -> str:
     """What happened, how the cluster is now, and what to do."""
-    lines = [_describe(verdict.scope, failover)] if failover else []
+    lines = [f"{verdict.scope}: {failover}."] if failover else []
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
     for finding in verdict.needs_person[:_MOST_FINDINGS]:
         lines += [f"{finding.severity}: {finding.problem}", f"  do: {finding.remedy}"]
     return escape_lines("\n".join((*lines, f"As seen by {me}.")))
-
-
-def _describe(scope: str, event: Event) -> str:
-    downtime = event.refused and (event.refused.most or event.refused.least)
-    parts = (
-        f"failover{f' from {event.source}' if event.source else ''} to {event.target or event.member} at {event.at}",
-        f"requested by {event.by}" if event.by else event.why,
-        f"about {show_seconds(downtime)} of write downtime" if downtime else "",
-        f"lost {event.lost}" if event.lost else "",
-    )
-    return f"{scope}: {'; '.join(filter(None, parts))}."

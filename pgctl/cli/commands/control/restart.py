@@ -14,7 +14,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, leader_restart
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.output import times
+from pgctl.cli.output import prompt, times
 from pgctl.cli.output.formats import Format
 from pgctl.model import restarts
 from pgctl.model.cluster import Cluster
@@ -58,7 +58,7 @@ class RestartOptions:
 @click.option("--timeout", metavar="SECONDS", help="How long a server may take to start.")
 @options.dry_run
 @options.force
-@click.option("-v", "--verbose", is_flag=True, help="With --pending --force: print successful restarts, too.")
+@click.option("-v", "--verbose", is_flag=True, help="With --pending and --force or --yes: print successful restarts, too.")
 def restart(
     context: CommandContext,
     words: tuple[str, ...],
@@ -81,7 +81,7 @@ def restart(
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, target.select_members(cluster, names, role), wanted)
     _check_no_failure(cluster, members, wanted)
-    for_cron = wanted.pending and wanted.force and not verbose
+    for_cron = wanted.pending and (wanted.force or prompt.assumes_yes()) and not verbose
     context.quiet = for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
     if not members:
         context.print_message(
