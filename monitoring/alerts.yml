@@ -3,6 +3,34 @@
 groups:
   - name: pgctl
     rules:
+      # The verdict of `pgctl status` comes first; the alerts below name single causes. 3 is a member that cannot judge.
+      - alert: PgctlClusterDown
+        expr: max by (scope) (pgctl_verdict < 3) == 2
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Clients of cluster {{ $labels.scope }} cannot write.
+          description: "`pgctl status {{ $labels.scope }}` says why, and what to do."
+
+      - alert: PgctlClusterDegraded
+        expr: max by (scope) (pgctl_verdict < 3) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Cluster {{ $labels.scope }} accepts writes, but needs a person.
+          description: "`pgctl status {{ $labels.scope }}` says why, and what to do."
+
+      - alert: PgctlFailoverNotReady
+        expr: max by (scope) (pgctl_failover_ready) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: No standby of cluster {{ $labels.scope }} would replace a lost leader.
+          description: "`pgctl status {{ $labels.scope }}` says why, in its line on failover."
+
       # Or no member answers any more, for as long as the cluster is remembered: an hour.
       - alert: PgctlNoLeader
         expr: >-

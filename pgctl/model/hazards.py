@@ -1,7 +1,10 @@
 """Why a standby that has all WAL would still be a bad primary. Pure."""
 
-from pgctl.model import inspection
+from collections.abc import Mapping
+
+from pgctl.model import election, inspection
 from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.peer_status import PeerStatus
 
 
@@ -27,3 +30,11 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
         return "is reached by no proxy, so clients could not write"
     differs = other_collation(member, leader)
     return differs and f"{differs}, so indexes on text could be corrupted"
+
+
+def of_request(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """A sentence for each member with a hazard that the request could make the leader."""
+    held, members = election.of_answers(cluster, statuses, request), election.candidates(cluster, statuses)
+    names = (request.candidate,) if request.candidate else election.eligible(held, members)
+    found = ((each.name, of_promotion(cluster, each, held.leader)) for each in members if each.name in names)
+    return tuple(f"{name} {hazard}" for name, hazard in found if hazard)

@@ -80,8 +80,15 @@ def test_each_panel_of_the_dashboard_shows_something(cluster: Cluster, tmp_path:
         with suppress(AssertionError):  # what counts over time needs two readings
             cluster.wait("each panel has data", lambda: not empty())
         assert empty() == []
-        rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
-        assert rules and [rule["name"] for rule in rules if rule["health"] == "err" or rule["state"] != "inactive"] == []
+
+        def raised() -> list[str]:
+            rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
+            assert rules
+            return [rule["name"] for rule in rules if rule["health"] == "err" or rule["state"] != "inactive"]
+
+        with suppress(AssertionError):  # a member's verdict follows the others' keys by a cycle
+            cluster.wait("no alert is pending", lambda: not raised())
+        assert raised() == []
 
 
 def test_check_patroni_agrees(cluster: Cluster) -> None:

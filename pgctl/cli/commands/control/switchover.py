@@ -10,10 +10,11 @@ from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover import SwitchoverResult
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.model import hazards
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import cautions, of_switchover, switchover_steps
-from pgctl.primitives.errors import ExitCode
+from pgctl.primitives.errors import ExitCode, PgctlError
 
 
 @options.command("switchover")
@@ -33,6 +34,7 @@ from pgctl.primitives.errors import ExitCode
     shell_complete=choices.members,
 )
 @click.option("--allow-slot-loss", is_flag=True, help="Also to a member on which logical slots are not ready.")
+@click.option("--allow-hazard", is_flag=True, help="Also to a member that no proxy reaches, or that sorts text differently.")
 @options.scheduled
 @options.dry_run
 @options.no_wait
@@ -81,13 +83,18 @@ def _request(
     dry_run: bool,
     no_wait: bool,
     force: bool,
+    allow_hazard: bool = True,
 ) -> ExitCode:
     """Checks, says what will happen, and asks; `operations.switchover` does the rest."""
     statuses = member_operations.ask_cluster(context, cluster)
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, own_words=context.own_words
     )
-    context.warn(*cautions(cluster, request))
+    dangers = hazards.of_request(cluster, request, statuses)
+    if dangers and context.own_words and not allow_hazard:
+        hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
+        raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)
+    context.warn(*cautions(cluster, request), *dangers)
     if dry_run:
         switchover_operations.rehearse(context, cluster, request, action)
         return context.print_output(forecast.render(cluster.scope, of_switchover(cluster, request, statuses, action)))

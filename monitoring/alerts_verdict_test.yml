@@ -1,0 +1,22 @@
+# promtool test rules alerts_verdict_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 30s
+
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'pgctl_verdict{scope="well",name="a"}', values: 0x10}
+      - {series: 'pgctl_failover_ready{scope="well",name="a"}', values: 1x10}
+      - {series: 'pgctl_failover_ready{scope="well",name="b"}', values: 0x10}
+      # A member that cannot judge hides nothing.
+      - {series: 'pgctl_verdict{scope="down",name="a"}', values: 2x10}
+      - {series: 'pgctl_verdict{scope="down",name="b"}', values: 3x10}
+      - {series: 'pgctl_verdict{scope="alone",name="a"}', values: 1x10}
+      - {series: 'pgctl_failover_ready{scope="alone",name="a"}', values: 0x10}
+    promql_expr_test:
+      - expr: count by (alertname, scope) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="PgctlClusterDown",scope="down"}', value: 1}
+          - {labels: '{alertname="PgctlClusterDegraded",scope="alone"}', value: 1}
+          - {labels: '{alertname="PgctlFailoverNotReady",scope="alone"}', value: 1}
