@@ -11,6 +11,9 @@ from pgctl.primitives.units import show_seconds
 
 log = logging.getLogger(__name__)
 
+_ALL_IS_WELL = "lead.90"
+"""The rule that holds when no other does. Its sentence would contradict an alarm."""
+
 
 class CycleLog:
     """Remembers the last line. A changed number in the reason is no news, but a changed problem of the server is."""
@@ -29,7 +32,8 @@ class CycleLog:
 
 def line(view: View, decision: Decision, lease_left: float, cut_short: Answer | None = None) -> str:
     """`lead.90 all is well  lsn=0/5000060 lease=27s`."""
-    text = f"{decision.rule} {decision.sentence}"
+    alarming = decision.alarm and decision.rule == _ALL_IS_WELL
+    text = f"{decision.rule} {'this member stays the leader' if alarming else decision.sentence}"
     if decision.reason:
         text += f": {decision.reason}"
     problem = member_key.problem(view)

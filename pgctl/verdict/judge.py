@@ -178,10 +178,10 @@ def writes(reading: Reading) -> Writes:
     if status is None and reading.cluster is None and any(answer.failsafe for answer in reading.answers):
         return Writes(True, f"{leader} continues in failsafe mode")  # it has just asked this member
     if reading.cluster is not None and reading.cluster.leader is None:
-        lost = f", and {leader} does not answer" if leader and _lost(status) else ""
+        lost = f", and {leader} is unreachable" if leader and _lost(status) else ""
         return Writes(False, f"there is no leader{' in maintenance mode' if reading.cluster.settings.pause else ''}{lost}")
     if status is None or _lost(status):
-        return Writes(False, f"{leader} does not answer" if leader else "no server runs as a primary")
+        return Writes(False, f"{leader} is unreachable" if leader else "no server runs as a primary")
     state = "read-only" if status.state == State.RUNNING else status.state
     return Writes(False, _not_serving(status) or f"the server of {leader} is {state}")
 

@@ -55,6 +55,8 @@ def _agent_fix(answer: PeerStatus) -> str:
 
 _OF_AGENTS = (
     ("answered 401", "set ctl.authentication here to an account of the section restapi in its configuration file"),
+    ("expired", "renew the certificate that has expired: ctl.certfile here, or restapi.certfile there"),
+    ("certificate not accepted", "name the CA of its certificate here: ctl.cacert"),
     ("certificate verify failed", "name the CA of its certificate here: ctl.cacert"),
     ("certificate", "name a certificate here that its CA has signed: ctl.certfile and ctl.keyfile"),
     ("answered 403", "add this host to restapi.allowlist in its configuration file"),

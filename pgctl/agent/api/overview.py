@@ -167,4 +167,4 @@ def _problems(
         for each in reported
         if each["member"] not in lost and not (gone and str(each["problem"]).endswith(" does not stream"))
     ]
-    return [{"member": name, "problem": f"{name} does not answer"} for name in lost] + others
+    return [{"member": name, "problem": f"{name} is unreachable"} for name in lost] + others

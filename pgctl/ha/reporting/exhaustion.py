@@ -5,7 +5,8 @@ from typing import NamedTuple
 from pgctl.ha.types.view import View
 from pgctl.model import serving
 from pgctl.model.server import DiskSpace, Phase
-from pgctl.primitives.units import Instant
+from pgctl.model.values import json_values
+from pgctl.primitives.units import Instant, parse_bytes
 
 EVERY, KEPT, NEEDED = 60.0, 31, 11
 """Seconds between two samples of the free disk space, how many are kept, and how many a forecast needs."""
@@ -14,9 +15,10 @@ LAST_SHARE, LAST_BYTES = 0.05, 1024**3
 
 
 class FreeSpace(NamedTuple):
-    """Samples, oldest first."""
+    """Samples, oldest first. pg_wal grows to max_wal_size and no further, so the first WAL since `lsn` counts as free."""
 
     samples: tuple[tuple[Instant, DiskSpace], ...] = ()
+    lsn: int | None = None
 
 
 def observe(view: View) -> FreeSpace:
@@ -25,7 +27,20 @@ def observe(view: View) -> FreeSpace:
         return FreeSpace()
     if last.samples and view.since(last.samples[-1][0]) < EVERY:
         return last
-    return FreeSpace((*last.samples, (view.now, disk))[-KEPT:])
+    first = last.lsn or view.server.lsn
+    grown = min(max(0, (view.server.lsn or 0) - (first or 0)), _max_wal_size(view))
+    shared = disk.total == disk.wal_total
+    sample = disk._replace(free=disk.free + (grown if shared else 0), wal_free=disk.wal_free + grown)
+    return FreeSpace((*last.samples, (view.now, sample))[-KEPT:], first)
+
+
+def _max_wal_size(view: View) -> int:
+    """Bytes, by the cluster's settings; PostgreSQL's default if they do not say."""
+    text = str(json_values.fields(view.settings.postgresql.get("parameters")).get("max_wal_size", "1GB"))
+    try:
+        return parse_bytes(f"{text}MB" if text.isdigit() else text)
+    except ValueError:
+        return 1024**3
 
 
 def full_in(view: View, *, wal: bool) -> float | None:

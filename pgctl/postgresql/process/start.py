@@ -142,7 +142,7 @@ def ready(
                 raise StillStarting(
                     "the server did not accept connections before the deadline",
                     detail="it is still starting",
-                    hint="Crash recovery can take long: read the server log, and raise postgresql.pg_ctl_timeout.",
+                    hint="Crash recovery can take long, and a slow stop before it uses up the time: read the server log.",
                 )
         return False
     finally:

@@ -78,12 +78,12 @@ def test_the_votes_of_etcd_are_told_where_there_are_some(agent: Agent) -> None:
     ("state", "work", "why", "successors"),
     [
         (site.well, True, "", {"a": "", "c": ""}),
-        (site.leader_lost, False, "b does not answer", {"a": "", "c": ""}),
+        (site.leader_lost, False, "b is unreachable", {"a": "", "c": ""}),
         (site.store_away, False, "the server of b is read-only", {"a": "", "c": ""}),
         (
             site.leaderless,
             False,
-            "there is no leader, and b does not answer",
+            "there is no leader, and b is unreachable",
             {name: f"is {size} GB behind, more than maximum_lag_on_failover" for name, size in (("a", 2), ("c", 3))},
         ),
         (site.alone, True, "", {}),

@@ -70,7 +70,7 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
     assert page.evaluate("document.title").startswith("✕ prod: Writes: no, since ")
     assert page.evaluate("document.querySelector('link').href") != icon
     shown = page.evaluate(TEXT)
-    assert "b does not answer" in shown and "a or c can take over within" in shown and "Last failover: c → b" in shown
+    assert "b is unreachable" in shown and "a or c can take over within" in shown and "Last failover: c → b" in shown
     assert page.errors == []
     agent.server.stop()
     page.wait_for(HEADLINE, lambda text: text == "The agent of a does not answer")

@@ -104,7 +104,7 @@ def test_promises_that_are_left_from_a_dcs_outage_prevent_no_failover():
 
 
 def test_a_lost_primary_counts_before_its_lease_ends():
-    assert judge.judge(read(healthy(), lost="a")).headline == "prod: down. No writes: a does not answer."
+    assert judge.judge(read(healthy(), lost="a")).headline == "prod: down. No writes: a is unreachable."
     assert judge.judge(read(healthy(), lost="a", listening=True)).level is Level.DEGRADED
 
 
@@ -230,3 +230,9 @@ def test_writes_work_only_if_they_work_through_the_proxies():
 def test_one_dead_proxy_of_three_and_a_standby_that_none_reaches_are_risks():
     for verdict in (behind(Proxy(HOSTS), a={"dead": ["10.0.0.2"]}), behind(Proxy(HOSTS), a={"unreached": ["b"]})):
         assert (verdict.level, checks(verdict.risks)) == (Level.DEGRADED, ["proxy b"])
+
+
+def test_an_expired_certificate_is_to_be_renewed():
+    reading, problem = read(healthy(), lost="b"), "the agent on b refused the client certificate: expired on 2020-01-01"
+    answers = tuple(replace(each, refused=True, problem=problem) if each.name == "b" else each for each in reading.answers)
+    assert judge.judge(replace(reading, answers=answers)).risks[0].remedy.startswith("renew")
