@@ -54,6 +54,7 @@ class Reason(Enum):
     WITHDRAWN = auto()
     NOFAILOVER = auto()
     WATCHDOG = auto()
+    REPLAY_HANGS = auto()
     PARTITIONED = auto()
     PROMISED = auto()
     NOT_SYNCHRONOUS = auto()
@@ -70,6 +71,8 @@ class Reason(Enum):
 _CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
 _LESS_WAL = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
 _TEMPORARY = {*_LESS_WAL, Reason.UNREACHABLE, Reason.PROMISED}
+
+_ONLY_ITS_PROMOTION = {Reason.NOFAILOVER, Reason.WATCHDOG, Reason.REPLAY_HANGS, Reason.NOT_IN_FAILSAFE, Reason.PARTITIONED}
 
 
 class Assume(Enum):
@@ -89,7 +92,7 @@ class Assume(Enum):
     """Its data is accepted as it is, running or not."""
     RECOVERS = frozenset(_TEMPORARY)
     """What may end while there is no leader has ended."""
-    STAYS_STANDBY = frozenset({*_TEMPORARY, Reason.NOFAILOVER, Reason.WATCHDOG, Reason.NOT_IN_FAILSAFE, Reason.PARTITIONED})
+    STAYS_STANDBY = frozenset(_TEMPORARY | _ONLY_ITS_PROMOTION)
     """Only its WAL is wanted."""
 
 
@@ -198,6 +201,7 @@ def stored_status(member: Member) -> PeerStatus:
         primary=health.is_leading(member),
         lsn=member.xlog_location or Lsn(0),
         replayed=member.replay_lsn,
+        replay_hangs=member.replay_hangs,
         timeline=member.timeline,
         tags=member.tags,
         unready_slots=member.unready_slots,
@@ -225,6 +229,8 @@ def _of_member(election: Election, member: PeerStatus, data: Verdict) -> Iterato
         yield Blocker(Reason.NOFAILOVER, "has the tag nofailover")
     if member.watchdog_failed:
         yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
+    if member.replay_hangs and not _accepts_losses(election):
+        yield Blocker(Reason.REPLAY_HANGS, "has a replay that hangs, so its promotion would not end")
     if member.dcs_unseen_for > cluster.settings.ttl:
         yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
     if member.failsafe and not election.promises_over:

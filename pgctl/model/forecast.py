@@ -6,7 +6,7 @@ The waiting time is not a guess: the event history records the write downtime of
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.model import election, holdups, replay
+from pgctl.model import election, holdups, replay, sync_candidate
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume, Election
@@ -152,7 +152,13 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
     elif earlier is not None:
         lines.append(f"this replaces a {'switchover' if earlier.switchover else 'failover'} that is under way")
     name = request.candidate
-    if name and cluster.settings.synchronous and cluster.sync.active and not cluster.sync.lists(name):
+    if (
+        name
+        and not request.switchover
+        and cluster.settings.synchronous
+        and cluster.sync.active
+        and not cluster.sync.lists(name)
+    ):
         lines.append(f"{name} is not synchronous: transactions that were acknowledged may be lost")
     return tuple(lines)
 
@@ -164,7 +170,9 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     ranked = _candidates(cluster, request, statuses)
     names = [status.name for status in ranked] or [request.candidate or "a standby"]
     new_leader = names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
+    made_synchronous = (f"{new_leader} will first be made a synchronous standby, while writes continue.",)
     return (
+        *(made_synchronous if sync_candidate.pending(cluster, request) else ()),
         f"{first}{new_leader} will be promoted.",
         *poolers_wait(cluster),
         *holdups.forecast(statuses.get(leader or ""), next(iter(ranked), None)),

@@ -26,6 +26,8 @@ class PeerStatus:
     """The position that the leader race compares; 0 if unknown."""
     received: Lsn | None = None
     replayed: Lsn | None = None
+    replay_hangs: bool = False
+    """Its replay stands still for no known reason, so a promotion would not end. Patroni does not say."""
     timeline: int | None = None
     wal_end: WalEnd | None = None
     """The end of the WAL on disk, for a server that is in recovery or about to start it."""

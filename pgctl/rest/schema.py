@@ -116,6 +116,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         lsn=Lsn(max(written or 0, received or 0, replayed or 0)),
         received=received,
         replayed=replayed,
+        replay_hangs=json_values.flag(own.get("replay_hangs")),
         timeline=json_values.timeline(body.get("timeline")) or (wal_end.timeline if wal_end else None) or None,
         wal_end=wal_end,
         tags=tags.read(json_values.fields(body.get("tags"))),

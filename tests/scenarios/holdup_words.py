@@ -2,8 +2,11 @@
 
 replay blocked                                 after `server`: its replay waits for a query
 replay delayed 3600                            or for recovery_min_apply_delay
+replay stands 25                               for no reason, for so many seconds
+replay-hangs b                                 after `member b` or `peer b`: it says so
 commits wait  [remote_apply]                   after `server`: commits wait for a standby
 unconfirmed b  lsn 0/50  for 5                 b had not confirmed that position so many seconds ago
+unflushed b  lsn 0/50  for 20                  b has flushed no more than that for so many seconds
 was-slow b  for 60                             b was found slow so long ago
 answer d  [final] [unbound] [withdrawn]        after `peer d`: more of what it says
 promoted b  timeline 2  [says c]               kept beside the data here, or told by that peer
@@ -19,6 +22,7 @@ unanswered b                                   after `member b`: its key says th
 from dataclasses import replace
 
 from pgctl.ha.replication.outdated_dcs import Outdated
+from pgctl.ha.replication.replay_progress import Standstill
 from pgctl.ha.sync.slow import Confirmations
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
@@ -32,6 +36,16 @@ NOW = 1000.0
 def replay(draft, words):
     blockers = ("a query (pid 7)",) if words.flag("blocked") else ()
     draft.server = replace(draft.server, replay_blockers=blockers, delayed_by=words.number("delayed") or 0.0)
+    if seconds := words.number("stands"):
+        draft.memory = draft.memory.put(Standstill(draft.server.replay_lsn, 1, NOW - seconds))
+
+
+def replay_hangs(draft, words):
+    name = words.first()
+    members = tuple(each._replace(replay_hangs=True) if each.name == name else each for each in draft.cluster.members)
+    draft.cluster = draft.cluster._replace(members=members)
+    if draft.peers:
+        _change_peer(draft, name, replay_hangs=True)
 
 
 def commits(draft, words):
@@ -43,6 +57,12 @@ def unconfirmed(draft, words):
     known = draft.memory.of(Confirmations)
     added = {words.first(): (words.lsn(), NOW - words.number("for"))}
     draft.memory = draft.memory.put(known._replace(awaited={**known.awaited, **added}))
+
+
+def unflushed(draft, words):
+    known = draft.memory.of(Confirmations)
+    added = {words.first(): (words.lsn() + 1, NOW - words.number("for"))}
+    draft.memory = draft.memory.put(known._replace(unflushed={**known.unflushed, **added}))
 
 
 def was_slow(draft, words):
@@ -114,8 +134,10 @@ def unanswered(draft, words):
 
 READERS = {
     "replay": replay,
+    "replay-hangs": replay_hangs,
     "commits": commits,
     "unconfirmed": unconfirmed,
+    "unflushed": unflushed,
     "was-slow": was_slow,
     "answer": answer,
     "promoted": promoted,

@@ -117,6 +117,7 @@ def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, cur
         **({"next_record_end": own.next_record_end} if own.next_record_end else {}),
         **cluster_documents.write_promotion(server.last_promotion),
         **({"unbound": True} if failsafe.unbound(view, snapshot.promise, now) else {}),
+        **({"replay_hangs": True} if own.replay_hangs else {}),
         **({"withdrawn": own.withdrawn} if own.withdrawn else {}),
         **({"unready_slots": list(own.unready_slots)} if own.unready_slots else {}),
         **({"restored_to": moment} if (moment := _restored_to(view)) else {}),
