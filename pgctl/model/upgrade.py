@@ -99,6 +99,8 @@ class UpgradePlan(NamedTuple):
     """Live: `first` may have accepted writes."""
     fallback: str = ""
     """Live: AUTOMATIC or FORCED if `first` takes the cluster back, because `leader` was lost after the handover."""
+    timeline: int = 0
+    """The old version's last timeline, from UPGRADED on; 0 if it was not recorded."""
 
     @property
     def open(self) -> bool:

@@ -38,6 +38,7 @@ job promote  [irrevocable]  |  job promote ended ok  |  job start ended failed
 job beside taken                               it ran beside the server, and has taken that over
 upgrade ordered|upgrading|upgraded|done|given-up  [by b]     the plan, whose leader is this member, or b
 upgrade ordered|published|following|upgraded  first b  [by a]  [fault]  [copies c,d]  [copied c]     a live one
+        [timeline 2]                                the last one of the former version
         [keeper a  [follows|ended]  [returns]]      a is to keep the former version; it leads back there
         [unclaimed|claimed]  [fallback automatic|forced]     of this release's format; turned back to its leader
 order restart  |  order reinit  [force]  |  order recover
@@ -641,7 +642,7 @@ def upgrade(draft: Draft, words: Words) -> None:
     fault, first = "it broke" if step is Step.GIVEN_UP or words.flag("fault") else "", words.value("first")
     plan = UpgradePlan(17, LIVE if first else IN_PLACE, step, leader, old=IDENTIFIER, new=new, fault=fault, first=first)
     copies, copied = (tuple(filter(None, words.value(name).split(","))) for name in ("copies", "copied"))
-    plan = plan._replace(copies=copies, copied=copied)
+    plan = plan._replace(copies=copies, copied=copied, timeline=words.number("timeline") or 0)
     claimed = words.flag("claimed")
     if claimed or words.flag("unclaimed"):
         plan = plan._replace(format=FORMAT, former=15)

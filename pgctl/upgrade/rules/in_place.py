@@ -14,7 +14,7 @@ from dataclasses import replace
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.replication import divergence, remote_primary
+from pgctl.ha.replication import divergence, own_data, remote_primary
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
@@ -22,6 +22,7 @@ from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import View
 from pgctl.model import health
+from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.upgrade.rules import parts
@@ -129,10 +130,15 @@ def _upgrade(view: View) -> Plan:
     return replace(lead_actions.start(view, job, keep_fence=True), reason=f"to PostgreSQL {view.stored.upgrade.to}")
 
 
+def write_upgraded(view: View) -> WriteUpgrade:
+    """The write that makes the new version's data the cluster's. `/history` is still the old version's."""
+    return write(view, view.stored.upgrade._replace(step=Step.UPGRADED, timeline=view.stored.history.timeline))
+
+
 def commit(view: View) -> Plan:
     """From here on the new version's data is authoritative. A later cycle starts the server on it."""
     found = view.stored.upgrade
-    counted = write(view, found._replace(step=Step.UPGRADED))
+    counted = write_upgraded(view)
     return Plan((counted, WriteInitialize(found.new, view.stored.revision("initialize"))), view.memory, wake_in=0.0)
 
 
@@ -205,6 +211,17 @@ def _rollback_ended_here(view: View) -> bool:
     return found.leader == view.me and found.back_step == Step.GIVEN_UP and not found.fault
 
 
+def _left_behind(view: View) -> bool:
+    """Whether the data may have WAL that a failover before the upgrade has given up, as a former primary that came back as
+    a standby. The new version's server cannot be compared with it, but `/history` still has the old switch points.
+    """
+    server, end = view.server, own_data.wal_end(view)
+    timeline = end.timeline if end is not None else server.control.last_timeline if server.control is not None else None
+    if timeline is None or timeline >= view.stored.upgrade.timeline:
+        return False
+    return end is None or not timelines.can_follow(view.stored.history.line, timeline, end.lsn)
+
+
 def clone_leader(view: View) -> Plan:
     """Clones the leader, as other members may have data of the former version. Keeps the data of a former primary, which may
     have what no other member has.
@@ -214,7 +231,7 @@ def clone_leader(view: View) -> Plan:
     why = "its data is of a major version that the cluster has left"
     identifier = view.stored.known_identifier or ""
     needless = never_served(view) or _rollback_ended_here(view)
-    own_wal = divergence.holds_own_wal(view) and not needless
+    own_wal = (divergence.holds_own_wal(view) or _left_behind(view)) and not needless
     former = own_wal and handed_over_here(view)
     job = Rebuild(
         source=origin, conf=upstreams.standby_conf(view), why=why, own_wal=own_wal, identifier=identifier, former=former

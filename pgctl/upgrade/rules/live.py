@@ -212,7 +212,7 @@ def hand_over(view: View) -> Plan:
     """Writes that from now on only the new version's data is authoritative, and releases the leader lock."""
     found = view.stored.upgrade
     written: list[Request[Answer]] = [
-        in_place.write(view, found._replace(step=Step.UPGRADED)),
+        in_place.write_upgraded(view),
         WriteInitialize(found.new, view.stored.revision("initialize")),
     ]
     if view.settings.synchronous:

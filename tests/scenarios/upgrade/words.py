@@ -59,6 +59,8 @@ def word(effect: object) -> str | None:
     match effect:
         case effects.StartJob(Rebuild(former=True) as rebuild):
             return f"StartJob {rebuild.name} {rebuild.source.name} keeping the former version's data"
+        case effects.StartJob(Rebuild(own_wal=True) as rebuild) if rebuild.identifier:
+            return f"StartJob {rebuild.name} {rebuild.source.name} setting its data aside"
         case effects.StartJob(jobs.FollowUpgrade(conf=conf) as follow) if conf.read_only:
             return f"StartJob {follow.name} read-only, commits wait for {conf.sync_names}"
         case effects.WriteUpgrade(plan) if plan.claimed or plan.fallback:
