@@ -1,5 +1,6 @@
 """What `continuity` calls restorable is what a recovery reaches, which is played here segment by segment."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -68,6 +69,15 @@ def test_holes_are_exactly_the_segments_lost_since_the_oldest_backup(archive):
     assert listed == [each for each in whole[first : LAST + 1] if each not in names]
     assert len(listed) == sum(hole.files for hole in holes)
     assert (found.current is not None) == any(replayed(backup, line, names) == whole[LAST] for backup in backups)
+
+
+@pytest.mark.parametrize("lost", [1, 2])
+def test_the_loss_of_the_newest_archived_segments_is_a_hole(lost):
+    """No later file shows the gap: only the server knows that it has archived them."""
+    backup, whole = Backup("monday", 10, 1, SIZE + 9), [name(1, number) for number in range(6)]
+    found = continuity.check([backup], TimelineHistory(1), whole[:-lost], SIZE, archived=whole[-1])
+    assert found.holes == ((whole[-lost], whole[-1], lost),)
+    assert found.current is None and found.ranges[0].last == whole[-lost - 1]
 
 
 @given(archives())
