@@ -160,6 +160,24 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         pytest.skip(reason)
 
 
+NOT_IN_CI = {
+    "test_md5_passwords_by_default_are_explained",  # PostgreSQL 13
+    "test_consumers_of_logical_slots_get_every_change_once",  # two major versions from 17 on
+}
+"""The tests that need versions of PostgreSQL which `make services` does not install."""
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    """CI installs every service, so a test that is skipped there has lost one, and would never be missed."""
+    report = yield
+    in_ci = item.config.option.all and os.environ.get("CI") == "true"
+    if in_ci and report.skipped and not hasattr(report, "wasxfail") and item.name.partition("[")[0] not in NOT_IN_CI:
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        report.outcome, report.longrepr = "failed", f"no test may be skipped in CI: {reason}"
+    return report
+
+
 @pytest.fixture(scope="session")
 def newest_bindir() -> Path:
     """The binaries of the newest PostgreSQL here."""

@@ -70,10 +70,8 @@ def test_what_was_written_is_read_by_others(backend: Backend) -> None:
     assert second.deadline is None
 
 
-@every_lease
+@pytest.mark.parametrize("backend", ["sqlite", *LEASES], indirect=True)  # the store in memory holds one cluster
 def test_without_a_scope_all_clusters_are_read_at_once(backend: Backend) -> None:
-    if backend.section is None:
-        pytest.skip("the store in memory holds one cluster")
     for scope, ttl in (("test", 20), ("prod", 40)):
         store = backend.open(scope)
         applied(store.put("config", json.dumps({"ttl": ttl}), budget=SOON))

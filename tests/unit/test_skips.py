@@ -1,0 +1,20 @@
+"""A test whose service is missing is skipped, but fails in CI."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+
+
+@pytest.mark.parametrize(("ci", "summary"), [("true", "error"), ("", "skipped")])
+def test_a_missing_service_fails_only_in_ci(ci, summary, tmp_path):
+    test = "tests/unit/primitives/test_tls_files.py"
+    command = [sys.executable, "-m", "pytest", "-qx", "-p", "no:cacheprovider", "--all", test]
+    without_programs = {**os.environ, "CI": ci, "PATH": str(tmp_path), "PGCTL_PG_BINDIR": ""}
+    done = subprocess.run(command, cwd=ROOT, env=without_programs, capture_output=True, text=True, check=False)
+    assert summary in done.stdout and done.returncode == (1 if ci else 0), done.stdout
+    assert ("no test may be skipped in CI: needs the program openssl" in done.stdout) == bool(ci)
