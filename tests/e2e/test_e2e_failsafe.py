@@ -89,6 +89,22 @@ def test_the_primary_leads_on_without_the_store(failsafe: Cluster, number: signa
     failsafe.wait("the mode ends", lambda: not any(active(failsafe, name) for name in failsafe.names))
 
 
+def test_a_primary_that_crashes_without_the_store_keeps_its_synchronous_standby(build: Build) -> None:
+    """`/sync` goes on naming that standby, and a failover trusts it to have every commit."""
+    cluster = build(settings={"failsafe_mode": True, "synchronous_mode": True}).start()
+    leader = cluster.wait_leader()
+    cluster.wait("the members are named", lambda: set(json.loads(cluster.raw_get("failsafe") or "{}")) == set(cluster.names))
+    cluster.wait("a standby is synchronous", lambda: (state := cluster.read()) is not None and bool(state.sync.standbys))
+    before = cluster.query(leader, "SHOW synchronous_standby_names")
+    stop_store(cluster, signal.SIGSTOP)
+    cluster.wait("failsafe mode", lambda: active(cluster, leader))
+    cluster.kill_server(leader)
+    cluster.wait("the primary is back", lambda: cluster.writable(leader))
+    after = cluster.query(leader, "SHOW synchronous_standby_names")
+    bring_store_back(cluster, signal.SIGSTOP)
+    assert after == before != [("",)]
+
+
 def test_one_silent_member_ends_the_lead_in_time(failsafe: Cluster) -> None:
     """It may be one that still reaches the store: so nobody writes when the lease is over."""
     leader, silent = failsafe.wait_leader(), failsafe.replicas()[0]
