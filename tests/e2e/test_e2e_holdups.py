@@ -90,6 +90,21 @@ def switch_to(cluster: Cluster, candidate: str, *more: str) -> str:
     return done.stdout + done.stderr
 
 
+def test_a_switchover_makes_its_candidate_synchronous_first(build: Build) -> None:
+    cluster = build({"synchronous_mode": True, "failsafe_mode": True}).start()
+    leader, usual = cluster.wait_leader(), synchronous(cluster)
+    (other,) = set(cluster.replicas()) - {usual}
+    assert f"{other} will first be made a synchronous standby" in switch_to(cluster, other, "--dry-run")
+    assert synchronous(cluster) == usual
+    with Witness(cluster) as witness, Writer(cluster) as writer:
+        writer.wait_more(20)
+        assert "may be lost" not in switch_to(cluster, other)
+        assert cluster.wait_leader(other_than=leader) == other
+        synchronous(cluster)
+        writer.wait_more(20)
+    assert writer.lost() == () and not overlaps(witness.spans)
+
+
 def test_a_switchover_disconnects_a_consumer_and_a_report_that_hold_it_up(build: Build) -> None:
     cluster = build({**NEVER_FORCED, "postgresql": {"parameters": {**PATIENT, "wal_level": "logical"}}}, nodes=2).start()
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()

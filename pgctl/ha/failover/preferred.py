@@ -10,7 +10,7 @@ from typing import NamedTuple
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import View
-from pgctl.model import election
+from pgctl.model import election, sync_candidate
 from pgctl.model.election import Blocker, Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn, lag
@@ -54,6 +54,7 @@ def candidate(view: View) -> Member | None:
 def blocker(view: View, member: Member) -> Blocker | None:
     """Why that member could not take over at once. Its key in the DCS must do: no member is asked in every cycle."""
     switchover = candidates.election_for(view, FailoverRequest(view.me, member.name))
+    switchover = switchover._replace(made_synchronous=sync_candidate.pending(switchover.cluster, switchover.request))
     if found := election.blocker(switchover, election.stored_status(member)):
         return found
     senders = own_data.status(view).senders_to(member.name)

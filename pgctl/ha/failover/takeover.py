@@ -21,7 +21,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.view import View
-from pgctl.model import election, failover_outcome
+from pgctl.model import election, failover_outcome, sync_candidate
 from pgctl.model.election import Assume, Election
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.failover_request import FailoverRequest
@@ -62,7 +62,8 @@ def chosen(view: View) -> str:
 
 
 def catching_up(view: View, request: FailoverRequest) -> bool:
-    """Whether no member is eligible yet, but one only needs a moment, as standbys do after a restart or a failover.
+    """Whether no member is eligible yet, but one only needs a moment, as standbys do after a restart or a failover, or to
+    be made synchronous.
 
     A request wakes them all, so their answers at the end of that moment are newer than the request. In a standby cluster
     only the lock changes hands, and there is no wait.
@@ -70,7 +71,9 @@ def catching_up(view: View, request: FailoverRequest) -> bool:
     since = view.recall(DueRequest).since
     if since is None or view.now - since > election.CATCH_UP_WITHIN or view.server.phase is not Phase.PRIMARY:
         return False
-    return not eligible(view, request) and bool(eligible(view, request, Assume.CATCHES_UP))
+    held = _election(view, request)
+    soon = held._replace(made_synchronous=sync_candidate.pending(held.cluster, request))
+    return not eligible(view, request) and bool(election.eligible(soon, view.peers or (), Assume.CATCHES_UP))
 
 
 def refusal(view: View) -> str | None:

@@ -5,7 +5,7 @@ upstream's timeline history, and whether it lacks WAL that it wrote as the prima
 """
 
 from pgctl.ha.derived import derived
-from pgctl.ha.replication import divergence, foreign_timeline, remote_primary
+from pgctl.ha.replication import divergence, foreign_timeline, remote_primary, replay_progress
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import View
 from pgctl.model import data_verdict
@@ -53,6 +53,7 @@ def status(view: View) -> PeerStatus:
         primary=server.phase is Phase.PRIMARY,
         lsn=server.lsn or Lsn(0),
         replayed=server.replay_lsn,
+        replay_hangs=replay_progress.hangs(view),
         timeline=server.timeline,
         tags=view.host.tags,
         watchdog_failed=bool(view.host.watchdog_error),

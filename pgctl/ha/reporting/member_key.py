@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 
 from pgctl.ha.failover import serving
-from pgctl.ha.replication import divergence, kept_settings, outdated_dcs, remote_primary
+from pgctl.ha.replication import divergence, kept_settings, outdated_dcs, remote_primary, replay_progress
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
@@ -62,7 +62,7 @@ def problems(view: View) -> tuple[str, ...]:
         name,
         view.server.start_error,
         str(view.server.failed_start or ""),
-        _far_behind(view),
+        replay_progress.problem(view) or _far_behind(view),
         _blocked(view),
         slow.problem(view),
         outdated_dcs.describe(view),
@@ -159,6 +159,7 @@ def member(view: View) -> Member:
         replay_lsn=server.replay_lsn if standby else None,
         replication_state=server.replication_state if standby and not server.restored_to else None,
         delayed_by=server.delayed_by,
+        replay_hangs=replay_progress.hangs(view),
         tags=sync_release.release_tags(tags) if view.recall(ReleaseRequest).since is not None else tags,
         pending_restart=bool(server.pending_restart),
         pending_restart_reason=server.pending_restart,

@@ -53,13 +53,20 @@ def test_a_member_that_has_been_fit_for_long_may_have_the_lead_back() -> None:
 SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncState("a", ("c",))}
 
 
+def test_it_need_not_be_synchronous_as_the_switchover_makes_it_so_unless_it_is_tagged_nosync() -> None:
+    view = looked(leading(**SYNCHRONOUS))
+    assert preferred.why_not_now(view) is None
+    a, b = view.cluster.members
+    tagged = view.cluster._replace(members=(a, b._replace(tags=b.tags._replace(nosync=True))))
+    assert preferred.why_not_now(looked(replace(view, cluster=tagged))) == "b is not synchronous"
+
+
 @pytest.mark.parametrize(
     ("view", "why"),
     [
         (leading(state=State.STARTING), "b is starting"),
         (leading(walsender=sender(AT, "catchup")), "b does not stream from the leader"),
         (leading(walsender=replace(sender(AT - preferred.MOST_BEHIND - 1), flush_lsn=AT)), "b has 1.0 MB to replay"),
-        (leading(**SYNCHRONOUS), "b is not synchronous"),
     ],
 )
 def test_a_break_begins_the_wait_anew(view: View, why: str) -> None:
