@@ -15,6 +15,7 @@ from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.repository import Repository
 from pgctl.config import distribution
 from pgctl.model import backup as backups
+from pgctl.model import own_sessions
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
 from pgctl.postgresql import files, listening, run
@@ -143,6 +144,7 @@ class PgBackRest:
         host, port = connection.local_host(instance, socket=instance.options.use_unix_socket), listening.read(instance).port
         more = {f"PG{name.replace('_', '').upper()}": value for name, value in role.options.items() if name != "sslpassword"}
         more |= {name: value for name, value in (("PGHOST", host), ("PGUSER", role.username)) if value}
+        more["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir))
         server = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
         with login.files_for([(host or "localhost", port), ("localhost", port)], role) as passwords:
             self._run([*repository.program(self.directory), *server, *words], seconds, cwd, more | passwords)
