@@ -7,7 +7,7 @@ from pgctl.ha import retries, vacancy
 from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serving
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress
-from pgctl.ha.reporting import downtime, exhaustion, own_events
+from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import logical, lost, wanted
 from pgctl.ha.sync import evidence, next_step, release, slow
 from pgctl.ha.types.memory import Memory
@@ -41,6 +41,7 @@ OBSERVERS: tuple[Observer, ...] = (
     lost.observe,
     downtime.observe_commits,
     downtime.observe,
+    leader_loss.observe,
     own_events.observe,
 )
 

@@ -75,11 +75,11 @@ def may_be_unfenced(view: View) -> bool:
 def written_lsn(view: View) -> Lsn | None:
     """The furthest position that the former leader reported; it may have written more.
 
-    None if no acknowledged commit can be missing here: this member was the leader itself, or `/sync` lists it.
+    None if this member was the leader itself. A synchronous standby may lack WAL too: that of commits that did not wait.
     """
     cluster, found = view.stored, view.recall(Vacancy)
     former = found.former_leader
-    if former in (None, view.me) or (cluster.sync.active and cluster.sync.lists(view.me)):
+    if former in (None, view.me):
         return None
     keys = [member for member in (*cluster.members, *found.known_members) if member.name == former]
     reported = [key.xlog_location or 0 for key in keys if key.timeline in (None, view.server.timeline)]

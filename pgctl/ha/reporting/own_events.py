@@ -9,7 +9,8 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.reporting import downtime
+from pgctl.ha.reporting import downtime, leader_loss
+from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob
 from pgctl.ha.types.jobs import Clone, Job, Promote, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, View
@@ -101,6 +102,8 @@ def _event(view: View, job: Job) -> Event:
             moved = "failover" if former not in ("", view.me) else "promotion"
             if request is not None and due:
                 moved = "switchover" if request.switchover else "failover"
+            if moved == "failover" and (seen := view.recall(LeaderLoss)).leader == former:
+                event = event._replace(cause=seen.cause, synchronous=seen.synchronous)
             return event._replace(what=moved, source=former, target=view.me, by=request.by if request and due else "")
         case Stop():
             fell = view.server.phase is Phase.PRIMARY
@@ -124,6 +127,7 @@ def _finish(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
     stopped = ended.job.event in ("stop", "demotion")
     at = ended.cut_off or open_event.begun_at if stopped else ended.ended_at or view.now
     refused = downtime.until(view, at) if ended.ok and ended.job.makes_writable else None
+    refused = leader_loss.narrowed(view, refused, at) if event.synchronous else refused
     event = event._replace(at=stamp(view, at), refused=refused, lost=ended.lost)
     event = event._replace(poolers=ended.poolers[:LONGEST], disconnected=holdups.show(ended.disconnected)[:LONGEST])
     return _add(events._replace(open_event=None), event)

@@ -1,0 +1,85 @@
+"""What the event of a failover says about its cause, its downtime and the commits."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.ha import update_memory
+from pgctl.ha.reporting import own_events
+from pgctl.ha.reporting.own_events import OwnEvents
+from pgctl.ha.types.effects import StartJob
+from pgctl.ha.types.jobs import Promote
+from pgctl.ha.types.memory import Memory
+from pgctl.ha.types.view import JobState
+from pgctl.model import settings
+from pgctl.model.cluster import Leader, Revision, Status
+from pgctl.model.events import Journal
+from pgctl.model.failover_request import FailoverRequest
+from pgctl.model.member import Member
+from pgctl.model.server import Phase, ServerState
+from pgctl.model.sync import SyncState
+from pgctl.model.values.setting_types import SyncMode
+from tests.unit.ha.test_downtime import commit
+from tests.unit.ha.test_event_history import view
+
+SETTINGS = settings.Settings(ttl=20, loop_wait=5, synchronous_mode=SyncMode.ON)
+
+
+def failover(*, last_commit=100, stream_ends=999, unreplayed=0, sync=SyncState("a", ("b",)), former=(), **stored):
+    """Commits come steadily until `last_commit`. The lease of a ends at 118, and b is the primary at 119."""
+    memory = Memory()
+
+    def cycle(now, leader, phase=Phase.STANDBY, job=None):
+        nonlocal memory
+        seen = view(now=now, memory=memory, members=(Member("b"), *former))
+        published = SyncState("b") if leader == "b" else sync  # which b rewrites before its promotion
+        lock = leader and Leader(leader, Revision(1), leader == "b")
+        cluster = seen.cluster._replace(leader=lock, settings=SETTINGS, sync=published, **stored)
+        server = ServerState(phase, timeline=2, replay_lsn=500, receive_lsn=500 + unreplayed)
+        stream = "streaming" if now < stream_ends else None
+        server = replace(server, replay_timestamp=commit(min(now, last_commit)), replication_state=stream)
+        seen = replace(seen, cluster=cluster, server=server, job=job)
+        memory = update_memory.update(seen)
+        return replace(seen, memory=memory)
+
+    for now in range(42, 118, 5):
+        cycle(now, "a")
+    cycle(118, None)
+    memory = (last := cycle(118, "b")).memory.put(own_events.begin(last, "", (StartJob(Promote()),), ""))
+    cycle(119, "b", Phase.PRIMARY, JobState(Promote(), 118, ended=True, ok=True, ended_at=119))
+    return memory.of(OwnEvents).recent_events[-1]
+
+
+def test_with_steady_commits_the_downtime_is_known_to_a_second():
+    event = failover()
+    assert (event.what, event.cause, event.synchronous, event.refused) == ("failover", "a's host was lost", True, (18, 19))
+
+
+def test_idle_time_is_no_downtime():
+    assert failover(last_commit=50).refused == (16, 69)
+    fenced = failover(last_commit=50, stream_ends=116)  # only the agent was lost, and the server ran on
+    assert (fenced.refused, fenced.cause) == ((2, 69), "")
+
+
+def test_wal_that_is_not_replayed_may_have_later_commits():
+    assert failover(unreplayed=900).refused == (1, 19)
+
+
+def test_a_former_leader_that_still_reports_says_what_happened():
+    assert failover(former=(Member("a", state="start failed"),)).cause == "a's server failed to start"
+
+
+@pytest.mark.parametrize(
+    "unproven",
+    [
+        {"sync": SyncState()},
+        {"sync": SyncState("a", ("c",))},
+        {"sync": SyncState("c", ("b",))},
+        {"sync": SyncState("a", ("b", "c"), 1), "failover_request": FailoverRequest(None, "b")},
+        {"journal": Journal()},
+        {"status": Status(local_commits="the role app")},
+    ],
+)
+def test_without_proof_the_former_leader_may_have_acknowledged_more(unproven):
+    event = failover(**unproven)
+    assert (event.synchronous, event.refused) == (False, (1, 19))
