@@ -206,7 +206,7 @@ def stored_status(member: Member) -> PeerStatus:
         tags=member.tags,
         unready_slots=member.unready_slots,
         live=False,
-        problem=f"its server is {member.state}",
+        problem=f"its server {states.predicate(member.state)}",
     )
 
 

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl import features
-from pgctl.model import events, inspection
+from pgctl.model import events, inspection, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_outcome import Outcome
@@ -183,7 +183,7 @@ def writes(reading: Reading) -> Writes:
     if status is None or _lost(status):
         return Writes(False, f"{leader} is unreachable" if leader else "no server runs as a primary")
     state = "read-only" if status.state == State.RUNNING else status.state
-    return Writes(False, _not_serving(status) or f"the server of {leader} is {state}")
+    return Writes(False, _not_serving(status) or f"the server of {leader} {states.predicate(state)}")
 
 
 def _lost(status: PeerStatus | None) -> bool:

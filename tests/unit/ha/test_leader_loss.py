@@ -44,8 +44,8 @@ def failover(*, last_commit=100, stream_ends=999, unreplayed=0, sync=SyncState("
 
     for now in range(42, 118, 5):
         cycle(now, "a")
-    cycle(118, None)
-    memory = (last := cycle(118, "b")).memory.put(own_events.begin(last, "", (StartJob(Promote()),), ""))
+    last = cycle(118, None)
+    memory = last.memory.put(own_events.begin(last, "", (StartJob(Promote()),), ""))
     cycle(119, "b", Phase.PRIMARY, JobState(Promote(), 118, ended=True, ok=True, ended_at=119))
     return memory.of(OwnEvents).recent_events[-1]
 
