@@ -38,7 +38,8 @@ class ExitSwitchover:
         log.info("this agent was asked to stop while its member is the leader: switching over first")
         until = Instant(now + LONGEST)
         # A refusal would not save a logical slot: a failover would follow.
-        at_risk = any(member.unready_slots for member in self._services.published_state.read().view.stored.members)
+        last = self._services.published_state.read().view.last_read
+        at_risk = last is None or any(member.unready_slots for member in last.members)
         self._services.command_queue.put(
             Command(
                 "POST",

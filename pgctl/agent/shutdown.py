@@ -23,7 +23,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.ha.reporting import callbacks, member_key, own_events
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
-from pgctl.ha.types.view import JobState
+from pgctl.ha.types.view import JobState, as_last_read, with_reading
 from pgctl.model.server import ServerState
 from pgctl.model.server_config import StopMode
 from pgctl.primitives.errors import PgctlError
@@ -96,7 +96,7 @@ def request_sync_release(services: Services, driver: Driver, pause: Callable[[],
                     log.info("no longer a synchronous standby  took=%.2fs", services.clock.now() - begun)
                 return
             if not requested:
-                own = member_key.member(replace(services.published_state.read().view, cluster=cluster))
+                own = member_key.member(with_reading(services.published_state.read().view, cluster))
                 services.store.write_member(
                     own._replace(tags=sync_release.release_tags(own.tags)),
                     ttl=Seconds(settings.ttl),
@@ -154,7 +154,8 @@ def _hand_back(services: Services, stopped: ServerState) -> None:
 
 def _publish(services: Services, driver: Driver, stopped: ServerState, last_job: JobState | None) -> None:
     """Writes the member key, with the event of a job whose end no cycle has seen. That of a handover gives its downtime."""
-    view = services.published_state.read().view
+    last = services.published_state.read().view
+    view = as_last_read(last) or with_reading(last, services.store.read(budget=_BUDGET))
     if view.running is not None:
         now = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
         view = replace(view, memory=view.memory.put(own_events.observe(now)))

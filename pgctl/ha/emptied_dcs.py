@@ -8,29 +8,29 @@ to it named. Its copy may be old, so being named proves nothing. But the leader 
 and its successor was one of the others. If one of them is ahead, it goes first, and needs the votes of its own, later copy.
 """
 
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.model.server import KeptNames
 
 
-def to_keep(view: View) -> KeptNames | None:
+def to_keep(view: ReadView) -> KeptNames | None:
     """What to keep beside the data; None leaves that as it is."""
-    cluster, status = view.stored, view.stored.status
+    cluster, status = view.cluster, view.cluster.status
     members = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.synchronous else ()
     slots = view.settings.slots.keys() & {*status.slots, *status.lost_slots}
     names = KeptNames(tuple(sorted(members)), tuple(sorted(slots)))
     return names if status.optime and any((*names, *view.server.kept_names)) else None
 
 
-def lost_names(view: View) -> KeptNames:
+def lost_names(view: ReadView) -> KeptNames:
     """The names that the DCS has lost. Data without a copy of the settings was copied to begin another cluster, and a
     standby cluster has the file of its remote primary.
     """
-    emptied = view.cluster is not None and not view.cluster.status.optime
+    emptied = not view.cluster.status.optime
     own = view.server.kept_settings is not None and view.settings.standby_cluster is None
     return view.server.kept_names if emptied and own else KeptNames()
 
 
-def voters(view: View) -> tuple[str, ...]:
+def voters(view: ReadView) -> tuple[str, ...]:
     """The other members whose votes take the place of `/sync`."""
-    needed = view.settings.synchronous and not view.stored.sync.active
+    needed = view.settings.synchronous and not view.cluster.sync.active
     return tuple(name for name in lost_names(view).synchronous if name.lower() != view.me.lower()) if needed else ()

@@ -12,7 +12,7 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadUpstreamHistory
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import health
 from pgctl.model.lsn import Lsn
@@ -26,17 +26,17 @@ STALLED_FOR = 15.0
 def peers(view: View) -> AskPeers | None:
     """The members to ask for their status: all in a race, possible candidates before a handover."""
     where = situation(view)
+    if not was_read(view):
+        return vote.members_to_ask(view) if where is Situation.CUT else None
     # A pause has no automatic election. But one on request needs the same votes.
     on_request = where is Situation.RESTING and server_facts.leaderless(view) and leadership_facts.asked_to_lead(view)
     if (where is Situation.RACE or on_request) and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover:
         former = view.recall(Vacancy).former_leader
-        last = view.stored.member(former) if former else None
+        last = view.cluster.member(former) if former else None
         # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
         heard = last is not None and not health.is_leading(last)
         unheard = not (heard or vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view))
         return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
-    if where is Situation.CUT and (voters := vote.members_to_ask(view)) is not None:
-        return voters
     if serving.overdue(view):
         return AskPeers(candidates.electorate(view))
     stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
@@ -46,14 +46,14 @@ def peers(view: View) -> AskPeers | None:
     restarting = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     if (where is Situation.LAME or restarting) and own_data.unverified(view):
         return AskPeers(candidates.electorate(view), current=True)
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.wait_for(view) == 0 else None
     failing = view.recall(Retries).start_failures >= 1 or server_facts.recovery_failed(view)
     starting = where is Situation.LEAD and server_facts.starting_too_long(view)
     recovering = where is Situation.JOB and server_facts.holds_lock(view) and job_facts.primary_start_overdue(view)
     promoting = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
-    restored = where is Situation.BACKUP and (view.stored.leader is None or (view.leads and failing))
+    restored = where is Situation.BACKUP and (view.cluster.leader is None or (view.leads and failing))
     if (where is Situation.LAME and failing) or restored or starting or recovering or promoting:
         return AskPeers(candidates.electorate(view))
     return None
@@ -63,11 +63,13 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     """The leader's timeline history, if this server's may differ: after a stop, while a standby does not stream, and before
     data that may be unique are replaced.
     """
+    if not was_read(view):
+        return None
     where = situation(view)
     if view.leads:
         return _remote_history(view, where)
     upstream = upstreams.leader_upstream(view)
-    leader = view.stored.leader_member
+    leader = view.cluster.leader_member
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
         return None
     replaced = where in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING) and job_facts.reinit_requested(view)
@@ -95,6 +97,8 @@ def missing_wal(view: View) -> FindMissingWal | None:
     """Asked by a standby on the leader's branch that has got no WAL for a while, or does not come up. A standby cluster's
     leader asks the remote primary.
     """
+    if not was_read(view):
+        return None
     where, lsn = situation(view), view.server.lsn
     leader = remote_primary.upstream(view) if where is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
     follows = where in (Situation.FOLLOW, Situation.STANDBY_LEAD)
@@ -107,22 +111,26 @@ def missing_wal(view: View) -> FindMissingWal | None:
     return FindMissingWal(leader, lsn)
 
 
-def _recovers_as_standby(view: View) -> bool:
+def _recovers_as_standby(view: ReadView) -> bool:
     """It is not consistent yet. A primary that crashed recovers first, and only then is it known where it is.
 
     A base backup that lacks its very first WAL has the primary's pg_control still, and so the leader's timeline.
     """
-    control, leader = view.server.control, view.stored.leader_member
+    control, leader = view.server.control, view.cluster.leader_member
     copied = control is not None and leader is not None and control.last_timeline == leader.timeline
     return view.server.phase is Phase.STARTING and (copied or not divergence.was_primary(control))
 
 
 def activity(view: View) -> ReadActivity | None:
     """Asked by a leader that would switch over to the preferred leader now."""
-    return ReadActivity() if situation(view) is Situation.LEAD and preferred.why_not_now(view) is None else None
+    return (
+        ReadActivity()
+        if was_read(view) and situation(view) is Situation.LEAD and preferred.why_not_now(view) is None
+        else None
+    )
 
 
-def _remote_history(view: View, where: Situation) -> ReadUpstreamHistory | None:
+def _remote_history(view: ReadView, where: Situation) -> ReadUpstreamHistory | None:
     """The remote primary's history, for a standby cluster's leader in the same cases."""
     upstream = remote_primary.upstream(view)
     stopped = where is Situation.LAME and (

@@ -10,7 +10,7 @@ its lease proves nothing, and only its answer shows that it still accepts writes
 
 from typing import NamedTuple
 
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member
 from pgctl.primitives.units import Instant
@@ -72,12 +72,12 @@ def may_be_unfenced(view: View) -> bool:
     return found.paused_at is not None and view.began(found.since) - found.paused_at < 2 * view.settings.ttl
 
 
-def written_lsn(view: View) -> Lsn | None:
+def written_lsn(view: ReadView) -> Lsn | None:
     """The furthest position that the former leader reported; it may have written more.
 
     None if this member was the leader itself. A synchronous standby may lack WAL too: that of commits that did not wait.
     """
-    cluster, found = view.stored, view.recall(Vacancy)
+    cluster, found = view.cluster, view.recall(Vacancy)
     former = found.former_leader
     if former in (None, view.me):
         return None

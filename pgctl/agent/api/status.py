@@ -52,7 +52,7 @@ def answering(server: ServerState) -> bool:
 
 def apart(view: View) -> bool:
     """Whether the server here only follows one of another major version, by what the DCS said last."""
-    cluster = view.cluster or view.memory.cluster
+    cluster = view.last_read
     return cluster is not None and cluster.upgrade.apart(view.me)
 
 
@@ -262,10 +262,11 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
 
 
 def _passed_over(view: View, decision: Decision) -> list[dict[str, str]]:
-    """The rules that were tried before, and why each did not hold."""
+    """The rules that were tried before, and why each did not hold. The view may be a later one than the decision's."""
     return [
         {"rule": rule, "sentence": RULES.by_id[rule].sentence, "failed": fact, "because": RULES.facts[fact].why_not(view)}
         for rule, fact in decision.passed_over
+        if RULES.by_id[rule].applies(view)
     ]
 
 

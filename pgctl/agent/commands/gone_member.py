@@ -2,7 +2,7 @@
 
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
 
@@ -24,9 +24,9 @@ def blocker(cluster: Cluster, view: View, name: str) -> str | None:
 
 def forgotten(view: View, name: str) -> Reply | None:
     """The reply once the cluster keeps nothing for the member; None until then."""
-    cluster = view.cluster
-    if cluster is None or cluster.leader_name != view.me:
+    if not was_read(view) or not view.leads:
         return None
+    cluster = view.cluster
     slot, wanted = slot_name(name), wanted_slots.wanted(view, leading=True)
     needed = slot in wanted  # by the setting `slots`, or by a member whose name gives the same slot
     there = {each.name for each in view.server.slots if not wanted_slots.ignored(view, each)}

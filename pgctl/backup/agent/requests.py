@@ -17,7 +17,7 @@ from pgctl.backup.agent import scheduler
 from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, was_read
 from pgctl.model import backup as backups
 from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState
 from pgctl.model.values import json_values
@@ -87,6 +87,8 @@ def validate_step(change: ChangeRequest) -> AcceptedCommand:
 def take_step(runner: LongCommands, command: Command) -> Document:
     """One step of `pgctl backup enable`, or the same for a member that has joined."""
     step, instance, view = command.body["step"], scheduler.instance_of(runner), scheduler.view_of(runner)
+    if not was_read(view):
+        raise ServerError("this member cannot read the DCS", hint="Try again once `pgctl doctor` finds the DCS healthy.")
     state, _ = runner.services.store.read_backup(budget=scheduler.STORE_WITHIN)
     if step == "share":
         _share(runner, view, state, str(command.body.get("to")))
@@ -104,8 +106,8 @@ def take_step(runner: LongCommands, command: Command) -> Document:
         return HostCheck(str(error), error.hint, isinstance(error, contents.WrongPassphrase))._asdict()
 
 
-def _share(runner: LongCommands, view: View, state: BackupState, name: str) -> None:
-    own, member = pgbackrest.read_own(runner.server.instance), view.stored.member(name)
+def _share(runner: LongCommands, view: ReadView, state: BackupState, name: str) -> None:
+    own, member = pgbackrest.read_own(runner.server.instance), view.cluster.member(name)
     if own is None or own.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
     call = ApiCall(name, member.api_url, "POST", schema.BACKUP_REPOSITORY, {"step": "install", "repository": own._asdict()})
@@ -124,7 +126,7 @@ def _proposed(instance: Instance, given: Repository) -> Iterator[PgBackRest]:
         shutil.rmtree(tool.directory, ignore_errors=True)
 
 
-def _check(tool: PgBackRest, view: View) -> HostCheck:
+def _check(tool: PgBackRest, view: ReadView) -> HostCheck:
     """Reads and writes the repository. The leader goes first, and leaves a mark by which the others know it for the same."""
     instance, given, own = tool.instance, tool.repository, view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
@@ -135,7 +137,7 @@ def _check(tool: PgBackRest, view: View) -> HostCheck:
         raise ServerError(f"{given.location} is inside the data directory")
     _require_unpinned(instance)
     archives = contents.read_archives(tool.ask)
-    if view.leads and archives and not schedule.takes_over(view.stored, archives[-1].identifier, own):
+    if view.leads and archives and not schedule.takes_over(view.cluster, archives[-1].identifier, own):
         raise contents.foreign(f"its system identifier is {archives[-1].identifier}, and {own} here")
     mark = probe.PREFIX + given.digest[:12]
     if not view.leads and mark not in probe.read(tool):
@@ -163,11 +165,11 @@ def _require_unpinned(instance: Instance) -> None:
                 raise ServerError(f"{name} is set by {place}", hint=hint)
 
 
-def _create(tool: PgBackRest, view: View) -> HostCheck:
+def _create(tool: PgBackRest, view: ReadView) -> HostCheck:
     """Creates the stanza, on the primary. Nothing else does, as an empty directory may be a mount point without its disk."""
     for name in probe.read(tool):
         probe.remove(tool, name)
     if not contents.read_archives(tool.ask):
         tool.change_stanza("stanza-create")
-    scheduler.own_archive(tool, view.stored, view.server.system_identifier or "", view.server.version // 10000)
+    scheduler.own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
     return HostCheck()

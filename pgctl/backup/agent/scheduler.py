@@ -8,6 +8,7 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from typing import TypeGuard
 
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.backup import contents, repository, schedule
@@ -15,7 +16,7 @@ from pgctl.backup.contents import Archive
 from pgctl.backup.postgresql import archive_holes, pgbackrest, replay
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.dcs.store import Applied
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.backup import INCREMENTAL, BackupState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.server import LastBackup, Phase
@@ -61,19 +62,19 @@ def instance_of(runner: LongCommands) -> Instance:
     return replace(runner.server.configured(), cancelled=runner.stopped)
 
 
-def is_primary(view: View) -> bool:
+def is_primary(view: View) -> TypeGuard[ReadView]:
     """Whether this member leads with the cluster's data. A server in the midst of an upgrade does not."""
     server, cluster = view.server, view.cluster
     known = cluster is not None and server.system_identifier == cluster.known_identifier
     return known and view.leads and server.phase is Phase.PRIMARY and server.history is not None
 
 
-def check(runner: LongCommands, view: View) -> tuple[BackupState, Archive | None]:
+def check(runner: LongCommands, view: ReadView) -> tuple[BackupState, Archive | None]:
     """On the primary: reads the repository, and publishes what it finds. Raises StoreUnreachable, OutcomeUnknown."""
     instance, began, cluster, own = (
         instance_of(runner),
         runner.clock.wall(),
-        view.stored,
+        view.cluster,
         view.server.system_identifier or "",
     )
     waiting, inherited = pgbackrest.read_waiting(instance), archive_holes.under_way(instance)
@@ -137,9 +138,9 @@ class Checks:
 
     def tick(self) -> None:
         view, now = view_of(self._runner), self._runner.clock.now()
-        if view.cluster is None or not repository.in_use(view.settings):
+        if not was_read(view) or not repository.in_use(view.settings):
             self._subject = None
-            if view.leads and view.stored.backup.repository:  # backups were turned off
+            if was_read(view) and view.leads and view.cluster.backup.repository:  # backups were turned off
                 with suppress(StoreUnreachable, OutcomeUnknown):
                     update(self._runner, schedule.without_repository)
             return
@@ -166,10 +167,10 @@ class Checks:
             with suppress(StoreUnreachable, OutcomeUnknown):  # the loop reports it
                 check(self._runner, view) if primary else self._check_as_standby(view, instance)
 
-    def _ask_for_keys(self, view: View) -> None:
+    def _ask_for_keys(self, view: ReadView) -> None:
         """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""
-        others = (each for each in view.stored.members if each.name != view.me and each.api_url)
-        for member in sorted(others, key=lambda each: each.name != view.stored.leader_name):
+        others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
+        for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name):
             call = ApiCall(
                 member.name, member.api_url or "", "POST", schema.BACKUP_REPOSITORY, {"step": "share", "to": view.me}
             )
@@ -213,9 +214,9 @@ class Runs:
         runner, view = self._runner, view_of(self._runner)
         if not self._cleared:
             self._clear()
-        cluster, wall = view.cluster, runner.clock.wall
-        if cluster is None or not repository.in_use(view.settings):
+        if not was_read(view) or not repository.in_use(view.settings):
             return
+        cluster, wall = view.cluster, runner.clock.wall
         state = cluster.backup
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
             if is_primary(view) and schedule.backup_due(state, view.settings, wall()):
@@ -249,7 +250,7 @@ class Runs:
         self._not_before = now + min(self._refusals - 1, _CHECK_SOON)
         return False
 
-    def _back_up(self, view: View) -> None:
+    def _back_up(self, view: ReadView) -> None:
         runner = self._runner
         run = update(runner, lambda state: schedule.begin_backup(state, view.settings, view.me, self._wall())).running
         if run is None:
@@ -258,7 +259,7 @@ class Runs:
         log.info("a backup begins  kind=%s", run.kind)
         try:
             tool = PgBackRest.of(instance)
-            own_archive(tool, view.stored, view.server.system_identifier or "", view.server.version // 10000)
+            own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
             tool.make_scratch()
             tool.back_up(run.kind, view.settings.backup_retention)
         except ServerError as error:
@@ -279,8 +280,8 @@ class Runs:
             return instance.cancelled()
         return True
 
-    def _test(self, view: View) -> None:
-        runner, cluster, line = self._runner, view.stored, view.server.history
+    def _test(self, view: ReadView) -> None:
+        runner, cluster, line = self._runner, view.cluster, view.server.history
         if line is None:
             return
         run = update(runner, lambda state: schedule.begin_test(state, cluster, view.me, self._wall())).testing

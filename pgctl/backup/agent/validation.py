@@ -14,6 +14,7 @@ from pgctl.agent.api.validation.request import (
 )
 from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.served import Goal
+from pgctl.ha.types.view import with_reading
 from pgctl.model.values import json_values
 
 BACKUPS_WITHIN = 65.0
@@ -46,7 +47,12 @@ def backups(change: ChangeRequest) -> AcceptedCommand:
     if "to" not in body:
         return accepted(change, None, BACKUPS_WITHIN)
     cluster = cluster_of(change)
-    goal = Goal(_target(change, body), catalog.present_line(cluster), served.known(cluster), served.archiver(view))
+    goal = Goal(
+        _target(change, body),
+        catalog.present_line(cluster),
+        served.known(cluster),
+        served.archiver(with_reading(view, cluster)),
+    )
     return accepted(change, {"goal": goal, "check": json_values.name(body.get("check"))}, BACKUPS_WITHIN)
 
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from pgctl.backup.rules import catalog
 from pgctl.backup.rules.catalog import Backup
 from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LEADER_CHANGES
 from pgctl.model.server_config import Upstream
@@ -47,9 +47,9 @@ def known(cluster: Cluster) -> tuple[Serving, ...]:
     return tuple(Serving(timeline, at.timestamp()) for timeline, at in times if at is not None)
 
 
-def archiver(view: View) -> Upstream | None:
+def archiver(view: ReadView) -> Upstream | None:
     """The server that has the newest WAL: the leader's, which may be this member's."""
-    leader = view.stored.leader_member
+    leader = view.cluster.leader_member
     return upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
 
 

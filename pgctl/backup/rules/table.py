@@ -13,8 +13,8 @@ from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.rules import restored
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob
-from pgctl.ha.types.rule import Plan, fact, rule
-from pgctl.ha.types.view import View
+from pgctl.ha.types.rule import Plan, fact, local_rule, rule
+from pgctl.ha.types.view import ReadView, View
 
 
 @fact("point-in-time recovery is requested", "no point-in-time recovery is requested")
@@ -23,8 +23,8 @@ def recovery_requested(view: View) -> bool:
 
 
 @fact("the cluster is to continue from the data here", "the cluster is not to continue from the data here")
-def chosen_for_recovery(view: View) -> bool:
-    request = view.stored.failover_request
+def chosen_for_recovery(view: ReadView) -> bool:
+    request = view.cluster.failover_request
     asked = request is not None and request.candidate == view.me and request.restored_to != ""
     return asked and candidates.own_blocker_on_request(view) is None
 
@@ -35,15 +35,20 @@ def recovery_unfinished(view: View) -> bool:
     return view.server.unfinished
 
 
-def recover(view: View) -> Plan:
+@fact("a recovery is requested, or unfinished", "no recovery is requested, or unfinished")
+def recovery_pending(view: View) -> bool:
+    return recovery_requested(view) or recovery_unfinished(view)
+
+
+def recover(view: ReadView) -> Plan:
     """Claims a timeline for the restored data, so that no other member opens the same number."""
     request = view.member_request
     assert isinstance(request, RecoverRequest)
     timeline = timeline_claim.free_timeline(view)
     job = Recover(
         to=request.to,
-        line=catalog.present_line(view.stored),
-        served=served.known(view.stored),
+        line=catalog.present_line(view.cluster),
+        served=served.known(view.cluster),
         timeline=timeline,
         leader=served.archiver(view),
         conf=restored.conf(view),
@@ -51,14 +56,14 @@ def recover(view: View) -> Plan:
     return replace(_claimed(view, job), reason=f"to {request.to.isoformat()}")
 
 
-def recover_beside(view: View) -> Plan:
+def recover_beside(view: ReadView) -> Plan:
     """The server stays the primary until the data is restored."""
     request = view.member_request
     assert isinstance(request, RecoverRequest)
     job = RecoverBeside(
         to=request.to,
-        line=catalog.present_line(view.stored),
-        served=served.known(view.stored),
+        line=catalog.present_line(view.cluster),
+        served=served.known(view.cluster),
         timeline=timeline_claim.free_timeline(view),
         leader=served.archiver(view),
         conf=upstreams.primary_conf(view),
@@ -67,13 +72,13 @@ def recover_beside(view: View) -> Plan:
     return reconcile.add(reconcile.leading(view), *claim, StartJob(job), reason=f"to {request.to.isoformat()}")
 
 
-def finish(view: View) -> Plan:
+def finish(view: ReadView) -> Plan:
     """Claims a number again, as another member may have been promoted since."""
     to = datetime.fromisoformat(view.server.restored_to)
     return _claimed(view, Recover(to=to, timeline=timeline_claim.free_timeline(view), conf=restored.conf(view)))
 
 
-def _claimed(view: View, job: Recover) -> Plan:
+def _claimed(view: ReadView, job: Recover) -> Plan:
     plan = lead_actions.start(view, job)
     return replace(plan, effects=(*timeline_claim.claim(view, job.timeline), *plan.effects))
 
@@ -97,6 +102,12 @@ RULES = (
         "there is no leader, and the cluster is to continue from the data here: acquire the leader lock",
         [server.leaderless, chosen_for_recovery, server.standby],
         lead_actions.take_over,
+    ),
+    local_rule(
+        "restored.58",
+        "the recovery must claim a timeline, and the DCS cannot be read: wait",
+        [recovery_pending],
+        lead_actions.wait_soon,
     ),
     # The last member cannot step out of the cluster as in restored.30, so it serves until the data is restored.
     rule(

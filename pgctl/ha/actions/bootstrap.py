@@ -15,24 +15,24 @@ from pgctl.ha.types.effects import DeleteInitialize, Quit, StartJob, WriteInitia
 from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 
 
-def bootstrap(view: View) -> Plan:
+def bootstrap(view: ReadView) -> Plan:
     """Takes `initialize`, so that no other member creates the cluster, then creates it.
 
     Disarms the fence first: it would kill initdb and the new server, which have no leader yet.
     """
-    claim = WriteInitialize("", view.stored.revision("initialize"))
+    claim = WriteInitialize("", view.cluster.revision("initialize"))
     conf = replace(upstreams.primary_conf(view), postgresql=_bootstrap_postgresql(view))
     job = StartJob(Bootstrap(conf=conf))
     return Plan((claim, *reconcile.fence(view, armed=False), job), _bootstrapping(view, True))
 
 
-def clone_remote(view: View) -> Plan:
+def clone_remote(view: ReadView) -> Plan:
     """Takes `initialize`, then clones the remote primary as a standby cluster's first member."""
     plan = data_actions.clone(view)
-    claim = WriteInitialize("", view.stored.revision("initialize"))
+    claim = WriteInitialize("", view.cluster.revision("initialize"))
     return replace(plan, effects=(claim, *plan.effects), memory=_bootstrapping(view, True))
 
 
@@ -45,15 +45,15 @@ def _bootstrap_postgresql(view: View) -> dict[str, object]:
     return dict(section) if isinstance(section, dict) else {}
 
 
-def drop_bootstrap_lock(view: View) -> Plan:
+def drop_bootstrap_lock(view: ReadView) -> Plan:
     """After a bootstrap that failed, or whose member is gone: lets any member try again."""
-    dropped = DeleteInitialize(view.stored.revision("initialize"))
+    dropped = DeleteInitialize(view.cluster.revision("initialize"))
     return Plan((dropped,), _bootstrapping(view, False), wake_in=lead_actions.SOON, reason=view.recall(Retries).last_failure)
 
 
-def wait_for_source(view: View) -> Plan:
+def wait_for_source(view: ReadView) -> Plan:
     """There is nothing to clone. Says why this member does not create the cluster, if it was never created."""
-    never = view.cluster is not None and view.cluster.initialize is None
+    never = view.cluster.initialize is None
     why = creation_facts.why_no_bootstrap(view)
     return replace(
         lead_actions.wait_soon(view),
@@ -61,14 +61,14 @@ def wait_for_source(view: View) -> Plan:
     )
 
 
-def await_record(view: View) -> Plan:
+def await_record(view: ReadView) -> Plan:
     """Waits for a primary. After two ttl without one, a standby records its system identifier; an election then decides on
     the leader.
     """
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):
         return lead_actions.follow_soon(view)
-    written = WriteInitialize(identifier, view.stored.revision("initialize"))
+    written = WriteInitialize(identifier, view.cluster.revision("initialize"))
     why = "there was no primary for two leases, so the identifier of the data here becomes the cluster's"
     return Plan((written,), wake_in=0.0, reason=why)
 

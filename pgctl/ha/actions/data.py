@@ -14,29 +14,29 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import ReinitRequest, View
+from pgctl.ha.types.view import ReadView, ReinitRequest, View
 
 
-def copy_slots(view: View) -> Plan:
+def copy_slots(view: ReadView) -> Plan:
     """Restarts the server, as this version of PostgreSQL reads logical slots only when it starts."""
     timeout = view.settings.primary_start_timeout or 300
     job = CopySlots(conf=upstreams.standby_conf(view), timeout=timeout)
     return lead_actions.start(view, job, ", ".join(logical_slots.to_copy(view)))
 
 
-def clone(view: View) -> Plan:
+def clone(view: ReadView) -> Plan:
     origin = upstreams.source(view)
     job = Clone(source=origin, conf=upstreams.standby_conf(view))
     return lead_actions.start(view, job, f"from {origin.name}" if origin else "")
 
 
-def rewind(view: View) -> Plan:
+def rewind(view: ReadView) -> Plan:
     origin = upstreams.rewind_source(view)
     job = Rewind(source=origin, conf=upstreams.standby_conf(view))
     return lead_actions.start(view, job, f"with {origin.name}" if origin else "")
 
 
-def rebuild(view: View) -> Plan:
+def rebuild(view: ReadView) -> Plan:
     """Removes the data directory, clones it again, and says why."""
     origin, requested = upstreams.source(view), isinstance(view.member_request, ReinitRequest)
     why = "requested by an operator" if requested else _why_rebuild(view)
@@ -56,14 +56,14 @@ def recover_alone(view: View) -> Plan:
     return lead_actions.start(view, StartStandby(conf=conf))
 
 
-def wait_for_operator(view: View) -> Plan:
+def wait_for_operator(view: ReadView) -> Plan:
     """Leaves the data as it is, with all that only it has. A server that has diverged gets no WAL from elsewhere."""
     why = (
         server_facts.rebuild_allowed.why_not(view)
         if not server_facts.rebuild_allowed(view)
         else "no base backup can be taken"
     )
-    scope = view.stored.scope
+    scope = view.cluster.scope
     problem = "its data has diverged from the leader's"
     if view.missing_wal:
         problem = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"

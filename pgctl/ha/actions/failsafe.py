@@ -9,12 +9,13 @@ from dataclasses import replace
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import failsafe
+from pgctl.ha.replication import own_data
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.member import slot_name
 from pgctl.model.server_config import LogicalPlan, SlotPlan
 
@@ -36,13 +37,13 @@ def advance_slots(view: View) -> Plan:
 
 def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
     """Creates physical slots and advances all, by the last reading of the DCS and newer positions. Drops none."""
-    last = view.memory.cluster
+    last = as_last_read(view)
     if last is None:
         return ()
-    known = last._replace(status=last.status._replace(slots={**last.status.slots, **positions}))
-    view = replace(view, cluster=known)
-    physical = slot_changes.plan(view, leading=leading, may_drop=False)
-    logical = logical_slots.plan(view, upstreams.leader_upstream(view))
+    status = last.cluster.status._replace(slots={**last.cluster.status.slots, **positions})
+    known = replace(last, cluster=last.cluster._replace(status=status))
+    physical = slot_changes.plan(known, leading=leading, may_drop=False)
+    logical = logical_slots.plan(known, upstreams.leader_upstream(known))
     return reconcile.slot_effects(
         SlotPlan(create=physical.create, advance=physical.advance), LogicalPlan(advance=logical.advance)
     )
@@ -58,8 +59,8 @@ def stay_primary_and_wait(view: View) -> Plan:
 
 
 def restart_primary(view: View) -> Plan:
-    """The primary has crashed meanwhile: starts it again."""
-    plan = lead_actions.restart_in_place(view)
+    """The primary has crashed meanwhile: starts it again. One that has lost WAL by the last reading waits as a standby."""
+    plan = lead_actions.start_in_recovery(view) if own_data.stale(view) else lead_actions.start_primary(view)
     return replace(plan, effects=(*failsafe.extend_lease(view), *plan.effects))
 
 
@@ -69,7 +70,7 @@ def report_refusals(view: View) -> Plan:
     return replace(lead_actions.wait_soon(view), reason="; ".join(f"{name}: {why}" for name, why in refused))
 
 
-def report_promise(view: View) -> Plan:
+def report_promise(view: ReadView) -> Plan:
     held = [peer.name for peer in view.peers or () if peer.failsafe]
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     left = failsafe.promise_left(view)

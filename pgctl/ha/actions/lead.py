@@ -34,7 +34,7 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import RestartRequest, View
+from pgctl.ha.types.view import ReadView, RestartRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import holdups
 from pgctl.model import lsn as lsns
@@ -74,7 +74,7 @@ def wait_for_retry(view: View) -> Plan:
 # --- the leader lock ---------------------------------------------------------------------------------------------------
 
 
-def acquire_lock(view: View) -> Plan:
+def acquire_lock(view: ReadView) -> Plan:
     """Acquires the leader lock, if nothing that the decision rests on has changed since it was read.
 
     This arms the fence; the next cycle compares again (`fence_armed` None). A handover that failed is over.
@@ -83,15 +83,15 @@ def acquire_lock(view: View) -> Plan:
     return Plan((held,), view.memory._replace(fence_armed=None).put(Handover()), wake_in=0.0)
 
 
-def take_over(view: View) -> Plan:
+def take_over(view: ReadView) -> Plan:
     """Takes over, as a member that the others know. They ask only those with a key, so without one it would be passed over
     while the DCS refuses the lock, as during a lock delay of Consul.
     """
     plan = _acquire_and_promote(view)
-    return plan if view.stored.member(view.me) else replace(plan, effects=(*reconcile.publish(view), *plan.effects))
+    return plan if view.cluster.member(view.me) else replace(plan, effects=(*reconcile.publish(view), *plan.effects))
 
 
-def _acquire_and_promote(view: View) -> Plan:
+def _acquire_and_promote(view: ReadView) -> Plan:
     """Acquires the leader lock and promotes the server. Creates the slots for the future standbys before they connect. No
     member of a standby cluster is promoted.
     """
@@ -107,49 +107,49 @@ def _acquire_and_promote(view: View) -> Plan:
     return Plan((*held, *timeline_claim.claim_and_promote(view), *arranged), memory)
 
 
-def adopt(view: View) -> Plan:
+def adopt(view: ReadView) -> Plan:
     """Makes a running primary, or a standby cluster's first clone, the first leader: writes the key, then identifier and
     settings.
 
     In this order, as a cluster that is known and has no leader may be taken over by a standby while its primary runs.
     """
-    keys = {key: view.stored.revision(key) for key in ("sync", "failover")}
+    keys = {key: view.cluster.revision(key) for key in ("sync", "failover")}
     open_ = view.server.phase is not Phase.STANDBY
     held = HoldLease(keys, arm=open_, writable=open_)
     return Plan((held, *reconcile.repair_records(view)), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
-def reclaim(view: View) -> Plan:
+def reclaim(view: ReadView) -> Plan:
     """Reclaims the leader lock. A standby leader accepts no writes, so the fence has nothing to stop."""
     if failsafe.renewal_expected(view):
         return replace(wait_soon(view), reason="once the DCS has renewed the lease")
     harmless = view.server.phase is Phase.STANDBY and remote_primary.section(view) is not None
     writable = view.server.phase is Phase.PRIMARY
-    claim = ReclaimLease(view.stored.revision("leader"), arm=not harmless, writable=writable)
+    claim = ReclaimLease(view.cluster.revision("leader"), arm=not harmless, writable=writable)
     return Plan((claim,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
-def release(view: View) -> Plan:
+def release(view: ReadView) -> Plan:
     """Releases the leader lock. The server is stopped, or never was a primary of this cluster."""
-    effects = (ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
+    effects = (ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
     return Plan(effects, view.memory.put(Handover()), wake_in=SOON, reason=view.recall(Retries).last_failure)
 
 
-def close_failover_request(view: View) -> Plan:
+def close_failover_request(view: ReadView) -> Plan:
     why = takeover.refusal(view) or ""
     plan = reconcile.leading(view) if view.server.phase is Phase.PRIMARY else reconcile.quiet(view)
     return reconcile.add(plan, *failover_requests.close(view, why), reason=why)
 
 
-def lead(view: View) -> Plan:
+def lead(view: ReadView) -> Plan:
     """All is well: reconciliation, and another cycle when a scheduled request is due."""
     plan = reconcile.leading(view)
     return replace(plan, wake_in=min(filter(None, (failover_requests.wait_for(view), plan.wake_in)), default=None))
 
 
-def lead_soon(view: View) -> Plan:
+def lead_soon(view: ReadView) -> Plan:
     """The same, with another cycle in a moment."""
-    reason = takeover.explain(view, view.stored.failover_request)
+    reason = takeover.explain(view, view.cluster.failover_request)
     return replace(reconcile.leading(view), wake_in=SOON, reason=reason)
 
 
@@ -185,20 +185,26 @@ def start_standby(view: View) -> Plan:
     return replace(plan, reason=f"following {upstream.upstream.name}" if upstream.upstream else "without an upstream")
 
 
-def restart_in_place(view: View) -> Plan:
+def restart_in_place(view: ReadView) -> Plan:
     """Starts a primary as such. Starts a standby's data in recovery first; a later cycle promotes it.
 
     So does data that may be stale. It gets the WAL that the archive still has, and a timeline of its own.
     """
     if divergence.was_primary(view.server.control) and not own_data.needs_new_timeline(view):
         return start_primary(view)
+    return start_in_recovery(view)
+
+
+def start_in_recovery(view: View) -> Plan:
+    """Starts the leader's server as a standby."""
     return start(view, StartStandby(conf=upstreams.standby_conf(view)), keep_fence=True)
 
 
 def start_primary(view: View) -> Plan:
     """Starts the primary again, and closes the request of a switchover that failed: one outage is enough."""
-    failed = failover_requests.handing_over(view)
-    closed = failover_requests.close(view, f"{switchover.why_failed(view)}, and starts again") if failed else ()
+    closed: reconcile.Effects = ()
+    if was_read(view) and failover_requests.handing_over(view):
+        closed = failover_requests.close(view, f"{switchover.why_failed(view)}, and starts again")
     guarded = (*reconcile.fence(view, armed=True), *next_step.rewrite_sync(view), *closed)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
     return Plan((*guarded, StartJob(job)), view.memory.put(Handover()))
@@ -226,7 +232,7 @@ def wait_for_server(view: View) -> Plan:
     return wait_for_retry(view) if standing else wait_soon(view)
 
 
-def give_way(view: View) -> Plan:
+def give_way(view: ReadView) -> Plan:
     """Releases the leader lock, and does not acquire it again at once. If no member in `/sync` could take over, names others
     there.
     """
@@ -237,28 +243,28 @@ def give_way(view: View) -> Plan:
     return replace(plan, effects=(*named, *plan.effects), memory=memory, reason=crash_recovery.why_give_way(view) or "")
 
 
-def name_candidates(view: View, names: tuple[str, ...]) -> WriteSync:
+def name_candidates(view: ReadView, names: tuple[str, ...]) -> WriteSync:
     """Names them in `/sync`, which makes them eligible."""
-    return WriteSync(SyncState(view.me, tuple(sorted(names))), view.stored.revision("sync"))
+    return WriteSync(SyncState(view.me, tuple(sorted(names))), view.cluster.revision("sync"))
 
 
-def yield_to_substitutes(view: View) -> Plan:
+def yield_to_substitutes(view: ReadView) -> Plan:
     """Names them in `/sync` once the server here has replayed all that it has."""
     plan, replayed = follow_soon(view), view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
     return reconcile.add(plan, name_candidates(view, takeover.substitutes(view))) if replayed else plan
 
 
-def release_to_newer_data(view: View) -> Plan:
+def release_to_newer_data(view: ReadView) -> Plan:
     return replace(release(view), reason=awaited.describe(view))
 
 
-def step_down(view: View) -> Plan:
+def step_down(view: ReadView) -> Plan:
     """Stops a primary immediately, and releases the leader lock once it is down. A standby releases the leader lock now."""
     plan = stop_now(view) if view.server.phase is Phase.PRIMARY else release(view)
     return replace(plan, reason=view.host.watchdog_error)
 
 
-def stop_stuck(view: View) -> Plan:
+def stop_stuck(view: ReadView) -> Plan:
     """Stops the server immediately. One that is still starting has acknowledged nothing, so another member may take over."""
     plan = stop_now(view)
     if view.server.phase is Phase.STOPPING:
@@ -269,7 +275,7 @@ def stop_stuck(view: View) -> Plan:
     return replace(plan, memory=view.memory.put(view.recall(Downtime)._replace(giving_way=True)), reason=reason)
 
 
-def cancel_to_give_way(view: View) -> Plan:
+def cancel_to_give_way(view: ReadView) -> Plan:
     return replace(
         reconcile.add(reconcile.quiet(view), CancelJob("another member can take over")),
         reason=crash_recovery.why_give_way(view) or "",
@@ -299,7 +305,7 @@ def cancel_for_reinit(view: View) -> Plan:
     return reconcile.add(reconcile.quiet(view), CancelJob("a forced reinitialize was requested"))
 
 
-def wait_ineligible(view: View) -> Plan:
+def wait_ineligible(view: ReadView) -> Plan:
     """The wait may be long, and a changed setting may end it, such as a removed recovery_min_apply_delay. So the
     configuration is written even by an agent that knows no upstream, once the server's own is of no more use.
     """
@@ -310,8 +316,8 @@ def wait_ineligible(view: View) -> Plan:
     return reconcile.add(plan, *conf, reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
 
 
-def wait_for_rivals(view: View) -> Plan:
-    names, sync, own = ", ".join(candidates.rivals(view)), view.stored.sync, candidates.standing(view)
+def wait_for_rivals(view: ReadView) -> Plan:
+    names, sync, own = ", ".join(candidates.rivals(view)), view.cluster.sync, candidates.standing(view)
     reason = f"{names} should take over instead" if names else f"{max(0, own.votes)} of {sync.quorum} votes"
     if not names and (missing := ", ".join(own.missing_voters)):
         reason = f"the DCS has lost its keys, and {missing} may have synchronous commits that are missing here"
@@ -320,14 +326,14 @@ def wait_for_rivals(view: View) -> Plan:
     return replace(reconcile.following(view), reason=reason, wake_in=SOON)
 
 
-def wait_for_recovering(view: View) -> Plan:
+def wait_for_recovering(view: ReadView) -> Plan:
     vacancy = view.recall(Vacancy)
     memory = view.memory.put(vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since)))
     plan = reconcile.following(replace(view, memory=memory))
     return replace(plan, reason=awaited.describe(view), wake_in=SOON)
 
 
-def fetch_wal(view: View) -> Plan:
+def fetch_wal(view: ReadView) -> Plan:
     """PostgreSQL connects to the source only when it has replayed all WAL that it has, so no query may hold that up."""
     found, vacancy = catch_up.source(view), view.recall(Vacancy)
     assert found is not None
@@ -348,21 +354,21 @@ def detach(view: View) -> Plan:
     return replace(wait_soon(view), effects=reconcile.detach(view))
 
 
-def ask_again(view: View) -> Plan:
+def ask_again(view: ReadView) -> Plan:
     names = ", ".join(candidates.unaware_members(view))
     return replace(reconcile.following(view), reason=names, wake_in=0.05)
 
 
-def follow(view: View) -> Plan:
-    leader = view.stored.leader_name
+def follow(view: ReadView) -> Plan:
+    leader = view.cluster.leader_name
     unsettled = view.server.replication_state != "streaming" and not view.server.delayed_by
     plan = reconcile.following(view)
     return replace(plan, reason=f"leader {leader}", wake_in=1.0 if unsettled else None, wake_on_members=unsettled)
 
 
-def unblock_replay(view: View) -> Plan:
+def unblock_replay(view: ReadView) -> Plan:
     return reconcile.add(follow_soon(view), EndReplayBlockers(), reason=holdups.show(view.server.replay_blockers))
 
 
-def follow_soon(view: View) -> Plan:
+def follow_soon(view: ReadView) -> Plan:
     return replace(reconcile.following(view), wake_in=SOON, wake_on_members=True)

@@ -15,10 +15,10 @@ from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseRequest, ReleaseLease
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 
 
-def leave(view: View) -> Plan:
+def leave(view: ReadView) -> Plan:
     """Disarms the fence, and keeps leader key and member key. Still points a standby at a new leader, and applies changed
     settings.
     """
@@ -31,11 +31,11 @@ def leave(view: View) -> Plan:
     return Plan((*reconcile.fence(view, armed=False), *reconcile.publish(view)))
 
 
-def leave_soon(view: View) -> Plan:
+def leave_soon(view: ReadView) -> Plan:
     return replace(leave(view), wake_in=0.5)
 
 
-def wait_ineligible(view: View) -> Plan:
+def wait_ineligible(view: ReadView) -> Plan:
     """Clients wait meanwhile, and a vote may be missing only because its member has not yet seen the leader go."""
     found = candidates.own_blocker_on_request(view)
     return replace(leave_soon(view), reason=f"it {found.text}" if found else "")
@@ -51,15 +51,15 @@ def start_again(view: View) -> Plan:
 
 def refuse_request(view: View) -> Plan:
     why = job_facts.why_impossible(view) or ""
-    plan = leave(view) if view.cluster is not None else lead_actions.wait_soon(view)
+    plan = leave(view) if was_read(view) else lead_actions.wait_soon(view)
     return replace(reconcile.add(plan, RefuseRequest(why)), reason=why)
 
 
-def close_failover_request(view: View) -> Plan:
+def close_failover_request(view: ReadView) -> Plan:
     """Outside a pause the server would be started again; here an operator who accepts the loss requests a failover."""
     why = switchover.why_failed(view)
     return Plan(failover_requests.close(view, why), view.memory.put(Handover()), wake_in=0.0, reason=why)
 
 
-def release(view: View) -> Plan:
-    return Plan((ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False)))
+def release(view: ReadView) -> Plan:
+    return Plan((ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False)))

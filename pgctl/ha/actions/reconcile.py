@@ -36,7 +36,7 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View, was_read
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Revision
 from pgctl.model.history import TimelineClaim
@@ -57,7 +57,7 @@ def publish(view: View) -> Effects:
     """Writes the own member key if it differs from the DCS's, and once after each start of the agent, as the old key is on
     an older lease.
     """
-    if view.cluster is None:
+    if not was_read(view):
         return ()
     wanted = member_key.member(view)
     known = view.cluster.member(view.me) == wanted and view.memory.published is not None
@@ -77,8 +77,8 @@ def arm_fence(view: View) -> Effects:
 
 def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one, or `again`."""
-    # Not in a job's configuration, as a job may replace the data.
-    wanted = replace(wanted, last_promotion=outdated_dcs.to_keep(view), kept_names=emptied_dcs.to_keep(view))
+    if was_read(view):  # not in a job's configuration, as a job may replace the data
+        wanted = replace(wanted, last_promotion=outdated_dcs.to_keep(view), kept_names=emptied_dcs.to_keep(view))
     written = view.memory.conf == wanted and not again and not _may_be_shut_out(view, wanted)
     recovers = bool(view.server.to_recover)  # by an operator's settings, which are left alone
     down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
@@ -87,13 +87,12 @@ def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
 
 def _may_be_shut_out(view: View, wanted: ServerConfig) -> bool:
     """Whether the upstream may accept only the other of two passwords by now. Not asked in a race, as it takes time."""
-    led = view.stored.leader is not None
+    led = was_read(view) and view.cluster.leader is not None
     return view.host.two_passwords and wanted.standby and led and view.server.replication_state != "streaming"
 
 
-def leading(view: View) -> Plan:
+def leading(view: ReadView) -> Plan:
     """For a leader with a running primary: repairs the cluster's keys, keeps slots, and publishes the position."""
-    assert was_read(view)
     sync, synchronous = next_step.choose(view), view.settings.synchronous
     reported, memory = report(view, callbacks.PRIMARY)
     effects = (
@@ -113,10 +112,10 @@ def leading(view: View) -> Plan:
     return Plan(effects, memory, wake_in, sync.reason, synchronous, sync.alarm, watch)
 
 
-def report(view: View, role: str) -> tuple[Effects, Memory]:
+def report(view: ReadView, role: str) -> tuple[Effects, Memory]:
     """The last effects of a leader's cycle: `/status`, its own key, the first callback, and the event history."""
     status = member_key.status(view)
-    written = () if status == view.stored.status else (WriteStatus(status),)
+    written = () if status == view.cluster.status else (WriteStatus(status),)
     memory = view.memory.put(wanted_slots.retained(view))
     recorded, memory = event_history.update(view, memory)
     return (*written, *publish(view), *callbacks.first(view, role), *recorded), memory
@@ -131,9 +130,8 @@ def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
 
 def unchanged(view: View, server: ServerState) -> bool:
     """Whether a cycle with this server would do no more than the last one. `view` is that one's, with the memory it left."""
-    if slow.suspected(view, server) or _standing(server) != _standing(view.server):
+    if not was_read(view) or slow.suspected(view, server) or _standing(server) != _standing(view.server):
         return False
-    assert was_read(view)
     keeping = next_step.choose(replace(view, server=server))
     return keeping.write is None and not keeping.pending
 
@@ -145,14 +143,14 @@ def _standing(server: ServerState) -> tuple[object, ...]:
             server.synchronous_commit, server.local_commits, server.pending_restart, senders)  # fmt: skip
 
 
-def topology(view: View) -> Effects:
+def topology(view: ReadView) -> Effects:
     """Writes `/failsafe` while the mode is on, and once in each term as the leader in any case: see `failover.failsafe`."""
     wanted = failsafe.topology(view)
-    known = view.recall(Topology).stored is not None and view.stored.failsafe == wanted
-    return () if known or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.stored.revision("failsafe")),)
+    known = view.recall(Topology).stored is not None and view.cluster.failsafe == wanted
+    return () if known or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.cluster.revision("failsafe")),)
 
 
-def replication_slots(view: View, *, leading: bool) -> Effects:
+def replication_slots(view: ReadView, *, leading: bool) -> Effects:
     """Brings the slots here to those that are wanted."""
     return slot_effects(slot_changes.plan(view, leading=leading), logical_slots.plan(view, upstreams.leader_upstream(view)))
 
@@ -163,68 +161,68 @@ def slot_effects(physical: SlotPlan, logical: LogicalPlan) -> Effects:
     return (*found, KeepLogicalSlots(logical)) if logical != LogicalPlan() else tuple(found)
 
 
-def history(view: View) -> Effects:
+def history(view: ReadView) -> Effects:
     """Brings `/history` up to the primary's timeline. Until then a member that missed the promotion may open it again.
 
     So may a later promotion of a standby cluster, which has the remote primary's history: the claim is raised as well, where
     PostgreSQL has skipped numbers that the archive has.
     """
-    known, timeline, own = view.stored.history, view.server.timeline, view.server.history
+    known, timeline, own = view.cluster.history, view.server.timeline, view.server.history
     if not timeline or timeline == 1 or (known.timeline == timeline and (own is None or timelines.agree(own, known.line))):
         return ()
-    skipped = 0 < view.stored.timeline_claim.timeline < timeline
-    claimed = (ClaimTimeline(TimelineClaim(timeline, view.me), view.stored.revision("promotion")),) if skipped else ()
+    skipped = 0 < view.cluster.timeline_claim.timeline < timeline
+    claimed = (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")),) if skipped else ()
     return (*claimed, WriteHistory(timeline, known, view.settings.max_timelines_history))
 
 
-def repair_records(view: View) -> Effects:
+def repair_records(view: ReadView) -> Effects:
     """Writes the cluster's identifier and its settings into the DCS if they are missing."""
     identifier, document = view.server.system_identifier, remote_primary.document(view)
     found: list[Request[Answer]] = []
-    if view.stored.known_identifier is None and identifier:
-        found.append(WriteInitialize(identifier, view.stored.revision("initialize")))
-    if view.stored.config is None and document is not None:
-        found.append(WriteConfig(document, view.stored.revision("config")))
+    if view.cluster.known_identifier is None and identifier:
+        found.append(WriteInitialize(identifier, view.cluster.revision("initialize")))
+    if view.cluster.config is None and document is not None:
+        found.append(WriteConfig(document, view.cluster.revision("config")))
     return tuple(found)
 
 
-def restore_settings(view: View) -> Plan:
+def restore_settings(view: ReadView) -> Plan:
     """Writes the newer copy of the settings into the DCS, before the server starts with those of the DCS."""
     document = kept_settings.newer(view) or {}
-    return Plan((WriteConfig(document, view.stored.revision("config")),), view.memory, wake_in=0.0)
+    return Plan((WriteConfig(document, view.cluster.revision("config")),), view.memory, wake_in=0.0)
 
 
-def close_fulfilled_request(view: View) -> Effects:
+def close_fulfilled_request(view: ReadView) -> Effects:
     """Closes a request for another leader than the former one, as this member is the leader now, and says if it named
     another candidate.
     """
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     if request is None or not failover_requests.fulfilled(view):
         return ()
     other = request.candidate not in (None, view.me)
     return failover_requests.close(view, f"{view.me} took over, not {request.candidate}" if other else "")
 
 
-def close_replaced_request(view: View) -> Effects:
+def close_replaced_request(view: ReadView) -> Effects:
     """Closes a request for another leader together with acquiring the leader lock.
 
     Otherwise this member would hand over to that candidate later, and one request would cause two outages.
     """
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     if request is None or not leadership_facts.asked_to_hand_over(view):
         return ()
     reason = f"{view.me} took over, not {request.candidate}" if request.candidate else f"no member took over but {view.me}"
     return failover_requests.close(view, reason)
 
 
-def following(view: View) -> Plan:
+def following(view: ReadView) -> Plan:
     """For a running standby: disarms the fence, sets the upstream, and keeps the slots for the other members."""
     memory = view.memory.put(ReleaseRequest())
     view = replace(view, memory=memory)
     if view.server.phase is Phase.PRIMARY:
         return Plan(publish(view), memory)
     effects: list[Request[Answer]] = []
-    led = view.stored.leader is not None
+    led = view.cluster.leader is not None
     if view.server.phase in (Phase.STANDBY, Phase.DOWN):
         # A server that starts, stops or does not answer may still be a primary.
         effects += fence(view, armed=False)
@@ -257,6 +255,6 @@ def add(plan: Plan, *effects: Request[Answer], **changes: object) -> Plan:
     return replace(plan, effects=(*plan.effects, *effects), **changes)  # type: ignore[arg-type]
 
 
-def guard(view: View) -> dict[str, Revision]:
+def guard(view: ReadView) -> dict[str, Revision]:
     """The keys that decide a race, with the revisions that this view had."""
-    return {key: view.stored.revision(key) for key in ("sync", "failover", "config", "initialize", "failsafe")}
+    return {key: view.cluster.revision(key) for key in ("sync", "failover", "config", "initialize", "failsafe")}

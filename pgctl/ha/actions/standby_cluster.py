@@ -25,7 +25,7 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server_config import StopMode
 from pgctl.model.sync import SyncState
 from pgctl.primitives.units import show_seconds
@@ -37,7 +37,7 @@ EAGER = 10.0
 """Seconds for which an unreachable remote primary is tried every second; after that, once in a loop_wait."""
 
 
-def take_over_standby_cluster(view: View) -> Plan:
+def take_over_standby_cluster(view: ReadView) -> Plan:
     """Acquires the leader lock, and does nothing else."""
     held = HoldLease(reconcile.guard(view), arm=False)
     return Plan((*reconcile.fence(view, armed=False), held, *reconcile.close_replaced_request(view)), wake_in=0.0)
@@ -49,7 +49,7 @@ def stop_primary(view: View) -> Plan:
     return Plan((StartJob(stop),), reason=f"to follow {_address(view)}")
 
 
-def become_standby(view: View) -> Plan:
+def become_standby(view: ReadView) -> Plan:
     """Publishes where the WAL of the stopped primary ends, for the other members, then makes it a standby of the remote."""
     plan = start(view)
     return replace(plan, effects=(WriteStatus(member_key.final_status(view)), *plan.effects))
@@ -75,15 +75,15 @@ def clone_remote(view: View) -> Plan:
     return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=why)
 
 
-def give_up(view: View) -> Plan:
+def give_up(view: ReadView) -> Plan:
     """Releases the leader lock for a switchover. The server keeps streaming until it gets another upstream."""
     named = takeover.chosen(view)
     status = WriteStatus(member_key.status(view))
-    given = ReleaseLease(view.stored.revision("leader"))
+    given = ReleaseLease(view.cluster.revision("leader"))
     return Plan((status, given), view.memory.put(Handover(named)), wake_in=0.0, reason=f"for {named}")
 
 
-def close_failover_request(view: View) -> Plan:
+def close_failover_request(view: ReadView) -> Plan:
     why = takeover.refusal(view) or ""
     return reconcile.add(keep(view), *failover_requests.close(view, why), reason=why)
 
@@ -92,7 +92,7 @@ def wait_for_server(view: View) -> Plan:
     return replace(reconcile.quiet(view), wake_in=1.0, reason=_lacks_wal(view) or "", alarm=bool(view.missing_wal))
 
 
-def wait_for_remote(view: View) -> Plan:
+def wait_for_remote(view: ReadView) -> Plan:
     """No WAL arrives. The cluster stays up, and says since when, and why as far as is known."""
     for_how_long, plan = view.since(view.recall(Progress).remote_lost_since), keep(view)
     plan = replace(plan, wake_in=1.0 if for_how_long < EAGER else plan.wake_in)
@@ -116,7 +116,7 @@ def _why_not_streaming(view: View) -> str:
     return f"it answers, on timeline {history.timeline}, and does not stream: the server log says why{archive}"
 
 
-def keep(view: View) -> Plan:
+def keep(view: ReadView) -> Plan:
     """Keeps the cluster's keys, the upstream, and the slots of cascading standbys, and wakes when a request is due."""
     reported, memory = reconcile.report(view, callbacks.STANDBY_LEADER)
     effects = (
@@ -127,24 +127,24 @@ def keep(view: View) -> Plan:
         *reconcile.conf(view, upstreams.standby_conf(view)),
         *reconcile.replication_slots(view, leading=True),
         *reconcile.topology(view),
-        *((WriteSync(SyncState(), view.stored.revision("sync")),) if view.stored.sync.active else ()),
+        *((WriteSync(SyncState(), view.cluster.revision("sync")),) if view.cluster.sync.active else ()),
         *reported,
     )
     return Plan(effects, memory.put(Handover()), wake_in=failover_requests.wait_for(view) or None)
 
 
-def _left_behind(view: View) -> reconcile.Effects:
+def _left_behind(view: ReadView) -> reconcile.Effects:
     """`/history` without the timelines that this cluster left when it went back to its remote's.
 
     No member is on them any more. If they stayed, a promoted cluster would take all of its members for too old to take over.
     """
-    history, timeline = view.stored.history, view.server.timeline
+    history, timeline = view.cluster.history, view.server.timeline
     if not timeline or view.server.replication_state != "streaming" or history.timeline <= timeline:
         return ()
     return (WriteHistory(timeline, history, view.settings.max_timelines_history),)
 
 
-def _taken_back(view: View) -> reconcile.Effects:
+def _taken_back(view: ReadView) -> reconcile.Effects:
     """Closes a request for which this member released the leader lock, if no other member took it."""
     if not failover_requests.handing_over(view):
         return ()

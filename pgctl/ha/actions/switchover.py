@@ -11,7 +11,7 @@ from pgctl.ha.reporting import member_key
 from pgctl.ha.types.effects import ReleaseLease, RequestSwitchover, StartJob, WriteStatus
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.model import lsn
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server_config import StopMode
@@ -22,13 +22,13 @@ POLL_AFTERWARDS = 0.5
 """Seconds until the next poll for who acquired the leader lock."""
 
 
-def step_aside(view: View) -> Plan:
+def step_aside(view: ReadView) -> Plan:
     """First half of a switchover: a checkpoint while writes continue, then a fast stop. Keeps the lease.
 
     A leader that was just promoted first writes its timeline into `/history`, so that the next leader does not open it
     again.
     """
-    request = view.stored.failover_request or FailoverRequest()
+    request = view.cluster.failover_request or FailoverRequest()
     timeout, back = view.settings.stop_timeout, request.restored_to
     chosen = takeover.chosen(view)
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, candidate=chosen, timeout=timeout, keep=bool(back))
@@ -38,27 +38,27 @@ def step_aside(view: View) -> Plan:
     return Plan(effects, view.memory.put(Handover(chosen)), reason=reason)
 
 
-def switch_to_preferred(view: View) -> Plan:
+def switch_to_preferred(view: ReadView) -> Plan:
     """Reconciliation, and a request for a switchover that the next cycle carries out."""
     member = preferred.candidate(view)
     assert member is not None
     request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
-    written = RequestSwitchover(request, view.stored.revision("failover"))
+    written = RequestSwitchover(request, view.cluster.revision("failover"))
     return reconcile.add(reconcile.leading(view), written, wake_in=0.0, reason=f"to {member.name}")
 
 
-def hand_over(view: View) -> Plan:
+def hand_over(view: ReadView) -> Plan:
     """Second half: releases the leader lock once another member has all of the WAL. Disarms the fence.
 
     Any member may acquire a free lock, so `/status` first tells those that lack WAL that they do.
     """
     if not switchover.complete_candidates(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
         return _offer(view)
-    effects = (*_publish_wal_end(view), ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
+    effects = (*_publish_wal_end(view), ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
     return Plan(effects, wake_in=POLL_AFTERWARDS, reason=f"for {switchover.target(view)}")
 
 
-def _offer(view: View) -> Plan:
+def _offer(view: ReadView) -> Plan:
     """Publishes where the WAL ends, which makes every member probe its server again."""
     final, handover = member_key.final_status(view), view.recall(Handover)
     reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsn.show(final.optime)}"
@@ -66,6 +66,6 @@ def _offer(view: View) -> Plan:
     return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
 
 
-def _publish_wal_end(view: View) -> reconcile.Effects:
+def _publish_wal_end(view: ReadView) -> reconcile.Effects:
     final = member_key.final_status(view)
-    return () if view.cluster is not None and view.cluster.status.optime == final.optime else (WriteStatus(final),)
+    return () if view.cluster.status.optime == final.optime else (WriteStatus(final),)

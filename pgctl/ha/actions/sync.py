@@ -14,7 +14,7 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import HoldLease, SetSlots, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View, was_read
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server_config import SlotPlan
 from pgctl.model.sync import SyncState
 
@@ -22,43 +22,40 @@ AT_ONCE = 0.05
 """Seconds until the next cycle: a server reads its configuration within a few milliseconds."""
 
 
-def take_over_with_sync(view: View, hold: HoldLease, memory: Memory) -> Plan:
+def take_over_with_sync(view: ReadView, hold: HoldLease, memory: Memory) -> Plan:
     """Acquires the leader lock, then writes `/sync`; then promotes the server, or first sets the names that it needs."""
-    assert was_read(view)
     state = sync_promotion.promotion_sync_state(view)
     names = next_step.names_for(view, state)
-    taken = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.stored.revision("sync")))
+    taken = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.cluster.revision("sync")))
     if not names:
         return Plan((*taken, *timeline_claim.claim_and_promote(view)), memory)
     return Plan((*taken, *_configured(view, names)), memory, AT_ONCE)
 
 
-def prepare_promotion(view: View) -> Plan:
+def prepare_promotion(view: ReadView) -> Plan:
     """The next step before a promotion: `/sync`, then the names that enforce it."""
-    assert was_read(view)
     if not sync_promotion.sync_is_own(view):
         return Plan(
-            (WriteSync(sync_promotion.promotion_sync_state(view), view.stored.revision("sync")),), view.memory, AT_ONCE
+            (WriteSync(sync_promotion.promotion_sync_state(view), view.cluster.revision("sync")),), view.memory, AT_ONCE
         )
     obstacle = sync_promotion.enforcement_obstacle(view)
     if obstacle is not None and not view.settings.synchronous_mode_strict:
-        return Plan((WriteSync(SyncState(view.me), view.stored.revision("sync")),), view.memory, AT_ONCE, obstacle)
+        return Plan((WriteSync(SyncState(view.me), view.cluster.revision("sync")),), view.memory, AT_ONCE, obstacle)
     published = next_step.current_sync(view).published
     state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)
     wake_in = 1.0 if view.server.problem else AT_ONCE  # a refused login lasts until an operator acts
     return Plan(_configured(view, next_step.names_for(view, state)), wake_in=wake_in, reason=obstacle or "")
 
 
-def _promote(view: View) -> Plan:
+def _promote(view: ReadView) -> Plan:
     warning = SlotPlan(notes=logical_slots.warning(view))
     warned: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
     taken = (*reconcile.fence(view, armed=True), *reconcile.close_replaced_request(view), *next_step.rewrite_sync(view))
     return Plan((*taken, *timeline_claim.claim_and_promote(view), *warned))
 
 
-def prepare_and_promote(view: View) -> Plan:
+def prepare_and_promote(view: ReadView) -> Plan:
     """The steps before a promotion, one in each cycle, and the promotion."""
-    assert was_read(view)
     ready = sync_promotion.sync_is_own(view) and sync_promotion.sync_state_enforced(view)
     return _promote(view) if ready else prepare_promotion(view)
 

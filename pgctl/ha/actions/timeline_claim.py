@@ -15,24 +15,24 @@ from pgctl.ha import vacancy
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, SetSlots, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Promote
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.history import TimelineClaim
 
 
-def claim_and_promote(view: View) -> tuple[Request[Answer], ...]:
+def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
     """Claims the next timeline, and promotes the server to it. Without a known timeline PostgreSQL chooses the number."""
     timeline = next_timeline(view)
     job = Promote(timeline=timeline, lsn=view.server.lsn, former_lsn=vacancy.written_lsn(view))
     # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
-    plan = view.stored.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
-    closed = () if plan is None else (WriteUpgrade(plan, view.stored.revision("upgrade")),)
+    plan = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
+    closed = () if plan is None else (WriteUpgrade(plan, view.cluster.revision("upgrade")),)
     slots = slot_changes.before_promotion(view)
     return (*closed, *claim(view, timeline), *((SetSlots(slots),) if slots.drop else ()), StartJob(job))
 
 
-def claim(view: View, timeline: int) -> tuple[ClaimTimeline, ...]:
+def claim(view: ReadView, timeline: int) -> tuple[ClaimTimeline, ...]:
     """Claims a number, if there is one to claim."""
-    return (ClaimTimeline(TimelineClaim(timeline, view.me), view.stored.revision("promotion")),) if timeline else ()
+    return (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")),) if timeline else ()
 
 
 def next_timeline(view: View) -> int:

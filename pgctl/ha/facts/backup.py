@@ -6,7 +6,7 @@ from pgctl.ha.failover import crash_recovery, takeover
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase
@@ -21,15 +21,15 @@ def to_be_recovered(view: View) -> bool:
     The key of a stopped leader may last for a ttl; that member does not count as a leader.
     """
     asked = bool(view.server.to_recover) and remote_primary.section(view) is None
-    leader = view.stored.leader_member
-    return asked and not (server_facts.another_leads(view) and leader is not None and leader.state == State.RUNNING)
+    leader = view.cluster.leader_member if was_read(view) and view.another_leads else None
+    return asked and not (leader is not None and leader.state == State.RUNNING)
 
 
 def _has_target(view: View) -> bool:
     return view.server.to_recover is not None and view.server.to_recover.target is not None
 
 
-def _show_members(view: View) -> str:
+def _show_members(view: ReadView) -> str:
     names = ", ".join(_members_first(view)) or "a member that is still to start"
     return f"{names} may have newer data, and the recovery has no target"
 
@@ -43,14 +43,14 @@ def restored(view: View) -> bool:
 
 
 @fact("no other member should take over instead", "another member may be meant to take over instead", _show_members)
-def meant_to_lead(view: View) -> bool:
+def meant_to_lead(view: ReadView) -> bool:
     """With a target an operator wants a point-in-time recovery of the cluster. Without one this may be a lost member,
     restored just when the leader failed: then others go first. One that `/sync` lists has every commit, and may still be
     booting. A DCS that does not know the cluster cannot show who else there is.
     """
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     requested = request is not None and request.candidate == view.me
-    alone = not _members_first(view) and others_unready_at(view) is None and view.stored.known_identifier is not None
+    alone = not _members_first(view) and others_unready_at(view) is None and view.cluster.known_identifier is not None
     return _has_target(view) or requested or alone or _overdue(view) > 0
 
 
@@ -58,13 +58,13 @@ def meant_to_lead(view: View) -> bool:
     "no member that `/sync` names has come up, and another has newer data than the backup",
     "no member that `/sync` leaves out goes before the restored data",
 )
-def outlived(view: View) -> bool:
+def outlived(view: ReadView) -> bool:
     """The other member has two ttl to take over, once `/sync` names it."""
     turn = 0 < _overdue(view) <= 2 * view.settings.ttl
-    return turn and not _has_target(view) and view.stored.synchronous and bool(takeover.substitutes_for_backup(view))
+    return turn and not _has_target(view) and view.cluster.synchronous and bool(takeover.substitutes_for_backup(view))
 
 
-def _overdue(view: View) -> float:
+def _overdue(view: ReadView) -> float:
     """Seconds since another member should have taken over: it has two ttl from when it could. One that `/sync` lists may
     still be booting.
     """
@@ -74,35 +74,35 @@ def _overdue(view: View) -> float:
     return waited - max(unready + turn, boot if _synchronous_members(view) else 0)
 
 
-def others_unready_at(view: View) -> Instant | None:
+def others_unready_at(view: ReadView) -> Instant | None:
     """The last moment at which another member could not take over yet: it recovered, or had to record the cluster.
 
     None while no other member was seen. One whose key has ended since may be booting.
     """
     recovers = any(peer.wal_end and not peer.reachable and peer.role != Role.UNINITIALIZED for peer in view.peers or ())
     others = bool(_members_first(view))
-    if recovers or (others and view.stored.known_identifier is None):
+    if recovers or (others and view.cluster.known_identifier is None):
         return view.now
     last = view.recall(Vacancy)
     return last.others_unready_at or (last.since if others else None)
 
 
-def others_first(view: View) -> bool:
+def others_first(view: ReadView) -> bool:
     """This member was the leader before the restore. The others may have all WAL of the data that was here then."""
     return not _has_target(view) and not view.server.unfinished and bool(_members_first(view))
 
 
-def _members_first(view: View) -> list[str]:
+def _members_first(view: ReadView) -> list[str]:
     """The other members that have data and were not stopped, and those that `/sync` lists."""
-    members = view.stored.members
+    members = view.cluster.members
     with_data = {member.name for member in members if member.role != Role.UNINITIALIZED and member.state != State.STOPPED}
     return sorted((with_data - {view.me}) | _synchronous_members(view))
 
 
-def _synchronous_members(view: View) -> set[str]:
+def _synchronous_members(view: ReadView) -> set[str]:
     """The other members in `/sync`, except those without data."""
-    listed = view.stored.sync if view.stored.synchronous else SyncState()
-    empty = {member.name for member in view.stored.members if member.role == Role.UNINITIALIZED}
+    listed = view.cluster.sync if view.cluster.synchronous else SyncState()
+    empty = {member.name for member in view.cluster.members if member.role == Role.UNINITIALIZED}
     names = {name for name in (listed.leader, *listed.standbys) if name and name.lower() != view.me.lower()}
     return names - empty
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import states
 from pgctl.model.member import Member, Role, State
 from pgctl.primitives.units import Instant, show_seconds
@@ -53,7 +53,7 @@ def _show_initialize(view: View) -> str:
     return "a member is creating it" if value == "" else f"its system identifier is {value}"
 
 
-def why_no_bootstrap(view: View) -> str | None:
+def why_no_bootstrap(view: ReadView) -> str | None:
     """Why this member does not create the cluster; None if it may."""
     if view.host.bootstrap is None:
         return "its configuration has no bootstrap section"
@@ -73,16 +73,16 @@ def _record_expected(view: View) -> float:
     return 0.0 if known is None else max(0.0, known + view.settings.primary_start_timeout + 2 * view.settings.ttl - view.now)
 
 
-def _members_with_data(view: View) -> list[str]:
-    members = view.stored.members
+def _members_with_data(view: ReadView) -> list[str]:
+    members = view.cluster.members
     return [member.name for member in members if member.name != view.me and member.timeline is not None]
 
 
-def _show_members_with_data(view: View) -> str:
+def _show_members_with_data(view: ReadView) -> str:
     return f"{', '.join(_members_with_data(view))} already has data"
 
 
-def _show_bootstrapping_members(view: View) -> str:
+def _show_bootstrapping_members(view: ReadView) -> str:
     seen = view.recall(Creation).bootstrap_lock_seen
     if not bootstrap_under_way(view):
         return _show_initialize(view)
@@ -94,40 +94,40 @@ def _show_bootstrapping_members(view: View) -> str:
 
 
 @fact("no member has begun to create this cluster", "this cluster was created, or is being created", _show_initialize)
-def never_initialized(view: View) -> bool:
-    return view.cluster is not None and view.cluster.initialize is None
+def never_initialized(view: ReadView) -> bool:
+    return view.cluster.initialize is None
 
 
 @fact("this cluster has been created", "this cluster has not been created yet", _show_initialize)
-def initialized(view: View) -> bool:
+def initialized(view: ReadView) -> bool:
     """`initialize` holds its identifier."""
-    return view.stored.known_identifier is not None
+    return view.cluster.known_identifier is not None
 
 
 @fact("the agent ended while it created the cluster", "no bootstrap was interrupted here")
-def bootstrap_unfinished(view: View) -> bool:
+def bootstrap_unfinished(view: ReadView) -> bool:
     """Its data has no roles yet, and no other member has made the cluster meanwhile."""
     return view.server.unfinished and server_facts.leaderless(view) and not initialized(view)
 
 
 @fact("another member has data", "no other member has data")
-def data_elsewhere(view: View) -> bool:
+def data_elsewhere(view: ReadView) -> bool:
     """A DCS that lost everything looks like that of a new cluster; members that run show the difference."""
     return bool(_members_with_data(view))
 
 
 @fact("this member may create the cluster", "this member may not create the cluster", why_no_bootstrap)
-def may_bootstrap(view: View) -> bool:
+def may_bootstrap(view: ReadView) -> bool:
     return why_no_bootstrap(view) is None
 
 
 @fact("a member has begun to create this cluster", "this cluster is not being created", _show_initialize)
-def bootstrap_under_way(view: View) -> bool:
-    return view.stored.initialize == ""
+def bootstrap_under_way(view: ReadView) -> bool:
+    return view.cluster.initialize == ""
 
 
 @fact("this member began to create the cluster, and failed", "this member has not failed to create the cluster")
-def bootstrap_failed(view: View) -> bool:
+def bootstrap_failed(view: ReadView) -> bool:
     return bootstrap_under_way(view) and view.recall(Creation).bootstrapping
 
 
@@ -136,28 +136,28 @@ def bootstrap_failed(view: View) -> bool:
     "the member that began to create this cluster may still continue",
     _show_bootstrapping_members,
 )
-def bootstrap_abandoned(view: View) -> bool:
+def bootstrap_abandoned(view: ReadView) -> bool:
     """`initialize` has no lease. It counts as abandoned when no member has worked on it for two ttl."""
     since = view.recall(Creation).bootstrap_lock_seen
     waited = since is not None and view.now - since[1] > 2 * view.settings.ttl
     return bootstrap_under_way(view) and waited and not _bootstrapping_members(view)
 
 
-def _bootstrapping_members(view: View) -> list[Member]:
+def _bootstrapping_members(view: ReadView) -> list[Member]:
     """A standby that runs has the data of a cluster that exists."""
-    members = view.stored.members
+    members = view.cluster.members
     others = [member for member in members if member.name != view.me and member.state in BOOTSTRAP_STATES]
     return [member for member in others if member.state != State.RUNNING or member.role != Role.REPLICA]
 
 
 @fact("no other member is creating this cluster", "another member may be creating this cluster", _show_bootstrapping_members)
-def free_to_bootstrap(view: View) -> bool:
+def free_to_bootstrap(view: ReadView) -> bool:
     return not bootstrap_under_way(view) or view.recall(Creation).bootstrapping or bootstrap_abandoned(view)
 
 
-def identifier_lost(view: View) -> bool:
+def identifier_lost(view: ReadView) -> bool:
     """The cluster's identifier was not recorded for two leases: no primary is left to record it, and no old lease holds."""
-    return leaderless_for_long(view) and view.cluster is not None and not initialized(view) and free_to_bootstrap(view)
+    return leaderless_for_long(view) and not initialized(view) and free_to_bootstrap(view)
 
 
 def leaderless_for_long(view: View) -> bool:

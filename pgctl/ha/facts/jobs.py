@@ -9,7 +9,7 @@ from pgctl.ha.failover import awaited, crash_recovery
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.types.jobs import Bootstrap, Promote, Restart, StartPrimary
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import ReinitRequest, RestartRequest, View
+from pgctl.ha.types.view import ReinitRequest, RestartRequest, View, was_read
 from pgctl.model.server import Phase
 
 
@@ -45,7 +45,7 @@ def bootstrapping(view: View) -> bool:
 @fact("the job affects only this member's data", "the job must not be interrupted")
 def job_interruptible(view: View) -> bool:
     job = view.job.job if view.job else None
-    return job is not None and not isinstance(job, Bootstrap | Promote) and not server_facts.holds_lock(view)
+    return job is not None and not isinstance(job, Bootstrap | Promote) and not server_facts.may_lead(view)
 
 
 @fact("a forced reinitialize is requested", "no forced reinitialize is requested")
@@ -87,7 +87,9 @@ def _why_in_doubt(view: View) -> str | None:
         return None
     if own_data.stale(view):
         return "its data is stale, and lacks WAL that it wrote as the leader"
-    unheard = ", ".join(peer.name for peer in awaited.awaited(view)) if view.stored.synchronous else ""
+    if not was_read(view) or not view.cluster.synchronous:
+        return None  # without the DCS no primary is started on request: `_why_impossible_without_dcs`
+    unheard = ", ".join(peer.name for peer in awaited.awaited(view))
     return f"its data may be stale, and {unheard} has not reported how much WAL it has" if unheard else None
 
 
@@ -100,7 +102,7 @@ def why_impossible(view: View) -> str | None:
     """Why a requested restart or reinitialization is not possible, and what to do instead; None if waiting may help."""
     if restart_requested(view) and (doubt := _why_in_doubt(view)):
         return f"{doubt}; after `pgctl resume` the members find out which of them is to be the leader"
-    if view.cluster is None:
+    if not was_read(view):
         return _why_impossible_without_dcs(view)
     reinit = f"`pgctl reinit {view.cluster.scope} {view.me}`"
     if isinstance(view.member_request, ReinitRequest) and not cluster_facts.leader_can_be_cloned(view):

@@ -21,7 +21,7 @@ from pgctl.ha.replication import own_data
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.rule import Details, fact
-from pgctl.ha.types.view import View, was_read
+from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import replay
@@ -29,9 +29,9 @@ from pgctl.model.election import Blocker
 from pgctl.primitives.units import show_seconds
 
 
-def _show_request(view: View) -> str:
+def _show_request(view: ReadView) -> str:
     """Describes the request, to explain why it does not concern this member."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     if request is None:
         return "no switchover or failover is requested"
     if request.schedule_error:
@@ -44,12 +44,12 @@ def _show_request(view: View) -> str:
     return f"{what}, which has had its {show_seconds(failover_requests.GRACE)}" if over else what
 
 
-def _show_timelines(view: View) -> str:
-    known = view.stored.history.timeline
+def _show_timelines(view: ReadView) -> str:
+    known = view.cluster.history.timeline
     return f"the server is on timeline {view.server.timeline or 'unknown'}, the cluster on {known or 'an unknown one'}"
 
 
-def _show_blockers(view: View) -> str:
+def _show_blockers(view: ReadView) -> str:
     if view.peers is None:
         return "no other member was asked"
     return takeover.explain(view)
@@ -64,7 +64,7 @@ def _show_positions(view: View) -> str:
     return f"{', '.join(others) or 'there is no other member'}; here {own}"
 
 
-def _shown(blocker: Callable[[View], Blocker | None]) -> Details:
+def _shown(blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
     return lambda view: f"it {found.text}" if (found := blocker(view)) else ""
 
 
@@ -72,22 +72,22 @@ def _shown(blocker: Callable[[View], Blocker | None]) -> Details:
 
 
 @fact("the requested switchover or failover is not possible", "no request for a switchover or failover has to be refused")
-def request_impossible(view: View) -> bool:
+def request_impossible(view: ReadView) -> bool:
     return not failover_requests.fulfilled(view) and takeover.refusal(view) is not None
 
 
-def _show_preferred(view: View) -> str:
+def _show_preferred(view: ReadView) -> str:
     return preferred.why_not_now(view) or view.activity or ""
 
 
 @fact("a switchover to the preferred leader is due", "no switchover to a preferred leader is due", _show_preferred)
-def preferred_leader_due(view: View) -> bool:
+def preferred_leader_due(view: ReadView) -> bool:
     return view.activity == "" and preferred.why_not_now(view) is None
 
 
 @fact("this member is asked to hand over", "this member is not asked to hand over", _show_request)
-def asked_to_hand_over(view: View) -> bool:
-    request = view.stored.failover_request
+def asked_to_hand_over(view: ReadView) -> bool:
+    request = view.cluster.failover_request
     to_leave = request is not None and request.leader in (None, "", view.me) and request.candidate != view.me
     return to_leave and failover_requests.due(view)
 
@@ -97,8 +97,8 @@ def asked_to_hand_over(view: View) -> bool:
     "there is no standby to wait for before the handover",
     _show_request,
 )
-def candidate_catching_up(view: View) -> bool:
-    request = view.stored.failover_request
+def candidate_catching_up(view: ReadView) -> bool:
+    request = view.cluster.failover_request
     return request is not None and asked_to_hand_over(view) and takeover.catching_up(view, request)
 
 
@@ -107,7 +107,7 @@ def candidate_catching_up(view: View) -> bool:
     "no member that may take over reports that it has all WAL",
     _show_positions,
 )
-def candidate_expected(view: View) -> bool:
+def candidate_expected(view: ReadView) -> bool:
     return switchover.candidate_expected(view)
 
 
@@ -116,17 +116,17 @@ def candidate_expected(view: View) -> bool:
     "no switchover under way would lose data",
     lambda view: server_facts.show_control(view) if server_facts.handing_over(view) else "",
 )
-def switchover_failed(view: View) -> bool:
+def switchover_failed(view: ReadView) -> bool:
     """The server here is down for it, and no member is known to have all of its WAL."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     planned = server_facts.handing_over(view) and request is not None and request.switchover
     arrives = server_facts.cleanly_stopped(view) and candidate_expected(view)
     return planned and server_facts.server_down(view) and not arrives
 
 
 @fact("this member is asked to take over", "this member is not asked to take over", _show_request)
-def asked_to_lead(view: View) -> bool:
-    request = view.stored.failover_request
+def asked_to_lead(view: ReadView) -> bool:
+    request = view.cluster.failover_request
     return request is not None and request.candidate == view.me and failover_requests.due(view)
 
 
@@ -135,8 +135,8 @@ def asked_to_lead(view: View) -> bool:
     "no other member is asked to take over, or its time is over",
     _show_request,
 )
-def another_asked_to_lead(view: View) -> bool:
-    request = view.stored.failover_request
+def another_asked_to_lead(view: ReadView) -> bool:
+    request = view.cluster.failover_request
     since = view.recall(Vacancy).since
     if not failover_requests.due(view) or request is None or since is None or view.now - since > failover_requests.GRACE:
         return False
@@ -147,7 +147,7 @@ def another_asked_to_lead(view: View) -> bool:
 
 
 @fact("this member is eligible on request", "this member is not eligible", _shown(candidates.own_blocker_on_request))
-def eligible_on_request(view: View) -> bool:
+def eligible_on_request(view: ReadView) -> bool:
     return candidates.own_blocker_on_request(view) is None
 
 
@@ -155,7 +155,7 @@ def eligible_on_request(view: View) -> bool:
 
 
 @fact("this member is eligible", "this member is not eligible", _shown(candidates.own_blocker))
-def eligible(view: View) -> bool:
+def eligible(view: ReadView) -> bool:
     return candidates.own_blocker(view) is None
 
 
@@ -164,7 +164,7 @@ def eligible(view: View) -> bool:
     "this member must not be the leader",
     _shown(candidates.own_blocker_for_any_data),
 )
-def free_to_lead(view: View) -> bool:
+def free_to_lead(view: ReadView) -> bool:
     return candidates.own_blocker_for_any_data(view) is None
 
 
@@ -207,7 +207,7 @@ def members_unaware(view: View) -> bool:
     "no promotion is overdue here, or no other member could accept writes at once",
     _show_blockers,
 )
-def promotion_overdue(view: View) -> bool:
+def promotion_overdue(view: ReadView) -> bool:
     promoting = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
     ready = {peer.name for peer in view.peers or () if not replay.steps(peer.lsn, peer.replayed)}
     return promoting and crash_recovery.promotion_overdue(view) and bool(ready.intersection(_candidates(view)))
@@ -217,7 +217,7 @@ def promotion_overdue(view: View) -> bool:
     "a member that is not up yet may have more WAL, and has time left",
     "no member that may have more WAL is still to come up, or its time is over",
 )
-def recovering_member_awaited(view: View) -> bool:
+def recovering_member_awaited(view: ReadView) -> bool:
     return bool(awaited.awaited(view))
 
 
@@ -226,7 +226,7 @@ def recovering_member_awaited(view: View) -> bool:
     "no member that may not be promoted has WAL to fetch, or the time for that is over",
     _show_positions,
 )
-def wal_to_fetch(view: View) -> bool:
+def wal_to_fetch(view: ReadView) -> bool:
     return catch_up.source(view) is not None
 
 
@@ -235,17 +235,17 @@ def wal_to_fetch(view: View) -> bool:
     "the data here is not stale, or no member that `/sync` leaves out has more WAL",
     _show_positions,
 )
-def substitute_unlisted(view: View) -> bool:
-    sync = view.stored.sync
+def substitute_unlisted(view: ReadView) -> bool:
+    sync = view.cluster.sync
     return any(not sync.lists(name) for name in takeover.substitutes(view))
 
 
 @fact("another member can take over", "no other member can take over", _show_blockers)
-def candidate_available(view: View) -> bool:
+def candidate_available(view: ReadView) -> bool:
     return bool(_candidates(view))
 
 
-def _candidates(view: View) -> tuple[str, ...]:
+def _candidates(view: ReadView) -> tuple[str, ...]:
     return takeover.outcome(view).candidates or takeover.substitutes(view)
 
 
@@ -254,7 +254,7 @@ def _candidates(view: View) -> tuple[str, ...]:
     "the server answers, or has time left to",
     lambda view: f"{server_facts.show_unresponsive(view)}, and {server_facts.show_start_failures(view)}",
 )
-def server_stuck(view: View) -> bool:
+def server_stuck(view: ReadView) -> bool:
     starting = server_facts.starting_too_long(view) and candidate_available(view)
     unresponsive = server_facts.unresponsive(view) and not serving.disk_stalled(view)
     return unresponsive or starting or promotion_overdue(view)
@@ -264,15 +264,15 @@ def server_stuck(view: View) -> bool:
 
 
 @fact("`/sync` names another leader", "`/sync` names no other leader, or a failover accepts the loss")
-def sync_names_another_leader(view: View) -> bool:
+def sync_names_another_leader(view: ReadView) -> bool:
     """A failover to this member by name accepts the loss of what it lacks; nothing else overrides `/sync`."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     forced = request is not None and not request.switchover and asked_to_lead(view)
-    return was_read(view) and view.cluster.sync.active and not sync_promotion.sync_is_own(view) and not forced
+    return view.cluster.sync.active and not sync_promotion.sync_is_own(view) and not forced
 
 
 @fact("another member was promoted meanwhile", "no other member was promoted meanwhile", _show_timelines)
-def cluster_moved_on(view: View) -> bool:
+def cluster_moved_on(view: ReadView) -> bool:
     """The history has a later timeline than the server here, or `/sync` names another leader."""
     return own_data.verdict(view).on_old_timeline or sync_names_another_leader(view)
 
@@ -282,6 +282,6 @@ def cluster_moved_on(view: View) -> bool:
     "no member that answers is ahead, and no vote is missing",
     _show_positions,
 )
-def outvoted(view: View) -> bool:
+def outvoted(view: ReadView) -> bool:
     """A vote is the answer of a member in `/sync` that has no more WAL than this one."""
     return bool(candidates.rivals(view)) or not candidates.standing(view).elected

@@ -14,7 +14,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import health
 from pgctl.model.data_verdict import DataState
@@ -182,7 +182,7 @@ def replay_needs_restart(view: View) -> bool:
     "permanent logical slots are missing here, and can only be copied with a restart",
     "no permanent logical slot is to be copied with a restart",
 )
-def slots_need_restart(view: View) -> bool:
+def slots_need_restart(view: ReadView) -> bool:
     return bool(logical_slots.to_copy(view))
 
 
@@ -201,12 +201,12 @@ def start_pending(view: View) -> bool:
 
 
 @fact("the server does not come up in time, or not for long", "the server has time left to come up", show_start_failures)
-def recovery_failed(view: View) -> bool:
+def recovery_failed(view: ReadView) -> bool:
     """How long a leader waits for its own server: `failover.crash_recovery`."""
     return crash_recovery.why_give_way(view) is not None
 
 
-def starting_too_long(view: View) -> bool:
+def starting_too_long(view: ReadView) -> bool:
     """The start's own time is up, or the server began to recover by itself and takes too long."""
     return view.server.phase is Phase.STARTING and (view.recall(Retries).start_failures > 0 or recovery_failed(view))
 
@@ -217,6 +217,11 @@ def starting_too_long(view: View) -> bool:
 @fact("this member holds the leader lock", "this member does not hold the leader lock", show_leader)
 def holds_lock(view: View) -> bool:
     return view.leads
+
+
+def may_lead(view: View) -> bool:
+    """Whether this member is the leader: by the DCS, or without it by its lease."""
+    return view.leads if was_read(view) else view.lease.held
 
 
 @fact("there is no leader", "the leader lock is not known to be free", show_leader)
@@ -294,16 +299,16 @@ def replay_blocked(view: View) -> bool:
     "commits wait in strict mode until this standby streams",
     "commits do not wait until this standby streams",
 )
-def commits_need_replay(view: View) -> bool:
+def commits_need_replay(view: ReadView) -> bool:
     """PostgreSQL connects to a new primary only when it has replayed all WAL that it has."""
     strict = view.settings.synchronous and view.settings.synchronous_mode_strict
-    able = [each for each in view.stored.members if health.is_streaming(each) and not each.tags.nosync]
+    able = [each for each in view.cluster.members if health.is_streaming(each) and not each.tags.nosync]
     streams = view.server.replication_state == "streaming"
     return strict and not streams and not view.host.tags.nosync and all(each.name == view.me for each in able)
 
 
 @fact("this standby must stop", "nothing asks this standby to stop")
-def about_to_stop(view: View) -> bool:
+def about_to_stop(view: ReadView) -> bool:
     requested = view.member_request is not None
     needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
     return view.server.phase is Phase.STANDBY and (requested or needed)
@@ -313,7 +318,7 @@ def about_to_stop(view: View) -> bool:
 
 
 @fact("the standby here may have stale data of the last primary", "the server is not a standby that may have stale data")
-def unverified_standby(view: View) -> bool:
+def unverified_standby(view: ReadView) -> bool:
     """Only under an earlier agent's lock."""
     starts = view.server.phase is Phase.STARTING and view.server.standby_signal
     return (standby(view) or starts) and not view.server.to_recover and lease_unconfirmed(view) and own_data.unverified(view)

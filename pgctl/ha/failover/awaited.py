@@ -27,7 +27,7 @@ from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import election
 from pgctl.model import lsn as lsns
@@ -47,12 +47,12 @@ def own_end(view: View) -> WalEnd | None:
     return server.wal_end or (UNKNOWN_END if server.control is None else None)
 
 
-def awaited(view: View) -> tuple[PeerStatus, ...]:
+def awaited(view: ReadView) -> tuple[PeerStatus, ...]:
     """The members to wait for."""
     if view.peers is None:
         return ()
     asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
-    without_key = (PeerStatus(name, False) for name in view.stored.sync.standbys if name.lower() not in asked)
+    without_key = (PeerStatus(name, False) for name in view.cluster.sync.standbys if name.lower() not in asked)
     return tuple(
         peer
         for peer in (*view.peers, *without_key)
@@ -61,55 +61,55 @@ def awaited(view: View) -> tuple[PeerStatus, ...]:
     )
 
 
-def _only_a_source(view: View, peer: PeerStatus) -> bool:
+def _only_a_source(view: ReadView, peer: PeerStatus) -> bool:
     """Whether that is a synchronous standby of this member that cannot take over, but has sound WAL for `catch_up`."""
-    sync = view.stored.sync
-    own_standby = view.stored.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
+    sync = view.cluster.sync
+    own_standby = view.cluster.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
     fetches = own_standby and bool(view.settings.failover_catchup_timeout)
     return fetches and election.only_a_source(candidates.election_for(view), peer)
 
 
-def _may_have_more(view: View, peer: PeerStatus) -> bool:
+def _may_have_more(view: ReadView, peer: PeerStatus) -> bool:
     """Whether that member may have WAL that this one must not give up."""
     if peer.outdated and view.leads and own_data.unverified(view):
         return True
     if own_data.stale(view):
         return _has_newer_data(view, peer)
-    if view.stored.synchronous:
+    if view.cluster.synchronous:
         return _lacks_witness(view) and _unheard_synchronous(view, peer)
     return not view.leads and peer in candidates.standing(view).awaited
 
 
-def _lacks_witness(view: View) -> bool:
+def _lacks_witness(view: ReadView) -> bool:
     """Whether the data here may be stale, and no member answers that was up to date at the last write of `/status`."""
-    known = max(view.stored.status.optime, 1)
+    known = max(view.cluster.status.optime, 1)
     return own_data.unverified(view) and all(peer.lacks(known) for peer in view.peers or ())
 
 
-def _unheard_synchronous(view: View, peer: PeerStatus) -> bool:
+def _unheard_synchronous(view: ReadView, peer: PeerStatus) -> bool:
     """Whether `/sync` names that member, and it has data, but has not reported how much.
 
     If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
     """
-    sync = view.stored.sync
+    sync = view.cluster.sync
     empty = {each.name for each in view.peers or () if each.role == Role.UNINITIALIZED}
     listed = sync.is_standby(peer.name) or (bool(sync.standbys) and empty.issuperset(sync.standbys))
-    return view.stored.synchronous and listed and not peer.position and peer.name not in empty
+    return view.cluster.synchronous and listed and not peer.position and peer.name not in empty
 
 
-def _time_left(view: View, peer: PeerStatus) -> float:
+def _time_left(view: ReadView, peer: PeerStatus) -> float:
     """Seconds for which this member still waits for that one.
 
     One that does not report a recovery has a ttl, unless it may have synchronous commits that are lost here, or the data
     here is stale.
     """
     limit = view.settings.primary_start_timeout
-    if peer.wal_end is None and not (view.stored.synchronous or own_data.stale(view)):
+    if peer.wal_end is None and not (view.cluster.synchronous or own_data.stale(view)):
         limit = min(limit, view.settings.ttl)
     return limit - view.since(view.recall(Vacancy).awaiting_since)
 
 
-def _has_newer_data(view: View, peer: PeerStatus) -> bool:
+def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
     """Whether that member has more WAL than the stale data here: as it says, as `/status` does, or as `/sync` does, which
     names it. One that runs and can take over is left to the election.
     """
@@ -122,11 +122,11 @@ def _has_newer_data(view: View, peer: PeerStatus) -> bool:
     if peer.wal_end not in (None, UNKNOWN_END):
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved
-    confirmed = starts and own.lacks(view.stored.status.slots.get(slot_name(peer.name), 0)) > 0
+    confirmed = starts and own.lacks(view.cluster.status.slots.get(slot_name(peer.name), 0)) > 0
     return confirmed or _unheard_synchronous(view, peer)
 
 
-def describe(view: View) -> str:
+def describe(view: ReadView) -> str:
     """Which members this one waits for, why, and until when."""
     peers = awaited(view)
     until = datetime.fromtimestamp(view.wall + max((_time_left(view, peer) for peer in peers), default=0), UTC)

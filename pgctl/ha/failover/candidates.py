@@ -16,7 +16,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.slots import logical as logical_slots
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import election, failover_outcome
 from pgctl.model.election import Assume, Blocker, Election, Reason
@@ -39,11 +39,11 @@ BACKOFF_WITHOUT_WAL = 1.5
 # --- whom to ask ------------------------------------------------------------------------------------------------------
 
 
-def electorate(view: View) -> tuple[tuple[str, str], ...]:
+def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
     """(name, api_url) of the other members to ask: of the last view with a leader, of this one, and of `/failsafe`."""
     known = {member.name: member for member in view.recall(Vacancy).known_members}
-    known.update({member.name: member for member in view.stored.members})
-    topology = view.stored.failsafe_members
+    known.update({member.name: member for member in view.cluster.members})
+    topology = view.cluster.failsafe_members
     urls = dict(topology)
     urls |= {name: member.api_url for name, member in known.items() if member.api_url}
     passed: set[str] = {name for name, member in known.items() if not _matters(view, member)}
@@ -52,25 +52,25 @@ def electorate(view: View) -> tuple[tuple[str, str], ...]:
     return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in passed)
 
 
-def _matters(view: View, member: Member) -> bool:
+def _matters(view: ReadView, member: Member) -> bool:
     """Whether to ask this member. An election with voters asks only them, unless the data here is in doubt."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     named = request is not None and request.candidate == member.name
     if named and request is not None and request.restored_to:
         return True
-    if not view.stored.synchronous:
+    if not view.cluster.synchronous:
         return not member.tags.nofailover or _may_be_source(view, member) or member.name in emptied_dcs.voters(view)
     in_doubt = bool(view.server.to_recover) or own_data.stale(view) or own_data.unverified(view)
-    possible = not member.tags.nofailover and (view.stored.leader is not None or named or in_doubt)
-    return view.stored.sync.lists(member.name) or possible
+    possible = not member.tags.nofailover and (view.cluster.leader is not None or named or in_doubt)
+    return view.cluster.sync.lists(member.name) or possible
 
 
-def _may_be_source(view: View, member: Member) -> bool:
+def _may_be_source(view: ReadView, member: Member) -> bool:
     """Whether the WAL of a member that may not be promoted is of use (`catch_up`). A request does not wait for it.
 
     A server of another major version has none of the cluster's WAL, and would be taken for a primary.
     """
-    if view.stored.upgrade.apart(member.name):
+    if view.cluster.upgrade.apart(member.name):
         return False
     requested = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
     return bool(view.settings.failover_catchup_timeout) and not requested and remote_primary.section(view) is None
@@ -86,29 +86,29 @@ def unaware_members(view: View) -> tuple[str, ...]:
 # --- this member ------------------------------------------------------------------------------------------------------
 
 
-def election_for(view: View, request: FailoverRequest | None = None) -> Election:
+def election_for(view: ReadView, request: FailoverRequest | None = None) -> Election:
     """The election on that request, or the automatic one."""
     return _automatic(view)._replace(request=request)
 
 
 @derived
-def _automatic(view: View) -> Election:
-    stored, former = view.stored.failover_request, view.recall(Vacancy).former_leader
+def _automatic(view: ReadView) -> Election:
+    stored, former = view.cluster.failover_request, view.recall(Vacancy).former_leader
     switchover = stored is not None and stored.switchover and failover_requests.wait_for(view) == 0
-    fresh = view.stored.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
+    fresh = view.cluster.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
     return Election(
-        view.stored,
+        view.cluster,
         leader=own_data.status(view) if view.leads else None,
         planned=switchover and fresh and remote_primary.section(view) is None,
         failsafe_void=failsafe.topology_void(view),
-        former_leader=former if former != view.me and view.stored.leader is None else None,
+        former_leader=former if former != view.me and view.cluster.leader is None else None,
         seen_leader=former,
         kept_voters=emptied_dcs.voters(view),
     )
 
 
 @derived
-def standing(view: View) -> Standing:
+def standing(view: ReadView) -> Standing:
     """This member's place in the automatic election."""
     own = own_status(view)
     if vacancy.duration(view) > RIVAL_GRACE:
@@ -136,7 +136,7 @@ def withdrawn(view: View) -> str | None:
     return foreign_timeline.why(view)
 
 
-def own_blocker(view: View) -> Blocker | None:
+def own_blocker(view: ReadView) -> Blocker | None:
     """Why this member may not take over in an automatic failover."""
     found = standing(view).blocker
     if found is None and (wait := backoff(view)) > 0:
@@ -144,31 +144,31 @@ def own_blocker(view: View) -> Blocker | None:
     return found
 
 
-def own_blocker_on_request(view: View) -> Blocker | None:
+def own_blocker_on_request(view: ReadView) -> Blocker | None:
     """Why this member may not take over on the open request.
 
     The leader may have died before it handed over. So a switchover needs the same votes as an automatic failover, and does
     not pass over a member with more WAL.
     """
-    request = view.stored.failover_request or FailoverRequest()
+    request = view.cluster.failover_request or FailoverRequest()
     found = election.blocker(election_for(view, request), own_status(view), Assume.ANSWERS)
     if found is not None or not request.switchover:
         return found
     if not standing(view).elected:
         return Blocker(Reason.NOT_SYNCHRONOUS, "lacks the votes that confirm that it has every commit")
-    if view.stored.synchronous or request.restored_to or remote_primary.section(view) is not None:
+    if view.cluster.synchronous or request.restored_to or remote_primary.section(view) is not None:
         return None  # what others have beyond was never acknowledged, is given up, or is on the remote primary
     further = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
     ahead = ", ".join(peer.name for peer in further if election.worth_waiting_for(election_for(view), peer))
     return Blocker(Reason.LAG, f"is behind {ahead}, and no WAL may be lost") if ahead else None
 
 
-def own_blocker_for_any_data(view: View) -> Blocker | None:
+def own_blocker_for_any_data(view: ReadView) -> Blocker | None:
     """Why this member may not become the leader even if its data is accepted as it is, running or not."""
     return election.blocker(election_for(view, FailoverRequest(candidate=view.me)), own_status(view), Assume.ANY_DATA)
 
 
-def backoff(view: View) -> float:
+def backoff(view: ReadView) -> float:
     """Seconds that an old primary that still sends WAL has left to get its lease back (`primary_race_backoff`).
 
     Only arriving WAL counts, as the connection to a lost host stays open. So a dead primary costs only two probes. A request
@@ -177,7 +177,7 @@ def backoff(view: View) -> float:
     since, grew = view.recall(Vacancy).since, view.recall(Progress).wal_grew_at
     patience = view.settings.primary_race_backoff
     streams = view.server.replication_state == "streaming"
-    requested = view.stored.failover_request is not None
+    requested = view.cluster.failover_request is not None
     if patience <= 0 or since is None or not streams or requested or remote_primary.section(view) is not None:
         return 0.0
     waited = view.now - since
@@ -188,9 +188,9 @@ def backoff(view: View) -> float:
 # --- the others -------------------------------------------------------------------------------------------------------
 
 
-def rivals(view: View) -> tuple[str, ...]:
+def rivals(view: ReadView) -> tuple[str, ...]:
     """Members that go before this one, while they have time left."""
-    grace = 2 * view.settings.ttl if view.stored.sync.leads(view.me) else RIVAL_GRACE
+    grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
     if own_data.stale(view):
         grace = max(grace, view.settings.primary_start_timeout)
-    return () if view.stored.synchronous and vacancy.duration(view) > grace else standing(view).rivals
+    return () if view.cluster.synchronous and vacancy.duration(view) > grace else standing(view).rivals

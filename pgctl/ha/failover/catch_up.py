@@ -9,14 +9,14 @@ Streaming from another standby promises nothing to a client, so it needs no lock
 
 from pgctl.ha.failover import awaited, candidates
 from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
 from pgctl.model.server_config import Upstream
 
 
-def source(view: View) -> tuple[PeerStatus, Upstream] | None:
+def source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:
     """The member to stream from now, with its server; None if there is none, or the time is over."""
     own = candidates.standing(view)
     if own.source is None or view.server.phase is not Phase.STANDBY or candidates.backoff(view) > 0:
@@ -24,6 +24,6 @@ def source(view: View) -> tuple[PeerStatus, Upstream] | None:
     over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
     if over and own.blocker is None and own.elected and all(each.name != own.source.name for each in awaited.awaited(view)):
         return None
-    member = view.stored.member(own.source.name)
+    member = view.cluster.member(own.source.name)
     upstream = upstreams.upstream_of(view, member, slot=False) if member is not None else None
     return None if upstream is None else (own.source, upstream)

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from pgctl.ha.replication import own_data, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Owns, Promote, StartPrimary
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server import Phase
 from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant, show_seconds
@@ -100,7 +100,7 @@ def lets_others_lead(view: View) -> bool:
     return since is not None and view.now - since < OTHERS_FIRST
 
 
-def why_give_way(view: View) -> str | None:
+def why_give_way(view: ReadView) -> str | None:
     """Why another member should be the leader, if one can; None while waiting is better."""
     retries, downtime = view.recall(Retries), view.recall(Downtime)
     crashes = downtime.crashes

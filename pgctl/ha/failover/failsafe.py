@@ -49,7 +49,7 @@ from pgctl.ha import vacancy
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.effects import AskMembers, ExtendLease
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Revision
 from pgctl.model.failsafe import Ping, Promise
@@ -88,9 +88,9 @@ def after_failure(before: Topology, after: Topology) -> Topology:
     return Topology(before.stored, {**before.tried, **tried}, after.written_upon)
 
 
-def topology(view: View) -> dict[str, str]:
+def topology(view: ReadView) -> dict[str, str]:
     """`/failsafe` as the leader should write it: itself, and every member that can be asked."""
-    members = view.stored.members
+    members = view.cluster.members
     named: dict[str, str] = {member.name: member.api_url for member in members if member.api_url}
     return {**named, view.me: view.host.api_url}
 
@@ -144,7 +144,7 @@ def renewal_expected(view: View) -> bool:
     return session < nearly_out + view.settings.ttl / 4
 
 
-def topology_void(view: View) -> bool:
+def topology_void(view: ReadView) -> bool:
     """Whether no member can still be the leader without the DCS, so that one that `/failsafe` leaves out may take over.
 
     None is if every member that `/failsafe` names answers that it is not, or one of them is sure that it has promised
@@ -153,7 +153,7 @@ def topology_void(view: View) -> bool:
     """
     if vacancy.duration(view) <= view.settings.ttl:
         return False
-    named = view.stored.failsafe_members.keys()
+    named = view.cluster.failsafe_members.keys()
     harmless = {peer.name: peer for peer in view.peers or () if peer.state and not peer.primary and not peer.failsafe}
     return named <= harmless.keys() or any(peer.unbound for name, peer in harmless.items() if name in named)
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import own_data
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model import election, sync_candidate
 from pgctl.model.election import Blocker, Reason
 from pgctl.model.failover_request import FailoverRequest
@@ -38,11 +38,11 @@ class Preferred(NamedTuple):
     since: Instant | None = None
 
 
-def candidate(view: View) -> Member | None:
+def candidate(view: ReadView) -> Member | None:
     """The preferred member that should be the leader instead of this one; of several, the one with the highest
     failover_priority.
     """
-    members = view.stored.members
+    members = view.cluster.members
     tagged = [each for each in members if each.name != view.me and each.tags.preferred_leader and not each.tags.nofailover]
     best = max(tagged, key=lambda each: (each.tags.failover_priority, each.name), default=None)
     own = view.host.tags
@@ -51,7 +51,7 @@ def candidate(view: View) -> Member | None:
     return best
 
 
-def blocker(view: View, member: Member) -> Blocker | None:
+def blocker(view: ReadView, member: Member) -> Blocker | None:
     """Why that member could not take over at once. Its key in the DCS must do: no member is asked in every cycle."""
     switchover = candidates.election_for(view, FailoverRequest(view.me, member.name))
     switchover = switchover._replace(made_synchronous=sync_candidate.pending(switchover.cluster, switchover.request))
@@ -63,13 +63,15 @@ def blocker(view: View, member: Member) -> Blocker | None:
 
 
 def observe(view: View) -> Preferred:
+    if not was_read(view):
+        return Preferred()  # it is not known to be eligible without a break
     member, last = candidate(view) if view.server.phase is Phase.PRIMARY else None, view.recall(Preferred)
     if member is None or blocker(view, member):
         return Preferred()
     return last if last.name == member.name else Preferred(member.name, view.now)
 
 
-def why_not_now(view: View) -> str | None:
+def why_not_now(view: ReadView) -> str | None:
     """Why there is no switchover to the preferred leader now, as far as the cluster shows; None if there may be one."""
     member, since = candidate(view), view.recall(Preferred).since
     if member is None:
@@ -80,27 +82,27 @@ def why_not_now(view: View) -> str | None:
     waited, needed = view.now - since, ELIGIBLE_FOR * view.settings.ttl
     if waited < needed:
         return f"{member.name} has been eligible for {show_seconds(waited)}, of {show_seconds(needed)} to wait"
-    if view.stored.failover_request is not None:
+    if view.cluster.failover_request is not None:
         return "another request is open"
-    if view.stored.upgrade.keeper:
-        return f"the cluster could not roll back to PostgreSQL {view.stored.upgrade.former} then"
+    if view.cluster.upgrade.keeper:
+        return f"the cluster could not roll back to PostgreSQL {view.cluster.upgrade.former} then"
     if _chosen(view):
         return f"an operator has chosen {view.me}"
     return f"it was tried {MOST_A_DAY} times within a day" if _tries(view) >= MOST_A_DAY else None
 
 
-def _chosen(view: View) -> bool:
+def _chosen(view: ReadView) -> bool:
     """Whether an operator has requested the last switchover to this member. That request wins."""
-    events = view.stored.journal.events
+    events = view.cluster.journal.events
     last = next((event for event in reversed(events) if event.what in ("switchover", "failover", "promotion")), None)
     if last is None or last.what != "switchover" or last.by == REQUESTED_BY:
         return False
     return last.target == view.me and last.rule == _ON_REQUEST
 
 
-def _tries(view: View) -> int:
+def _tries(view: ReadView) -> int:
     """How many switchovers the tag has requested within a day, fulfilled or not."""
-    events = view.stored.journal.events
+    events = view.cluster.journal.events
     mine = [event for event in events if event.by == REQUESTED_BY and event.what in ("switchover", "unfulfilled")]
     times = (json_values.timestamp(event.at)[0] for event in mine)
     return sum(at is not None and view.wall - at.timestamp() < _DAY for at in times)

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from pgctl.ha.types.effects import CloseFailoverRequest
 from pgctl.ha.types.jobs import Stop
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.primitives.units import Instant
 
 GRACE = 10.0
@@ -28,7 +28,7 @@ class Handover(NamedTuple):
 
 def observe(view: View) -> DueRequest:
     last = view.recall(DueRequest)
-    if view.cluster is None:
+    if not was_read(view):
         return last
     if view.cluster.failover_request is None or wait_for(view) > 0:
         return DueRequest()
@@ -46,33 +46,34 @@ def handing_over(view: View) -> bool:
     return view.recall(Handover).target is not None
 
 
-def close(view: View, reason: str = "") -> tuple[CloseFailoverRequest, ...]:
+def close(view: ReadView, reason: str = "") -> tuple[CloseFailoverRequest, ...]:
     """Closes the open request, if there is one, as fulfilled or for this reason."""
-    request = view.stored.failover_request
-    return () if request is None else (CloseFailoverRequest(request, view.stored.revision("failover"), reason),)
+    request = view.cluster.failover_request
+    return () if request is None else (CloseFailoverRequest(request, view.cluster.revision("failover"), reason),)
 
 
-def wait_for(view: View) -> float:
+def wait_for(view: ReadView) -> float:
     """Seconds until the open request is due; 0 when it is due or carries no time."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     at = request.scheduled_at if request is not None else None
     return 0.0 if at is None else max(0.0, at.timestamp() - view.wall)
 
 
-def due(view: View) -> bool:
-    request = view.stored.failover_request
+def due(view: ReadView) -> bool:
+    request = view.cluster.failover_request
     return request is not None and not request.schedule_error and wait_for(view) == 0
 
 
 def handover_near(view: View) -> bool:
     """Whether another leader is to hand over within a loop: it will ask for this server's position."""
-    asked = view.stored.failover_request is not None and view.another_leads
-    return asked and wait_for(view) <= view.settings.loop_wait
+    if not was_read(view) or view.cluster.failover_request is None:
+        return False
+    return view.another_leads and wait_for(view) <= view.settings.loop_wait
 
 
-def fulfilled(view: View) -> bool:
+def fulfilled(view: ReadView) -> bool:
     """Whether a due request is fulfilled: the leader that it names is no longer the leader, or its candidate is."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     if request is None or not due(view):
         return False
     return request.leader != view.me if request.leader else request.candidate == view.me

@@ -10,7 +10,7 @@ comes with the load, cannot be seen on them: for that the number of failovers is
 
 from typing import NamedTuple
 
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.lsn import Lsn
 from pgctl.model.serving import Cause, Failure
 from pgctl.model.values import json_values
@@ -72,9 +72,9 @@ def time_left(view: View) -> float:
     return view.settings.primary_probe_timeout - view.since(found and max(found.since, restarted or found.since))
 
 
-def overdue(view: View) -> bool:
+def overdue(view: ReadView) -> bool:
     """Whether this member has to act. It does not in a pause, nor for a standby cluster, which has no commits."""
-    in_charge = view.stored.leader is not None and not view.settings.pause and view.settings.standby_cluster is None
+    in_charge = view.cluster.leader is not None and not view.settings.pause and view.settings.standby_cluster is None
     return in_charge and failure(view) is not None and time_left(view) <= 0
 
 
@@ -101,7 +101,7 @@ def why_no_restart(view: View) -> str | None:
     return "it was tried a short while ago" if restarted(view) else None
 
 
-def failovers(view: View) -> int:
+def failovers(view: ReadView) -> int:
     """How often a leader has lately given way because its server did not serve, by the event history."""
-    times = (json_values.timestamp(event.at)[0] for event in view.stored.journal.events if event.rule == GIVES_WAY)
+    times = (json_values.timestamp(event.at)[0] for event in view.cluster.journal.events if event.rule == GIVES_WAY)
     return sum(at is not None and view.wall - at.timestamp() < SPAN for at in times)

@@ -12,7 +12,7 @@ Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean 
 from pgctl.ha.failover import candidates, takeover
 from pgctl.ha.failover.request import Handover
 from pgctl.ha.types.effects import AskPeers
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import replay
 from pgctl.model.election import Assume
 from pgctl.model.peer_status import PeerStatus
@@ -21,18 +21,18 @@ ANSWER_WITHIN = 2.0
 """Seconds that the other members have to report all WAL, from when `/status` says where it ends."""
 
 
-def members_to_ask(view: View) -> AskPeers:
+def members_to_ask(view: ReadView) -> AskPeers:
     """All other members, or only the intended candidate if there is one."""
     members, target = candidates.electorate(view), view.recall(Handover).target
     others = {name for name, _ in members if name != target}
     return AskPeers(members, frozenset(others) if target else frozenset())
 
 
-def complete_candidates(view: View) -> tuple[str, ...]:
+def complete_candidates(view: ReadView) -> tuple[str, ...]:
     """Members that may take over and report all WAL of this stopped leader, or that are at the recovery target of a
     point-in-time recovery.
     """
-    request, control = view.stored.failover_request, view.server.control
+    request, control = view.cluster.failover_request, view.server.control
     if control is None:
         return ()
     names = takeover.eligible(view, request, Assume.CATCHES_UP)
@@ -50,8 +50,8 @@ def _to_replay(peer: PeerStatus) -> int:
     return replay.steps(peer.lsn, peer.replayed)
 
 
-def accepts_losses(view: View) -> bool:
-    request = view.stored.failover_request
+def accepts_losses(view: ReadView) -> bool:
+    request = view.cluster.failover_request
     return request is not None and not request.switchover
 
 
@@ -59,7 +59,7 @@ def time_over(view: View) -> bool:
     return view.since(view.recall(Handover).offered) >= ANSWER_WITHIN
 
 
-def candidate_expected(view: View) -> bool:
+def candidate_expected(view: ReadView) -> bool:
     """Whether the leader key can go to another member, now or in a moment."""
     return accepts_losses(view) or not time_over(view) or bool(complete_candidates(view))
 

@@ -20,7 +20,7 @@ from pgctl.ha.failover import candidates
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.replication import divergence, own_data
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import election, failover_outcome, sync_candidate
 from pgctl.model.election import Assume, Election
 from pgctl.model.failover_outcome import Outcome
@@ -28,17 +28,17 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase, WalEnd
 
 
-def eligible(view: View, request: FailoverRequest | None = None, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+def eligible(view: ReadView, request: FailoverRequest | None = None, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """The members to which this leader could hand over now, best first."""
     return election.eligible(_election(view, request), view.peers or (), assume)
 
 
-def outcome(view: View) -> Outcome:
+def outcome(view: ReadView) -> Outcome:
     """What happens if this leader releases the leader lock."""
     return failover_outcome.outcome(_election(view), view.peers or ())
 
 
-def explain(view: View, request: FailoverRequest | None = None) -> str:
+def explain(view: ReadView, request: FailoverRequest | None = None) -> str:
     """Why each member could not take over: on that request, or in an automatic failover."""
     if request is None:
         reasons = tuple(f"{name} {each.text}" for name, each in outcome(view).blockers.items() if each)
@@ -47,7 +47,7 @@ def explain(view: View, request: FailoverRequest | None = None) -> str:
     return "; ".join(reasons) or "there is no other candidate"
 
 
-def _election(view: View, request: FailoverRequest | None = None) -> Election:
+def _election(view: ReadView, request: FailoverRequest | None = None) -> Election:
     """Stale data gives way even to a member that must first wait for its promise to this one to end."""
     return candidates.election_for(view, request)._replace(promises_over=own_data.stale(view))
 
@@ -55,13 +55,13 @@ def _election(view: View, request: FailoverRequest | None = None) -> Election:
 # --- on a request -----------------------------------------------------------------------------------------------------
 
 
-def chosen(view: View) -> str:
+def chosen(view: ReadView) -> str:
     """The member that the open request names, else the best of those that could take over; empty if there is none."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     return (request.candidate if request else None) or next(iter(eligible(view, request)), "")
 
 
-def catching_up(view: View, request: FailoverRequest) -> bool:
+def catching_up(view: ReadView, request: FailoverRequest) -> bool:
     """Whether no member is eligible yet, but one only needs a moment, as standbys do after a restart or a failover, or to
     be made synchronous.
 
@@ -76,9 +76,9 @@ def catching_up(view: View, request: FailoverRequest) -> bool:
     return not eligible(view, request) and bool(election.eligible(soon, view.peers or (), Assume.CATCHES_UP))
 
 
-def refusal(view: View) -> str | None:
+def refusal(view: ReadView) -> str | None:
     """Why this leader cannot do what is requested; None if it can, or if nothing is known against it yet."""
-    request = view.stored.failover_request
+    request = view.cluster.failover_request
     if request is None:
         return None
     if request.schedule_error:
@@ -90,7 +90,7 @@ def refusal(view: View) -> str | None:
     at = request.scheduled_at
     if at is not None and view.wall - at.timestamp() > 1.5 * view.settings.loop_wait:
         return "its time has passed"
-    if request.candidate and view.stored.member(request.candidate) is None:
+    if request.candidate and view.cluster.member(request.candidate) is None:
         return f"the candidate {request.candidate} is not a member, or does not report"
     if view.settings.pause and not request.candidate:
         return "in pause it must name a candidate"
@@ -103,10 +103,10 @@ def refusal(view: View) -> str | None:
 # --- members that `/sync` leaves out ------------------------------------------------------------------------------------
 
 
-def substitutes(view: View) -> tuple[str, ...]:
+def substitutes(view: ReadView) -> tuple[str, ...]:
     """The members that this one would name in `/sync`, because its data is stale or its promotion hangs."""
     end = own_data.wal_end(view)
-    if end is None or not view.settings.synchronous or not view.stored.sync.leads(view.me):
+    if end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
         return ()
     ends = _eligible_but_for_sync(view)
     if own_data.stale(view):
@@ -116,12 +116,12 @@ def substitutes(view: View) -> tuple[str, ...]:
     return ()
 
 
-def substitutes_for_backup(view: View) -> tuple[str, ...]:
+def substitutes_for_backup(view: ReadView) -> tuple[str, ...]:
     """The same for a member with a restored backup."""
     return _most_advanced(_eligible_but_for_sync(view))
 
 
-def _eligible_but_for_sync(view: View) -> dict[str, WalEnd]:
+def _eligible_but_for_sync(view: ReadView) -> dict[str, WalEnd]:
     """With the ends of their WAL, which the callers compare with the data here instead of the last leader's position."""
     ends = {peer.name: WalEnd(peer.timeline or 0, peer.lsn) for peer in view.peers or ()}
     return {name: ends[name] for name in eligible(view, assume=Assume.ENOUGH_WAL)}

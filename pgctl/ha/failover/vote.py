@@ -7,7 +7,7 @@ member that can.
 
 from pgctl.ha.failover import candidates, failsafe
 from pgctl.ha.types.effects import AskPeers
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.model import election, failover_outcome
 from pgctl.model.cluster import Cluster
 from pgctl.model.server import Phase
@@ -19,7 +19,7 @@ def must_detach(view: View) -> bool:
     cluster, peers = view.last_read, view.peers or ()
     if cluster is None or not _may_confirm(view, cluster) or any(peer.primary for peer in peers):
         return False
-    if view.cluster is None:
+    if not was_read(view):
         # Patroni's positions are final whether there is a leader or not.
         return _votes_count(cluster) and any(peer.final and not peer.live for peer in peers)
     if cluster.leader is not None or candidates.backoff(view) > 0 or failover_outcome.primary_retired(cluster, peers):

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
@@ -31,7 +31,7 @@ class Foreign(NamedTuple):
 
 
 def observe(view: View) -> Foreign:
-    if view.cluster is None or view.server.timeline is None:
+    if not was_read(view) or view.server.timeline is None:
         return view.recall(Foreign)
     standby = view.server.phase is Phase.STANDBY and not _remote_opens_timelines(view)
     return Foreign(view.server.timeline if standby and not view.follows and _never_opened(view) else None)
@@ -50,14 +50,15 @@ def keep_out(view: View) -> View:
 def why(view: View) -> str | None:
     """What is wrong with its timelines, as the end of a sentence; None if nothing is known to be."""
     server = view.server
-    led = view.cluster is None or view.cluster.leader is not None
+    if not was_read(view) or view.cluster.leader is not None:
+        return None
     own = (
         each
         for each in view.recall(Vacancy).known_members
         if each.name == view.me and each.timeline in (None, server.timeline)
     )
     streamed = any(each.replication_state == "streaming" for each in own)
-    if led or streamed or server.phase is not Phase.STANDBY or _remote_opens_timelines(view):
+    if streamed or server.phase is not Phase.STANDBY or _remote_opens_timelines(view):
         return None
     if _never_opened(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
@@ -77,21 +78,21 @@ def _remote_opens_timelines(view: View) -> bool:
     return remote_primary.section(view) is not None or Role.STANDBY_LEADER in roles
 
 
-def _never_opened(view: View) -> bool:
+def _never_opened(view: ReadView) -> bool:
     """Whether no leader can have opened the timeline here."""
     timeline, known = view.server.timeline or 0, upstreams.known_timelines(view)
     newest = known.newest if known else upstreams.newest_by_claim(view)
     if newest is None or under_own_claim(view, timeline):
         return False
-    skipped = view.recall(Foreign).timeline == timeline and view.stored.history.timeline < timeline < newest
+    skipped = view.recall(Foreign).timeline == timeline and view.cluster.history.timeline < timeline < newest
     return timeline > newest or skipped
 
 
-def under_own_claim(view: View, timeline: int | None) -> bool:
+def under_own_claim(view: ReadView, timeline: int | None) -> bool:
     """Whether the timeline here is from this member's promotion, which `/history` does not show yet.
 
     A claim is only the lowest number that a promotion may get: PostgreSQL skips those that the archive has.
     """
-    claim, history = view.stored.timeline_claim, view.server.history
-    unrecorded = claim.member == view.me and view.stored.history.timeline < claim.timeline <= (timeline or 0)
+    claim, history = view.cluster.timeline_claim, view.server.history
+    unrecorded = claim.member == view.me and view.cluster.history.timeline < claim.timeline <= (timeline or 0)
     return unrecorded and (history is None or all(switch.timeline < claim.timeline for switch in history.switches))

@@ -10,7 +10,7 @@ ends once the settings change.
 
 from collections.abc import Mapping
 
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.model.member import SettingsCopy
 
 CLOCKS_DIFFER = 60.0
@@ -19,18 +19,18 @@ _NEVER_RESTORED = "standby_cluster"
 """A copy does not restore which cluster this one follows: it may have been promoted since."""
 
 
-def of_leader(view: View) -> SettingsCopy | None:
+def of_leader(view: ReadView) -> SettingsCopy | None:
     """What the leader reports of its copy, while that is the same as `/config`."""
-    cluster, server = view.stored, view.server
+    cluster, server = view.cluster, view.server
     if not view.leads or server.kept_settings_at is None:
         return None
     same = cluster.config is not None and server.kept_settings == cluster.config
     return SettingsCopy(cluster.revision("config"), server.kept_settings_at) if same else None
 
 
-def newer(view: View) -> Mapping[str, object] | None:
+def newer(view: ReadView) -> Mapping[str, object] | None:
     """The copy here, if the DCS has older settings from the leader's copy."""
-    cluster, server = view.stored, view.server
+    cluster, server = view.cluster, view.server
     leader = cluster.leader_member
     if cluster.config is None or leader is None or leader.settings_copy is None:
         return None

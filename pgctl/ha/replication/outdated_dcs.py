@@ -20,7 +20,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model import data_verdict
 from pgctl.model.history import History, TimelineClaim, updated_history
 from pgctl.model.server import Phase
@@ -39,22 +39,24 @@ def observe(view: View) -> Outdated:
     return Outdated(view.began(view.recall(Outdated).led_since) if view.lost_promotion and view.another_leads else None)
 
 
-def to_keep(view: View) -> History | None:
+def to_keep(view: ReadView) -> History | None:
     """What to keep beside the data; None leaves that as it is. In a standby cluster no member was promoted."""
-    history = view.stored.history
+    history = view.cluster.history
     if remote_primary.section(view) is not None:
         return History() if view.server.last_promotion.known else None
     own = view.server.history if view.server.phase is Phase.PRIMARY else None
-    if own is not None and history.timeline < own.timeline and view.stored.timeline_claim == (own.timeline, view.me):
+    if own is not None and history.timeline < own.timeline and view.cluster.timeline_claim == (own.timeline, view.me):
         history = updated_history(history, own, view.me, "")  # it accepts writes, and may never read `/history` back
     named = bool(history.lines and history.lines[-1].leader) and history.timeline == view.server.timeline
-    reliable = not view.lost_promotion and view.stored.upgrade.step != Step.UPGRADED
+    reliable = not view.lost_promotion and view.cluster.upgrade.step != Step.UPGRADED
     return History(history.lines[-1:], True) if named and reliable else None
 
 
 def corrected(view: View) -> View:
     """The view with the latest promotion that the DCS has lost, if there is one."""
-    cluster, server = view.stored, view.server
+    if not was_read(view):
+        return view
+    cluster, server = view.cluster, view.server
     if not cluster.status.optime or cluster.upgrade.step == Step.UPGRADED or remote_primary.section(view) is not None:
         return view
     told = [
@@ -75,9 +77,9 @@ def corrected(view: View) -> View:
 
 def describe(view: View) -> str | None:
     """What the DCS has lost; None if nothing."""
-    if not view.lost_promotion:
+    if not view.lost_promotion or not was_read(view):
         return None
-    lost = f"the promotion of {view.lost_promotion} to timeline {view.stored.history.timeline}"
+    lost = f"the promotion of {view.lost_promotion} to timeline {view.cluster.history.timeline}"
     return f"the DCS has lost {lost}, as after a restore from a snapshot"
 
 

@@ -7,7 +7,7 @@ upstream's timeline history, and whether it lacks WAL that it wrote as the prima
 from pgctl.ha.derived import derived
 from pgctl.ha.replication import divergence, foreign_timeline, remote_primary, replay_progress
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model import data_verdict
 from pgctl.model import lsn as lsns
 from pgctl.model.data_verdict import DataState, Verdict
@@ -20,7 +20,12 @@ from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
 @derived
 def verdict(view: View) -> Verdict:
     """Worked out once for each view. While the DCS is unreachable, its last reading counts."""
-    found = data_verdict.judge(view.cluster or view.memory.cluster or view.stored, status(view))
+    known = as_last_read(view)
+    return Verdict(DataState.UNKNOWN, "cannot be judged before the DCS was read") if known is None else _verdict(known)
+
+
+def _verdict(view: ReadView) -> Verdict:
+    found = data_verdict.judge(view.cluster, status(view))
     if found.state is DataState.FOREIGN:
         return found
     if foreign := foreign_timeline.why(view):
@@ -70,10 +75,11 @@ def status(view: View) -> PeerStatus:
 
 def stale(view: View) -> bool:
     """Whether this member was promoted last, and lacks WAL that it had then."""
-    return verdict(view).state is DataState.STALE and _promoted_last(view)
+    known = as_last_read(view)
+    return known is not None and verdict(view).state is DataState.STALE and _promoted_last(known)
 
 
-def unverified(view: View) -> bool:
+def unverified(view: ReadView) -> bool:
     """Whether this member was promoted last, and its agent has not seen the server at work yet.
 
     The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the DCS does
@@ -84,19 +90,19 @@ def unverified(view: View) -> bool:
     return not at_work and _promoted_last(view) and remote_primary.section(view) is None
 
 
-def needs_new_timeline(view: View) -> bool:
+def needs_new_timeline(view: ReadView) -> bool:
     """Whether another member has WAL that this one wrote and lost, or may have it and was not heard.
 
     On the same timeline that member would have other WAL at the same positions, and neither PostgreSQL nor pg_rewind looks
     for that.
     """
     heard = {view.me, *(peer.name for peer in view.peers or () if peer.position and not peer.outdated)}
-    unheard = any(member.name not in heard and member.role != Role.UNINITIALIZED for member in view.stored.members)
+    unheard = any(member.name not in heard and member.role != Role.UNINITIALIZED for member in view.cluster.members)
     crashed = view.server.control is not None and not view.server.control.cleanly_stopped
     return stale(view) or (unverified(view) and crashed and unheard)
 
 
-def overtaken(view: View) -> bool:
+def overtaken(view: ReadView) -> bool:
     """Whether the stopped server here lacks WAL of the last primary, and another member may have more of it.
 
     The last record may be written in part: a member with no more WAL than this one is no better.
@@ -115,34 +121,34 @@ def wal_end(view: View) -> WalEnd | None:
     return None if server.phase is not Phase.DOWN or server.wal_end == UNKNOWN_END else server.wal_end
 
 
-def _promoted_last(view: View) -> bool:
-    cluster = view.stored
+def _promoted_last(view: ReadView) -> bool:
+    cluster = view.cluster
     lines = cluster.history.lines
     first = view.me if divergence.was_primary(view.server.control) else None  # before any promotion only one was a primary
     recorded = lines[-1].leader if lines else cluster.leader_name or cluster.sync.leader or first
     return view.me == recorded or bool(_unrecorded_timeline(view))
 
 
-def _unrecorded_timeline(view: View) -> int:
+def _unrecorded_timeline(view: ReadView) -> int:
     """The timeline that this member has claimed and opened, if `/history` does not show it yet; otherwise 0.
 
     A new primary accepts writes before its agent writes `/history` and `/status`.
     """
-    claim, end = view.stored.timeline_claim, wal_end(view)
+    claim, end = view.cluster.timeline_claim, wal_end(view)
     if end is not None and foreign_timeline.under_own_claim(view, end.timeline):
         return end.timeline
     # The data here may be from before the promotion.
-    unrecorded = claim.member == view.me and claim.timeline > view.stored.history.timeline
-    return claim.timeline if unrecorded and any(each.timeline == claim.timeline for each in view.stored.members) else 0
+    unrecorded = claim.member == view.me and claim.timeline > view.cluster.history.timeline
+    return claim.timeline if unrecorded and any(each.timeline == claim.timeline for each in view.cluster.members) else 0
 
 
-def _written(view: View, own: WalEnd) -> WalEnd:
+def _written(view: ReadView, own: WalEnd) -> WalEnd:
     """How far the last primary's WAL is known to have gone: by the DCS, and by what standbys have of its timeline."""
     peers = (view.peers or ()) if unverified(view) else ()
     standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
     unrecorded = _unrecorded_timeline(view)
-    stored = Lsn(0) if unrecorded else view.stored.status.optime  # until then it is the former leader's
+    stored = Lsn(0) if unrecorded else view.cluster.status.optime  # until then it is the former leader's
     lsn = max([stored, *(peer.position for peer in standbys if peer.timeline == (unrecorded or own.timeline))])
     if own.lsn < lsn < (view.server.next_record_end or 0):
         lsn = own.lsn  # it lies inside the record that follows
-    return WalEnd(max(own.timeline, view.stored.history.timeline, unrecorded), lsn)
+    return WalEnd(max(own.timeline, view.cluster.history.timeline, unrecorded), lsn)

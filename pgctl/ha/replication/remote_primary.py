@@ -8,7 +8,7 @@ was.
 from dataclasses import replace
 
 from pgctl.ha.replication import divergence
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig, Upstream
 from pgctl.model.settings import StandbyCluster
@@ -21,10 +21,10 @@ _METHODS = ("basebackup",)
 def section(view: View) -> StandbyCluster | None:
     """`standby_cluster`, if it is in effect."""
     found = view.settings.standby_cluster
-    if found is None or view.stored.config is not None:
+    if found is None or not was_read(view) or view.cluster.config is not None:
         return found
     primary = view.server.phase is Phase.PRIMARY or divergence.was_primary(view.server.control)
-    return None if primary and view.cluster is not None else found
+    return None if primary else found
 
 
 def upstream(view: View, *, slot: bool = False) -> Upstream | None:

@@ -10,7 +10,7 @@ from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.sync import next_step
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
@@ -29,9 +29,9 @@ def upstream_of(view: View, member: Member, *, slot: bool = True) -> Upstream | 
     return Upstream(member.name, address[0], address[1], name, view.host.database)
 
 
-def target(view: View) -> Member | None:
+def target(view: ReadView) -> Member | None:
     """The member to follow: the one named by `replicatefrom` while it runs, else the leader."""
-    cluster = view.stored
+    cluster = view.cluster
     if view.host.tags.nostream:
         return None
     wanted = view.host.tags.replicatefrom
@@ -42,14 +42,12 @@ def target(view: View) -> Member | None:
     return leader if leader is not None and leader.name != view.me else None
 
 
-def source(view: View) -> Upstream | None:
+def source(view: ReadView) -> Upstream | None:
     """The server to clone from: a running member tagged `clonefrom`, the one with the most WAL first, or else the leader.
 
     In a standby cluster without a leader it is the remote, whose slot the cloning member uses, as it will be the leader.
     """
     cluster = view.cluster
-    if cluster is None:
-        return None
     leader = cluster.leader_member
     if leader is None:
         return remote_primary.upstream(view, slot=True) if cluster.leader is None else None
@@ -67,14 +65,14 @@ def source(view: View) -> Upstream | None:
     return upstream_of(view, leader, slot=False)
 
 
-def rewind_source(view: View) -> Upstream | None:
+def rewind_source(view: ReadView) -> Upstream | None:
     """The primary to rewind with; in a standby cluster the remote one."""
     return remote_primary.upstream(view) if remote_primary.section(view) is not None else leader_upstream(view)
 
 
-def leader_upstream(view: View) -> Upstream | None:
+def leader_upstream(view: ReadView) -> Upstream | None:
     """The leader as the server to compare with and to rewind from."""
-    leader = view.stored.leader_member
+    leader = view.cluster.leader_member
     return upstream_of(view, leader) if leader is not None and leader.name != view.me else None
 
 
@@ -85,7 +83,8 @@ def standby_conf(view: View) -> ServerConfig:
     known = known_timelines(view)
     conf = _conf(view, standby=True, upstream=upstream, sync_names=names)
     conf = replace(conf, timelines=known, archive_line=known.line.timeline if known and view.host.tags.nostream else 0)
-    return logical_slots.with_slot_settings(view, remote_primary.with_archive_settings(view, conf), leader_upstream(view))
+    leader = leader_upstream(view) if was_read(view) else None  # no slot is copied from one that may be deposed
+    return _with_slot_settings(view, remote_primary.with_archive_settings(view, conf), leader)
 
 
 def known_timelines(view: View) -> KnownTimelines | None:
@@ -95,7 +94,7 @@ def known_timelines(view: View) -> KnownTimelines | None:
     first timeline, if a leader says so: in its key, or in the event history, which outlives a power cut. After a major
     upgrade `/history` is the former version's until the new leader has written its own.
     """
-    last = view.cluster or view.memory.cluster
+    last = view.last_read
     if last is None or last.upgrade.step == Step.UPGRADED:
         return None
     seen = _newest_in_use(view, last)
@@ -105,9 +104,9 @@ def known_timelines(view: View) -> KnownTimelines | None:
     return KnownTimelines(line, max(line.timeline, last.timeline_claim.timeline, seen))
 
 
-def newest_by_claim(view: View) -> int | None:
+def newest_by_claim(view: ReadView) -> int | None:
     """The highest timeline that a leader may have opened, if a claim bounds it. That needs no `/history`."""
-    cluster, claimed = view.stored, view.stored.timeline_claim.timeline
+    cluster, claimed = view.cluster, view.cluster.timeline_claim.timeline
     return max(claimed, _newest_in_use(view, cluster)) if claimed and cluster.upgrade.step != Step.UPGRADED else None
 
 
@@ -122,12 +121,11 @@ def _newest_in_use(view: View, last: Cluster) -> int:
 
 def _upstream(view: View) -> Upstream | None:
     """In a standby cluster its leader follows the remote; so does, without its slot, a member that knows no other
-    upstream.
+    upstream. An old reading of the DCS names none: its leader may be deposed.
     """
-    leader = view.stored.leader_name
+    leader, member = (view.cluster.leader_name, target(view)) if was_read(view) else (None, None)
     if leader == view.me and remote_primary.section(view) is not None:
         return remote_primary.upstream(view, slot=True)
-    member = target(view)
     found = upstream_of(view, member) if member is not None else None
     kept = view.memory.conf
     if found is None and kept is not None and kept.standby:
@@ -138,16 +136,21 @@ def _upstream(view: View) -> Upstream | None:
 def primary_conf(view: View) -> ServerConfig:
     """The desired configuration of a server that accepts writes."""
     conf = _conf(view, standby=False, sync_names=next_step.names_at_start(view))
-    return logical_slots.with_slot_settings(view, conf, None)
+    return _with_slot_settings(view, conf, None)
+
+
+def _with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
+    known = as_last_read(view)
+    return conf if known is None else logical_slots.with_slot_settings(known, conf, leader)
 
 
 def _conf(view: View, *, standby: bool, sync_names: str | None, upstream: Upstream | None = None) -> ServerConfig:
-    last = view.cluster or view.memory.cluster
+    last = as_last_read(view)
     return ServerConfig(
         standby=standby,
         upstream=upstream,
         sync_names=sync_names,
-        member_slots=wanted_slots.of_members(view),
+        member_slots=wanted_slots.of_members(last) if last else (),
         postgresql=view.settings.postgresql,
-        settings=last.config if last else None,
+        settings=last.cluster.config if last else None,
     )

@@ -15,7 +15,7 @@ from pgctl.ha.reporting import own_events
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import WriteJournal
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import events
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import LEADER_CHANGES, Event, Journal, Refused, Reported
@@ -36,9 +36,9 @@ class RecordedConfig(NamedTuple):
     document: Mapping[str, object] | None = None
 
 
-def update(view: View, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
+def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
     """The write that brings the event history up to this view, if one is needed; and the memory of the settings in it."""
-    cluster = view.stored
+    cluster = view.cluster
     if not view.server.timeline:
         return (), memory
     settings = digest(cluster.config)

@@ -14,7 +14,7 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import Job, Owns, Promote
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import holdups, replay, sync
 from pgctl.model.cluster import Status
 from pgctl.model.member import Member, Role, State
@@ -91,7 +91,7 @@ def _blocked(view: View) -> str | None:
 def _restored(view: View) -> str | None:
     if not view.server.restored_to:
         return None
-    scope = view.stored.scope
+    scope = "CLUSTER" if view.last_read is None else view.last_read.scope
     back = f"to make it a standby again, run `pgctl reinit {scope} {view.me}`"
     return f"its data is that of {view.server.restored_to}, and not today's; {back}"
 
@@ -139,10 +139,10 @@ def role(view: View) -> Role:
     return Role.DEMOTED if divergence.was_primary(control) else Role.REPLICA
 
 
-def member(view: View) -> Member:
+def member(view: ReadView) -> Member:
     """The whole document."""
     host, server = view.host, view.server
-    apart = view.stored.upgrade.apart(view.me)
+    apart = view.cluster.upgrade.apart(view.me)
     tags = host.tags.apart() if apart else host.tags  # clients must not find it as a replica either
     up = server.phase in (Phase.PRIMARY, Phase.STANDBY)
     standby = server.phase is Phase.STANDBY
@@ -177,27 +177,27 @@ def member(view: View) -> Member:
         archive_problems=archive_problems(view),
         upgrade=view.running.upgrade if view.running else None,
         settings_copy=kept_settings.of_leader(view),
-        kept=view.stored.kept if view.leads else {},
+        kept=view.cluster.kept if view.leads else {},
     )
 
 
-def _checkpoint_pending(view: View) -> bool:
+def _checkpoint_pending(view: ReadView) -> bool:
     """Whether pg_control has yet to carry the timeline that the primary here is on.
 
     For a primary that hangs, the last published value stays. If it has hung since its promotion, the checkpoint is pending.
     """
     server = view.server
     if server.phase is Phase.HUNG:
-        published = view.memory.published or view.stored.member(view.me)
+        published = view.memory.published or view.cluster.member(view.me)
         never_published = published is None or published.role is not Role.PRIMARY
         return role(view) is Role.PRIMARY and (never_published or (published is not None and published.checkpoint_pending))
     known = server.phase is Phase.PRIMARY and server.checkpoint_timeline is not None
     return known and server.checkpoint_timeline != server.timeline
 
 
-def status(view: View) -> Status:
+def status(view: ReadView) -> Status:
     """`/status` as the leader should write it."""
-    before = view.stored.status
+    before = view.cluster.status
     return Status(
         optime=view.server.lsn or before.optime,
         slots=wanted_slots.positions(view),
@@ -207,9 +207,9 @@ def status(view: View) -> Status:
     )
 
 
-def final_status(view: View) -> Status:
+def final_status(view: ReadView) -> Status:
     """`/status` after a clean stop: the shutdown checkpoint is what a candidate must have received."""
-    before = view.stored.status
+    before = view.cluster.status
     control = view.server.control
     return before._replace(optime=control.checkpoint_lsn) if control else before
 

@@ -13,7 +13,7 @@ from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob
 from pgctl.ha.types.jobs import Clone, Job, Promote, Rewind, StartPrimary, Stop
-from pgctl.ha.types.view import JobState, View
+from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import holdups
 from pgctl.model.events import MAX_RECENT_EVENTS, Event, Refused
@@ -40,7 +40,7 @@ class OwnEvents(NamedTuple):
 
 def observe(view: View) -> OwnEvents:
     """A new agent continues with the events in its own key. A job that has ended adds its event."""
-    found, own = view.recall(OwnEvents), view.stored.member(view.me)
+    found, own = view.recall(OwnEvents), view.cluster.member(view.me) if was_read(view) else None
     if own is not None and view.memory.published is None and not found.recent_events:
         found = found._replace(recent_events=own.recent_events)
     return found if view.ended is None else _finish(view, view.ended, found)
@@ -57,7 +57,7 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     events, vacancy = view.recall(OwnEvents), view.recall(Vacancy)
     job = next((each.job for each in effects if isinstance(each, StartJob) and each.job.event), None)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest) and effect.reason), None)
-    if closed is not None and not failover_requests.fulfilled(view):
+    if closed is not None and was_read(view) and not failover_requests.fulfilled(view):
         asked = closed.request
         unfulfilled = Event(stamp(view), "unfulfilled", view.me, target=asked.candidate or "", rule=rule, by=asked.by)
         events = _add(events, unfulfilled._replace(why=closed.reason))
@@ -69,16 +69,16 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     if job is not None:
         event = _event(view, job)._replace(rule=rule, why=why)
         return events._replace(open_event=OpenEvent(event, view.now))
-    if any(isinstance(effect, HoldLease) for effect in effects):
+    if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
         former = vacancy.former_leader or ""
         taken = Event(stamp(view), "lead", view.me, former, view.me, view.server.timeline, rule, why=why)
         return _add(events, _of_upgrade(view, taken))
     return events
 
 
-def _of_upgrade(view: View, taken: Event) -> Event:
+def _of_upgrade(view: ReadView, taken: Event) -> Event:
     """The event of acquiring the leader lock, which after a live upgrade is that of the upgrade."""
-    plan = view.stored.upgrade
+    plan = view.cluster.upgrade
     if (plan.way, plan.step, plan.first) != (LIVE, Step.UPGRADED, view.me):
         return taken
     why = f"{'back ' if plan.returns else ''}to PostgreSQL {plan.to}"
@@ -94,8 +94,8 @@ def _event(view: View, job: Job) -> Event:
         else None
     )
     event = Event("", job.event, view.me, by=asked.by if asked else job.by)
-    request = view.stored.failover_request
-    due = request is not None and failover_requests.due(view)
+    request = view.cluster.failover_request if was_read(view) else None
+    due = was_read(view) and failover_requests.due(view)
     match job:
         case Promote():
             former = view.recall(Vacancy).former_leader or ""

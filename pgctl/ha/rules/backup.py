@@ -17,15 +17,15 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import RecoverBackup
 from pgctl.ha.types.rule import Plan, rule
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.ha.vacancy import Vacancy
 
 
-def acquire_lock_to_recover(view: View) -> Plan:
+def acquire_lock_to_recover(view: ReadView) -> Plan:
     return replace(lead.acquire_lock(view), reason=str(view.server.to_recover))
 
 
-def recover(view: View) -> Plan:
+def recover(view: ReadView) -> Plan:
     """The recovery opens a new timeline. The claim makes its number this cluster's, so no other member opens the same."""
     timeline = timeline_claim.free_timeline(view)
     conf = replace(upstreams.primary_conf(view), timelines=upstreams.known_timelines(view))
@@ -34,13 +34,13 @@ def recover(view: View) -> Plan:
     return Plan((*claim, *reconcile.fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
 
 
-def yield_to_others(view: View) -> Plan:
+def yield_to_others(view: ReadView) -> Plan:
     names = takeover.substitutes_for_backup(view)
-    known = all(view.stored.sync.lists(name) for name in names)
+    known = all(view.cluster.sync.lists(name) for name in names)
     return wait(view) if known else reconcile.add(wait(view), lead.name_candidates(view, names))
 
 
-def wait(view: View) -> Plan:
+def wait(view: ReadView) -> Plan:
     memory = view.memory.put(view.recall(Vacancy)._replace(others_unready_at=backup_facts.others_unready_at(view)))
     return replace(lead.wait_soon(view), memory=memory, reason=str(view.server.to_recover))
 

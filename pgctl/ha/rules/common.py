@@ -2,11 +2,11 @@
 
 from pgctl.ha.actions import bootstrap, data, lead, switchover, sync
 from pgctl.ha.facts import backup, cluster, creation, jobs, leadership, server
-from pgctl.ha.types.rule import Rule, rule
+from pgctl.ha.types.rule import Rule, local_rule, rule
 
 
 def wait_after_failure(id: str) -> Rule:
-    return rule(id, "the last attempt just failed: wait", [server.failed_recently], lead.wait_for_retry)
+    return local_rule(id, "the last attempt just failed: wait", [server.failed_recently], lead.wait_for_retry)
 
 
 def release_from_commits(id: str) -> Rule:
@@ -25,7 +25,7 @@ def reinitialize(id: str) -> Rule:
 
 
 def restart(id: str) -> Rule:
-    return rule(id, "a restart is requested: restart the server", [jobs.restart_requested, server.up], lead.restart)
+    return local_rule(id, "a restart is requested: restart the server", [jobs.restart_requested, server.up], lead.restart)
 
 
 def finish_bootstrap(id: str) -> Rule:
@@ -35,8 +35,9 @@ def finish_bootstrap(id: str) -> Rule:
 
 def hand_over(id: str) -> Rule:
     sentence = "the server was stopped to hand over: release the leader lock once another member has all WAL"
-    when = [server.handing_over, server.cleanly_stopped, leadership.candidate_expected]
-    return rule(id, sentence, when, switchover.hand_over)
+    return rule(
+        id, sentence, [server.handing_over, server.cleanly_stopped, leadership.candidate_expected], switchover.hand_over
+    )
 
 
 def close_request(id: str) -> Rule:

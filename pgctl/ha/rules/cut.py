@@ -6,17 +6,17 @@ unless `failsafe_mode` lets it continue. Standbys stay up for reading.
 
 from pgctl.ha.actions import failsafe, lead, pause
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
-from pgctl.ha.types.rule import rule
+from pgctl.ha.types.rule import local_rule
 
 CUT = (
     # Only a standby: a primary's restart waits for the DCS, which knows whether there is another leader.
-    rule(
+    local_rule(
         "cut.05",
         "a restart of the standby here is requested: restart the server",
         [jobs.restart_requested, server.standby, ~jobs.data_in_doubt],
         lead.restart,
     ),
-    rule(
+    local_rule(
         "cut.07",
         "a restart is requested in a pause, and the standby serves no clients: start it again",
         [
@@ -29,68 +29,68 @@ CUT = (
         ],
         pause.start_again,
     ),
-    rule(
+    local_rule(
         "cut.08",
         "the request cannot be carried out in a pause without the DCS: say why",
         [cluster.paused, jobs.member_request_impossible],
         pause.refuse_request,
     ),
     # Before the rows that start a server: in a pause none is started unless an operator asks.
-    rule(
+    local_rule(
         "cut.10",
         "the cluster was paused when the DCS was last read: leave everything as it is",
         [cluster.paused],
         lead.wait_soon,
     ),
     # Before cut.30: only these three extend the lease, by the members' promises.
-    rule(
+    local_rule(
         "cut.12",
         "failsafe mode allows this member to stay the leader: continue",
         [server.members_agree, server.primary],
         failsafe.stay_primary,
     ),
-    rule(
+    local_rule(
         "cut.14",
         "failsafe mode allows this member to stay the leader, and its server is not ready: wait",
         [server.members_agree, server.start_pending],
         failsafe.stay_primary_and_wait,
     ),
-    rule(
+    local_rule(
         "cut.16",
         "failsafe mode allows this member to stay the leader, and its server is down: start it",
         [server.members_agree, server.server_down, ~cluster.foreign_data],
         failsafe.restart_primary,
     ),
-    rule(
+    local_rule(
         "cut.30",
         "the lease of this primary still lasts: continue, and soon read the DCS again",
         [server.primary],
         failsafe.report_refusals,
     ),
-    rule(
+    local_rule(
         "cut.40",
         "the last attempt just failed: wait",
         [server.stopped, server.failed_recently],
         lead.wait_for_retry,
     ),
     # Another member may be the primary by now, so even a former primary comes up read-only.
-    rule(
+    local_rule(
         "cut.50",
         "the lease is lost or about to end, and the server is down: start it as a standby for reading",
         [server.lease_nearly_out, server.server_down, ~cluster.foreign_data, ~backup.restored],
         lead.start_standby,
     ),
-    rule(
+    local_rule(
         "cut.55",
         "another member reports an election that needs the vote of this one: stop receiving from the former primary",
         [leadership.vote_needed],
         lead.detach,
     ),
-    rule(
+    local_rule(
         "cut.60",
         "the leader continues in failsafe mode: advance the slots here as it reports",
         [server.standby, server.bound_by_promise],
         failsafe.advance_slots,
     ),
-    rule("cut.90", "nothing to do until the DCS can be read", [], lead.wait_soon),
+    local_rule("cut.90", "nothing to do until the DCS can be read", [], lead.wait_soon),
 )

@@ -15,17 +15,19 @@ from pgctl.ha.rules import serving
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
-from pgctl.ha.types.rule import Plan, fact, rule
-from pgctl.ha.types.view import View
+from pgctl.ha.types.rule import Plan, fact, local_rule, rule
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
 
 
 @fact("the server accepts writes", "the server does not accept writes", server.show_phase)
 def accepts_writes(view: View) -> bool:
-    """A server that follows another major version is out of recovery, but closed to clients."""
-    state, stored = view.server, view.stored
-    closed = stored.upgrade.closes(view.me, state.system_identifier, state.upgraded_from, stored.leader_name)
+    """A server that follows another major version is out of recovery, but closed to clients. Only the DCS says so."""
+    state, read = view.server, view.cluster
+    closed = read is not None and read.upgrade.closes(
+        view.me, state.system_identifier, state.upgraded_from, read.leader_name
+    )
     return server.primary(view) and not closed
 
 
@@ -44,9 +46,9 @@ def stop_deposed(view: View) -> Plan:
     return lead.start(view, stop, cluster.show_identifiers(view), keep_fence=True)
 
 
-def _why_useless(view: View) -> str | None:
+def _why_useless(view: ReadView) -> str | None:
     """Why the data here cannot serve the cluster."""
-    if cluster.foreign_data(view) and not view.stored.upgrade.awaits_commit(view.server.system_identifier):
+    if cluster.foreign_data(view) and not view.cluster.upgrade.awaits_commit(view.server.system_identifier):
         return cluster.show_identifiers(view)
     if cluster.paused(view):
         return None
@@ -61,18 +63,18 @@ def _why_useless(view: View) -> str | None:
 
 
 @fact("the data here cannot serve the cluster", "the data here can serve the cluster")
-def useless_data(view: View) -> bool:
+def useless_data(view: ReadView) -> bool:
     return _why_useless(view) is not None
 
 
-def release_for_data(view: View) -> Plan:
+def release_for_data(view: ReadView) -> Plan:
     return reconcile.add(lead.release(view), reason=_why_useless(view))
 
 
 @fact("the primary here is refused the leader lock again and again", "no primary here keeps being refused the leader lock")
-def lock_refused(view: View) -> bool:
+def lock_refused(view: ReadView) -> bool:
     """A server that is only being adopted is left alone: no member can replace it before the DCS knows the cluster."""
-    return view.recall(LockRefusals).times >= MAX_LOCK_REFUSALS and bool(view.stored.known_identifier)
+    return view.recall(LockRefusals).times >= MAX_LOCK_REFUSALS and bool(view.cluster.known_identifier)
 
 
 def stop_refused(view: View) -> Plan:
@@ -89,7 +91,7 @@ def lock_to_reclaim(view: View) -> bool:
     return server.lease_unconfirmed(view) and (not cluster.paused(view) or cluster.has_leader_role(view))
 
 
-def keep_lock(view: View) -> Plan:
+def keep_lock(view: ReadView) -> Plan:
     """The lock may have expired during the outage. While the members' promises stand, no other can acquire it."""
     if view.leads:
         return lead.reclaim(view)
@@ -103,7 +105,7 @@ def primary_without_leader(view: View) -> bool:
 
 
 GUARDS = (
-    rule(
+    local_rule(
         "follow.10 restored.10 upgrade.10 alien.05",
         "the server accepts writes, and this member is not the leader: stop it",
         [accepts_writes, deposed, ~jobs.busy],
@@ -136,7 +138,7 @@ GUARDS = (
         keep_lock,
     ),
     # Without a leader the election comes first: a primary that acquires the lock need not stop.
-    rule(
+    local_rule(
         "lead.20 cut.20",
         "the lease could not be renewed, and is about to end: shut the primary down",
         [accepts_writes, server.lease_nearly_out, ~server.members_agree, ~server.leaderless, ~cluster.paused, ~jobs.busy],

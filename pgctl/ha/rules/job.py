@@ -10,23 +10,23 @@ interrupted first (`job.40`).
 
 from pgctl.ha.actions import failsafe, lead, switchover
 from pgctl.ha.facts import creation, jobs, leadership, server
-from pgctl.ha.types.rule import rule
+from pgctl.ha.types.rule import local_rule, rule
 
 JOB = (
     # First: no other row extends the lease by the members' promises while a job owns the server.
-    rule(
+    local_rule(
         "job.05",
         "failsafe mode allows this member to stay the leader: let the job continue",
         [server.members_agree, jobs.busy],
         failsafe.stay_primary_and_wait,
     ),
-    rule(
+    local_rule(
         "job.10",
         "the lease is lost, and the promotion is not final yet: cancel it",
         [jobs.promotion_revocable, server.lease_lost],
         lead.cancel,
     ),
-    rule(
+    local_rule(
         "job.20",
         "the lease is lost, and the server is starting as a primary: cancel the start",
         [jobs.starting_as_primary, server.lease_lost],
@@ -68,7 +68,7 @@ JOB = (
         ],
         switchover.hand_over,
     ),
-    rule(
+    local_rule(
         "job.30",
         "a forced reinitialize is requested: interrupt the job",
         [jobs.reinit_forced, jobs.job_interruptible],
@@ -87,8 +87,8 @@ JOB = (
         [~jobs.busy, server.another_leads, server.standby],
         lead.follow,
     ),
-    rule("job.90", "a job is under way: let it finish", [], lead.let_job_finish),
+    local_rule("job.90", "a job is under way: let it finish", [], lead.let_job_finish),
 )
 
-INTERRUPTION = rule("job.40", "another rule needs to start a job: interrupt the one under way", [], lead.interrupt)
+INTERRUPTION = local_rule("job.40", "another rule needs to start a job: interrupt the one under way", [], lead.interrupt)
 """In the place of a rule that would start a job while another one runs. That rule applies again afterwards."""

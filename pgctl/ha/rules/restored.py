@@ -12,7 +12,7 @@ from pgctl.ha.facts import server
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.rules import common
 from pgctl.ha.types.jobs import StartStandby
-from pgctl.ha.types.rule import Plan, rule
+from pgctl.ha.types.rule import Plan, local_rule
 from pgctl.ha.types.view import View
 from pgctl.model.server_config import ServerConfig
 
@@ -37,6 +37,6 @@ RESTORED = (
     common.reinitialize("restored.40"),
     common.wait_after_failure("restored.50"),
     common.restart("restored.60"),
-    rule("restored.70", "the server is down: start it", [server.server_down], start),
-    rule("restored.90", "the data is at a recovery target: leave the server there for reading", [], keep),
+    local_rule("restored.70", "the server is down: start it", [server.server_down], start),
+    local_rule("restored.90", "the data is at a recovery target: leave the server there for reading", [], keep),
 )

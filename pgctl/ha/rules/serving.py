@@ -15,7 +15,7 @@ from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import KillServer
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, rule
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.primitives.units import show_seconds
 
 
@@ -25,7 +25,7 @@ def not_serving(view: View) -> bool:
 
 
 @fact("the server has not served for primary_probe_timeout", "no failure of the probe calls for action")
-def probe_overdue(view: View) -> bool:
+def probe_overdue(view: ReadView) -> bool:
     """A server that takes no part in the cluster, such as one at a recovery target, is left to whoever uses it."""
     return serving.overdue(view) and (view.leads or situation(view) is Situation.FOLLOW)
 
@@ -48,7 +48,7 @@ def kill_is_final(view: View) -> bool:
 
 
 @fact("two such failovers within an hour have not helped", "there were fewer than two such failovers within an hour")
-def failovers_in_vain(view: View) -> bool:
+def failovers_in_vain(view: ReadView) -> bool:
     return serving.failovers(view) >= serving.MOST_FAILOVERS
 
 
@@ -56,7 +56,7 @@ def _kill(view: View) -> tuple[KillServer, ...]:
     return () if view.server.postmaster is None else (KillServer(view.server.postmaster),)
 
 
-def kill_and_give_way(view: View) -> Plan:
+def kill_and_give_way(view: ReadView) -> Plan:
     plan = lead.release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
     return replace(plan, effects=(*_kill(view), *plan.effects), memory=memory, reason=str(serving.failure(view)), alarm=True)
@@ -68,7 +68,7 @@ def kill_to_restart(view: View) -> Plan:
     return Plan(_kill(view), memory, wake_in=lead.SOON, reason=str(serving.failure(view)), alarm=True)
 
 
-def lead_and_report(view: View) -> Plan:
+def lead_and_report(view: ReadView) -> Plan:
     """Says how long the server has left, or why nothing is done."""
     plan, left = lead.lead(view), serving.time_left(view)
     if left > 0:

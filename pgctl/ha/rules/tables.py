@@ -85,7 +85,7 @@ class Rulebook:
         return {id: row for row in rows for id in row.ids}
 
     @cached_property
-    def facts(self) -> Mapping[str, Fact]:
+    def facts(self) -> Mapping[str, Fact[View]]:
         """By name, as a decision lists them."""
         return {fact.name: fact for row in self.by_id.values() for fact in row.when}
 

@@ -20,7 +20,7 @@ from enum import StrEnum
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import health
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
@@ -43,9 +43,9 @@ class Step(StrEnum):
     GIVE_UP = "advance it to this server's position"
 
 
-def plan(view: View, *, leading: bool, may_drop: bool = True) -> SlotPlan:
+def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     """The changes of slots; empty if there are none, or if the desired slots are unknown."""
-    if view.server.phase not in UP or view.stored.config is None:
+    if view.server.phase not in UP or view.cluster.config is None:
         return SlotPlan()
     want = wanted_slots.wanted(view, leading=leading)
     have = {slot.name: slot for slot in view.server.slots}
@@ -63,7 +63,7 @@ def plan(view: View, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     return SlotPlan(gone, create, advance, notes, clear, give_up)
 
 
-def before_promotion(view: View) -> SlotPlan:
+def before_promotion(view: ReadView) -> SlotPlan:
     """Drops the logical slots that would give their consumers a gap. They get an error instead (`lost`)."""
     drop = tuple(
         slot.name for slot in view.server.slots if not _untouchable(view, slot) and logical_slots.leaves_gap(view, slot)
@@ -71,7 +71,7 @@ def before_promotion(view: View) -> SlotPlan:
     return SlotPlan(drop, notes=tuple(f"logical slot {name} is dropped: its consumer would miss changes" for name in drop))
 
 
-def step(view: View, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
+def step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
     """What to do with one slot."""
     if _untouchable(view, slot) or _servers_own(view, slot):
         return Step.KEEP
@@ -87,11 +87,11 @@ def step(view: View, slot: Slot, want: WantedSlot | None, *, leading: bool) -> S
     return Step.DROP if of_no_use else Step.KEEP
 
 
-def _untouchable(view: View, slot: Slot) -> bool:
+def _untouchable(view: ReadView, slot: Slot) -> bool:
     return view.settings.pause or slot.active or slot.temporary or wanted_slots.ignored(view, slot)
 
 
-def _of_physical(view: View, slot: Slot, *, leading: bool) -> Step:
+def _of_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
     """What to do with a wanted physical slot that is not in use."""
     unused = not _expected_active(view, slot.name, leading=leading)
     frozen = unused and slot.has_xmin and (leading_elsewhere(view) or view.server.phase is Phase.PRIMARY)
@@ -103,12 +103,12 @@ def _of_physical(view: View, slot: Slot, *, leading: bool) -> Step:
     return Step.CLEAR_XMIN if frozen else Step.KEEP
 
 
-def _fills_disk(view: View, slot: Slot) -> bool:
+def _fills_disk(view: ReadView, slot: Slot) -> bool:
     """Whether a member's slot retains more WAL than there is free space. That leaves room until the next checkpoint.
 
     The position of a synchronous standby's slot says what it has confirmed (`data_verdict`), so that one is not moved.
     """
-    disk, sync = view.server.disk, view.stored.sync
+    disk, sync = view.server.disk, view.cluster.sync
     if disk is None or slot.restart_lsn is None:
         return False
     retained = own_position(view) - max(slot.restart_lsn, known_position(view, slot.name))
@@ -122,31 +122,31 @@ def differs(slot: Slot, want: WantedSlot) -> bool:
     return (slot.type, slot.database, slot.plugin) != (want.type, want.database, want.plugin)
 
 
-def _replaceable(view: View, slot: Slot) -> bool:
+def _replaceable(view: ReadView, slot: Slot) -> bool:
     """Whether an unusable slot may be created again. A logical one only from the leader's sound one: a new slot would give
     its consumer a gap instead of an error.
     """
     if slot.wal_status != "lost" and not logical_slots.broken(view, slot):
         return False
     standby = view.server.phase is Phase.STANDBY and leading_elsewhere(view)
-    return slot.type == wanted_slots.PHYSICAL or (standby and slot.name in view.stored.status.slots)
+    return slot.type == wanted_slots.PHYSICAL or (standby and slot.name in view.cluster.status.slots)
 
 
-def leading_elsewhere(view: View) -> bool:
-    return view.stored.leader_name not in (None, view.me)
+def leading_elsewhere(view: ReadView) -> bool:
+    return view.cluster.leader_name not in (None, view.me)
 
 
-def _servers_own(view: View, slot: Slot) -> bool:
+def _servers_own(view: ReadView, slot: Slot) -> bool:
     """A failover slot belongs to the server and the operator, unless it prevents a synchronized one."""
     return slot.failover and not logical_slots.in_the_way(view, slot)
 
 
-def _expected_active(view: View, name: str, *, leading: bool) -> bool:
+def _expected_active(view: ReadView, name: str, *, leading: bool) -> bool:
     member = wanted_slots.owners(view).get(name)
     return member is not None and wanted_slots.expected_active(view, member, leading=leading)
 
 
-def _goal(view: View, slot: Slot, *, leading: bool) -> Lsn | None:
+def _goal(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
     """The position to which to advance an unused physical slot; None if it is there, or if another one advances it."""
     if slot.type != wanted_slots.PHYSICAL or slot.active or slot.temporary or slot.restart_lsn is None:
         return None
@@ -156,9 +156,9 @@ def _goal(view: View, slot: Slot, *, leading: bool) -> Lsn | None:
     return goal if goal > slot.restart_lsn else None
 
 
-def known_position(view: View, name: str) -> Lsn:
+def known_position(view: ReadView, name: str) -> Lsn:
     """How far the owner of a slot is known to be; 0 if unknown."""
-    position = view.stored.status.slots.get(name, 0)
+    position = view.cluster.status.slots.get(name, 0)
     member = wanted_slots.owners(view).get(name)
     if member is not None and member.tags.replicatefrom:
         position = max(position, member.replay_lsn or member.xlog_location or 0)
@@ -171,7 +171,7 @@ def own_position(view: View) -> Lsn:
     return Lsn((server.lsn if server.phase is Phase.PRIMARY else server.replay_lsn) or 0)
 
 
-def _notes(view: View, want: dict[str, WantedSlot], gone: tuple[str, ...]) -> Iterator[str]:
+def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -> Iterator[str]:
     """What an operator should know, a sentence each. They stay the same as long as they hold."""
     by_slot: dict[str, list[str]] = {}
     for member in wanted_slots.streaming(view):

@@ -24,7 +24,7 @@ from typing import NamedTuple
 from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
 from pgctl.ha.types.jobs import CopySlots
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, State, slot_name
@@ -51,7 +51,7 @@ class CopiedSlots(NamedTuple):
     """No restart for the sake of a logical slot before this."""
 
 
-def copy_method(view: View) -> LogicalSlotMethod:
+def copy_method(view: ReadView) -> LogicalSlotMethod:
     """How a permanent logical slot comes to this standby."""
     return logical_slot_method(view.server.version, synchronized=not _switched_off(view) and cascade(view) is None)
 
@@ -63,15 +63,15 @@ def _switched_off(view: View) -> bool:
     return str(given).lower() in ("off", "false", "no", "0")
 
 
-def cascade(view: View) -> Member | None:
+def cascade(view: ReadView) -> Member | None:
     """The running member that this standby streams from instead of the leader."""
     above = view.host.tags.replicatefrom
-    found = view.stored.member(above) if above and above != view.me else None
-    leader = view.stored.leader_name
+    found = view.cluster.member(above) if above and above != view.me else None
+    leader = view.cluster.leader_name
     return found if found is not None and found.state == State.RUNNING and found.name != leader else None
 
 
-def wanted(view: View) -> dict[str, WantedSlot]:
+def wanted(view: ReadView) -> dict[str, WantedSlot]:
     """The permanent logical slots of this member, by name."""
     if not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
         return {}
@@ -79,10 +79,10 @@ def wanted(view: View) -> dict[str, WantedSlot]:
     return {name: replace(slot, failover=failover) for name, slot in wanted_slots.permanent_logical(view).items()}
 
 
-def plan(view: View, leader: Upstream | None) -> LogicalPlan:
+def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
     """The changes of logical slots; empty if there are none, or no leader."""
-    positions = view.stored.status.slots
-    if view.stored.config is None or view.stored.leader is None:
+    positions = view.cluster.status.slots
+    if view.cluster.config is None or view.cluster.leader is None:
         return LogicalPlan()
     if view.server.phase is Phase.PRIMARY:
         return _on_primary(view)
@@ -112,11 +112,11 @@ def plan(view: View, leader: Upstream | None) -> LogicalPlan:
     return LogicalPlan(create, advance, (), (*ask, feedback_slot(view)) if ask else (), look, sort, asked, sync)
 
 
-def in_the_way(view: View, slot: Slot) -> bool:
+def in_the_way(view: ReadView, slot: Slot) -> bool:
     """Whether a slot on a standby prevents the server from synchronizing the leader's: it is from this server's time as a
     primary, or made by this agent.
     """
-    standby = view.server.phase is Phase.STANDBY and view.stored.leader_name not in (None, view.me)
+    standby = view.server.phase is Phase.STANDBY and view.cluster.leader_name not in (None, view.me)
     own = slot.type == wanted_slots.LOGICAL and not (slot.synced or slot.temporary)
     if not (standby and own and copy_method(view) is LogicalSlotMethod.SYNCHRONIZED):
         return False
@@ -124,21 +124,21 @@ def in_the_way(view: View, slot: Slot) -> bool:
     return slot.failover or (marked and slot.name in wanted(view))
 
 
-def _may_give_way(view: View, slot: Slot) -> bool:
+def _may_give_way(view: ReadView, slot: Slot) -> bool:
     """Whether to try to replace a sound slot that is in the way. It stays in use until that succeeds."""
     untouchable = view.settings.pause or slot.active or wanted_slots.ignored(view, slot)
     sound = slot.wal_status != "lost" and not broken(view, slot)
     return in_the_way(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
 
 
-def _unsorted(view: View, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
+def _unsorted(view: ReadView, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
     """Slots that PostgreSQL does not synchronize here, or not yet: the leader's may be no failover slots."""
     kept = {slot.name for slot in view.server.slots if slot.synced or slot.temporary}
-    positions = view.stored.status.slots
+    positions = view.cluster.status.slots
     return tuple(name for name in want if name in positions and name not in kept)
 
 
-def _on_primary(view: View) -> LogicalPlan:
+def _on_primary(view: ReadView) -> LogicalPlan:
     want, have = wanted(view), {slot.name: slot for slot in view.server.slots}
     unknown = bool(view.server.problem)  # which slots it has
     create = tuple(slot for name, slot in want.items() if not (name in have or unknown or name in lost_slots.names(view)))
@@ -153,11 +153,11 @@ def _on_primary(view: View) -> LogicalPlan:
     return LogicalPlan(create, (), plain)
 
 
-def _goal(view: View, slot: Slot) -> Lsn | None:
+def _goal(view: ReadView, slot: Slot) -> Lsn | None:
     """The position to which to advance a slot on a standby; None if it is there, or if PostgreSQL advances it."""
     servers = slot.synced or slot.temporary
     mine = slot.type == wanted_slots.LOGICAL and not (servers or slot.active or wanted_slots.ignored(view, slot))
-    position = view.stored.status.slots.get(slot.name, 0)
+    position = view.cluster.status.slots.get(slot.name, 0)
     goal = Lsn(min(position, view.server.replay_lsn or 0))
     mine = mine and not broken(view, slot)
     return goal if mine and slot.confirmed_flush_lsn is not None and goal > slot.confirmed_flush_lsn else None
@@ -168,7 +168,7 @@ def broken(view: View, slot: Slot) -> bool:
     return view.logical is not None and (slot.name, slot.confirmed_flush_lsn) in view.logical.broken
 
 
-def feedback_slot(view: View) -> str:
+def feedback_slot(view: ReadView) -> str:
     """The leader's physical slot that receives this standby's feedback: its own, or that of the standby between them."""
     above = cascade(view)
     return slot_name(above.name if above is not None else view.me)
@@ -177,7 +177,7 @@ def feedback_slot(view: View) -> str:
 # --- readiness ------------------------------------------------------------------------------------------------------
 
 
-def ready(view: View, slot: Slot) -> bool:
+def ready(view: ReadView, slot: Slot) -> bool:
     """Whether the consumer of this slot would miss nothing if this standby were promoted now."""
     if slot.wal_status == "lost" or slot.temporary or slot.confirmed_flush_lsn is None:
         return False
@@ -190,10 +190,10 @@ def _is_copy(view: View) -> bool:
     return logical_slot_method(view.server.version, synchronized=False) is LogicalSlotMethod.COPIED
 
 
-def _reached(view: View, slot: Slot) -> bool:
+def _reached(view: ReadView, slot: Slot) -> bool:
     """Whether the consumer has reached the position of a slot that this standby has created."""
     begins = slot.confirmed_flush_lsn
-    return not _is_copy(view) and begins is not None and begins <= view.stored.status.slots.get(slot.name, 0)
+    return not _is_copy(view) and begins is not None and begins <= view.cluster.status.slots.get(slot.name, 0)
 
 
 def unready(view: View) -> tuple[str, ...]:
@@ -201,15 +201,16 @@ def unready(view: View) -> tuple[str, ...]:
 
     Of an operator's own failover slots only those are known that PostgreSQL has begun to synchronize.
     """
-    if view.server.phase is not Phase.STANDBY or view.host.tags.nofailover:
+    known = as_last_read(view)
+    if known is None or view.server.phase is not Phase.STANDBY or view.host.tags.nofailover:
         return ()
     have = {slot.name: slot for slot in view.server.slots}
-    names = wanted_slots.permanent_logical(view).keys() & view.stored.status.slots.keys()
+    names = wanted_slots.permanent_logical(known).keys() & known.cluster.status.slots.keys()
     names |= {name for name, slot in have.items() if slot.synced and slot.temporary}
-    return tuple(name for name in sorted(names) if not (name in have and ready(view, have[name])))
+    return tuple(name for name in sorted(names) if not (name in have and ready(known, have[name])))
 
 
-def leaves_gap(view: View, slot: Slot) -> bool:
+def leaves_gap(view: ReadView, slot: Slot) -> bool:
     """Whether the consumer of this slot would miss changes after a promotion here, and get no error.
 
     That is so if the slot begins after the consumer's position, or if the consumer is ahead of all WAL here: it would skip
@@ -218,7 +219,7 @@ def leaves_gap(view: View, slot: Slot) -> bool:
     """
     if slot.name not in wanted_slots.permanent_logical(view) or slot.synced or slot.wal_status == "lost":
         return False
-    if (consumer := view.stored.status.slots.get(slot.name)) is None:
+    if (consumer := view.cluster.status.slots.get(slot.name)) is None:
         return slot.name in lost_slots.names(view)
     # A standby asks for WAL only when it has replayed its own: before that its position says little.
     ahead = view.server.receive_lsn is not None and consumer > (view.server.lsn or 0)
@@ -233,9 +234,10 @@ def warning(view: View) -> tuple[str, ...]:
 
 def problems(view: View) -> tuple[str, ...]:
     """A problem for each slot that this standby should keep, and that a failover to it would lose."""
+    known = as_last_read(view)
     return tuple(
         f"logical slot {name} is not ready here, and a failover could lose it; it is once its consumer has caught up"
-        for name in (unready(view) if wanted_slots.keeps_logical(view) else ())
+        for name in (unready(known) if known is not None and wanted_slots.keeps_logical(known) else ())
     )
 
 
@@ -248,17 +250,18 @@ def observe(view: View) -> CopiedSlots:
     found = view.recall(CopiedSlots)
     if view.ended is not None and isinstance(view.ended.job, CopySlots):
         found = found._replace(copy_slots_at=Instant(view.now + COPY_AGAIN_AFTER))
-    if view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
+    known = as_last_read(view)
+    if known is None or view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
         return found
     have = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
-    same_leader = view.stored.leader_name in (None, view.recall(Vacancy).former_leader)
+    same_leader = known.cluster.leader_name in (None, view.recall(Vacancy).former_leader)
     kept = found.ready_slots if same_leader or not _is_copy(view) else ()
     primary = view.server.phase is Phase.PRIMARY and not _is_copy(view)
-    good = [slot.name for slot in have if primary or slot.name in kept or _reached(view, slot) or _protected(view, slot)]
+    good = [slot.name for slot in have if primary or slot.name in kept or _reached(known, slot) or _protected(known, slot)]
     return found._replace(ready_slots=tuple(sorted(good)))
 
 
-def _protected(view: View, copy: Slot) -> bool:
+def _protected(view: ReadView, copy: Slot) -> bool:
     """L ≤ S and P ≤ S, each known."""
     xmins = dict(view.logical.xmins) if view.logical is not None else {}
     return all(_up_to(xmins.get(name), copy.catalog_xmin) for name in (copy.name, feedback_slot(view)))
@@ -272,22 +275,22 @@ def _up_to(one: int | None, other: int | None) -> bool:
 # --- what the server needs ------------------------------------------------------------------------------------------
 
 
-def to_copy(view: View) -> tuple[str, ...]:
+def to_copy(view: ReadView) -> tuple[str, ...]:
     """Slots that are missing on a running standby, and would be copied by a restart now."""
     found = view.logical.copyable if view.logical is not None else ()
     return tuple(name for name in _missing(view) if name in found)
 
 
-def _missing(view: View) -> tuple[str, ...]:
+def _missing(view: ReadView) -> tuple[str, ...]:
     if view.server.phase is not Phase.STANDBY or copy_method(view) is not LogicalSlotMethod.COPIED:
         return ()
     if view.now < view.recall(CopiedSlots).copy_slots_at or view.server.replication_state != "streaming":
         return ()
     have = {slot.name for slot in view.server.slots}
-    return tuple(name for name in wanted(view) if name not in have and name in view.stored.status.slots)
+    return tuple(name for name in wanted(view) if name not in have and name in view.cluster.status.slots)
 
 
-def with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
+def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
     """`conf` with the parameters that logical slots need: feedback, synchronization, and the standbys that consumers wait
     for.
     """
@@ -298,7 +301,7 @@ def with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None) 
     if not conf.standby:
         return replace(conf, confirm_slots=_confirming(view) if own else ())
     kept = view.memory.conf
-    if kept is not None and kept.standby and view.cluster is not None and view.cluster.leader is None:
+    if kept is not None and kept.standby and view.cluster.leader is None:
         # Without a leader the last settings stay: nothing may delay a race.
         return replace(
             conf,
@@ -308,7 +311,7 @@ def with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None) 
             leader=kept.leader,
         )
     mine = wanted_slots.keeps_logical(view)
-    members = view.stored.members
+    members = view.cluster.members
     feeds = any(member.tags.replicatefrom == view.me for member in members)
     return replace(
         conf,
@@ -319,7 +322,7 @@ def with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None) 
     )
 
 
-def _confirming(view: View) -> tuple[str, ...]:
+def _confirming(view: ReadView) -> tuple[str, ...]:
     """Slots of the standbys that stream from here and may take over: no consumer may be ahead of them."""
     streaming = {slot.name for slot in view.server.slots if slot.active and slot.type == wanted_slots.PHYSICAL}
     able = [slot_name(member.name) for member in wanted_slots.streaming(view) if not member.tags.nofailover]

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pgctl.ha import emptied_dcs
 from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server import Phase
 from pgctl.model.server_config import WantedSlot
 
@@ -22,9 +22,11 @@ class KnownSlots(NamedTuple):
 
 
 def observe(view: View) -> KnownSlots:
-    last, status, server = view.recall(KnownSlots), view.stored.status, view.server
+    if not was_read(view):
+        return view.recall(KnownSlots)
+    last, status, server = view.recall(KnownSlots), view.cluster.status, view.server
     last = last._replace(of_cluster=last.of_cluster.union(emptied_dcs.lost_names(view).slots))
-    if view.stored.config is None:
+    if view.cluster.config is None:
         return last
     here = frozenset[str]() if view.another_leads or server.phase is Phase.STANDBY else last.here
     if server.phase is Phase.PRIMARY:
@@ -34,9 +36,9 @@ def observe(view: View) -> KnownSlots:
     return KnownSlots(last.of_cluster.union(status.slots, status.lost_slots, here).intersection(defined), here)
 
 
-def names(view: View) -> tuple[str, ...]:
+def names(view: ReadView) -> tuple[str, ...]:
     """The lost slots: as the primary finds them, and for other members as it says. Patroni creates them again."""
-    server, status, defined = view.server, view.stored.status, wanted_slots.permanent_logical(view)
+    server, status, defined = view.server, view.cluster.status, wanted_slots.permanent_logical(view)
     if server.phase is not Phase.PRIMARY or server.problem:
         return tuple(name for name in status.lost_slots if name in defined and name not in status.slots)
     known = view.recall(KnownSlots)
@@ -47,7 +49,7 @@ def names(view: View) -> tuple[str, ...]:
 
 def problems(view: View) -> tuple[str, ...]:
     """A problem of the leader for each lost slot."""
-    if view.server.phase is not Phase.PRIMARY or view.server.problem or not view.leads:
+    if view.server.phase is not Phase.PRIMARY or view.server.problem or not was_read(view) or not view.leads:
         return ()
     have, defined = {slot.name for slot in view.server.slots}, wanted_slots.permanent_logical(view)
     return tuple(_invalidated(name) if name in have else _missing(defined[name]) for name in names(view))

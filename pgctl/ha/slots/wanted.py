@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.ha.derived import derived
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, State, slot_name
 from pgctl.model.server import Slot
@@ -37,14 +37,14 @@ def observe(view: View) -> Retained:
     return Retained() if view.another_leads else view.recall(Retained)
 
 
-def retained(view: View) -> Retained:
+def retained(view: ReadView) -> Retained:
     """Slots of present members, this one included, and of those that vanished less than member_slots_ttl ago.
 
     Without slots of a member that is to be forgotten, and without permanent ones, which are kept anyway.
     """
     present = {slot_name(member.name): view.now for member in streaming(view)}
     before = dict(view.recall(Retained).seen)
-    inherited = {name: view.now for name in view.stored.status.retain_slots if name not in before}
+    inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in before}
     merged = {**inherited, **before, **present}
     keep = view.settings.member_slots_ttl
     lasting = {name for name, slot in _defined(view.settings).items() if slot.type == PHYSICAL}
@@ -53,9 +53,9 @@ def retained(view: View) -> Retained:
     return Retained(tuple(sorted(seen)))
 
 
-def streaming(view: View) -> tuple[Member, ...]:
+def streaming(view: ReadView) -> tuple[Member, ...]:
     """Members that receive WAL by streaming, by name."""
-    return _streaming(view.cluster) if view.cluster else ()
+    return _streaming(view.cluster)
 
 
 @derived
@@ -63,9 +63,9 @@ def _streaming(cluster: Cluster) -> tuple[Member, ...]:
     return tuple(sorted((member for member in cluster.members if not member.tags.nostream), key=lambda member: member.name))
 
 
-def owners(view: View) -> Mapping[str, Member]:
+def owners(view: ReadView) -> Mapping[str, Member]:
     """Slot name → the member that streams through it. If two members have the same slot name, the first by name has it."""
-    return _owners(view.cluster) if view.cluster else {}
+    return _owners(view.cluster)
 
 
 @derived
@@ -73,13 +73,13 @@ def _owners(cluster: Cluster) -> Mapping[str, Member]:
     return {slot_name(member.name): member for member in reversed(_streaming(cluster))}
 
 
-def expected_active(view: View, member: Member, *, leading: bool) -> bool:
+def expected_active(view: ReadView, member: Member, *, leading: bool) -> bool:
     """Whether `member` should stream from here: by its tag, or from the leader while its configured upstream is down."""
     upstream = member.tags.replicatefrom
     if not leading:
-        leader = view.stored.leader_name
+        leader = view.cluster.leader_name
         return upstream == view.me and member.name != leader
-    through = view.stored.member(upstream) if upstream and upstream not in (None, view.me, member.name) else None
+    through = view.cluster.member(upstream) if upstream and upstream not in (None, view.me, member.name) else None
     return through is None or through.state != State.RUNNING
 
 
@@ -87,7 +87,7 @@ def use_slots(view: View) -> bool:
     return view.settings.postgresql.get("use_slots", True) is not False
 
 
-def wanted(view: View, *, leading: bool) -> dict[str, WantedSlot]:
+def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     """The slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
     if not use_slots(view):
         return {}
@@ -99,15 +99,15 @@ def wanted(view: View, *, leading: bool) -> dict[str, WantedSlot]:
     return found
 
 
-def _for_members(view: View, *, leading: bool) -> set[str]:
+def _for_members(view: ReadView, *, leading: bool) -> set[str]:
     followers = {name for name, member in owners(view).items() if expected_active(view, member, leading=leading)}
     if not view.settings.member_slots_ttl or (view.host.tags.nofailover and not leading):
         return followers
-    kept = retained(view).names if leading else view.stored.status.retain_slots
+    kept = retained(view).names if leading else view.cluster.status.retain_slots
     return {*owners(view), *kept}
 
 
-def keeps_logical(view: View, *, leading: bool = False) -> bool:
+def keeps_logical(view: ReadView, *, leading: bool = False) -> bool:
     """Whether this member keeps permanent logical slots: it is the leader, or streams and may take over. Not in a standby
     cluster.
     """
@@ -115,14 +115,14 @@ def keeps_logical(view: View, *, leading: bool = False) -> bool:
     return may_lead and view.settings.standby_cluster is None
 
 
-def _without_stream(view: View) -> bool:
+def _without_stream(view: ReadView) -> bool:
     """Whether this member, or one above it in the cascade, does not stream: logical positions would never arrive in time."""
     if view.host.tags.nostream:
         return True
     above, seen = view.host.tags.replicatefrom, {str(view.me)}
     while above and above not in seen:
         seen.add(above)
-        member = view.stored.member(above)
+        member = view.cluster.member(above)
         if member is None:
             return False
         if member.tags.nostream:
@@ -137,7 +137,7 @@ def permanent(view: View) -> dict[str, WantedSlot]:
     return {name: slot for name, slot in _defined(view.settings).items() if name != own}
 
 
-def permanent_logical(view: View) -> dict[str, WantedSlot]:
+def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
     """The permanent logical slots that the cluster's primary keeps."""
     if not use_slots(view) or view.settings.standby_cluster is not None:
         return {}
@@ -145,9 +145,9 @@ def permanent_logical(view: View) -> dict[str, WantedSlot]:
     return {name: slot for name, slot in permanent(view).items() if slot.type == LOGICAL and name not in taken}
 
 
-def of_members(view: View) -> tuple[str, ...]:
+def of_members(view: ReadView) -> tuple[str, ...]:
     """The slots that exist only for the sake of members, present or not."""
-    names = {*owners(view), *view.stored.status.retain_slots} - view.settings.slots.keys()
+    names = {*owners(view), *view.cluster.status.retain_slots} - view.settings.slots.keys()
     return tuple(name for name in sorted(names) if not ignored(view, Slot(name, PHYSICAL, False)))
 
 
@@ -184,20 +184,20 @@ def _unusable(settings: Settings) -> tuple[str, ...]:
     )
 
 
-def unreadable(view: View) -> bool:
+def unreadable(view: ReadView) -> bool:
     """Whether `slots` or `ignore_slots` are malformed: then no slot that they may mean is dropped."""
-    config = view.stored.config
+    config = view.cluster.config
     slots = [value for key in SLOTS if (value := (config or {}).get(key)) is not None]
     matchers = (config or {}).get("ignore_slots") or []
     items = matchers if isinstance(matchers, list | tuple) else [None]
     return not all(isinstance(each, Mapping) for each in (*slots, *items))
 
 
-def ignored(view: View, slot: Slot) -> bool:
+def ignored(view: ReadView, slot: Slot) -> bool:
     """Whether all attributes of one matcher in `ignore_slots` equal this slot's, or whether it belongs to an upgrade under
     way.
     """
-    if view.stored.upgrade.keeps(slot.name):
+    if view.cluster.upgrade.keeps(slot.name):
         return True
     own = {"name": slot.name, "type": slot.type, "database": slot.database, "plugin": slot.plugin}
     return any(
@@ -219,8 +219,8 @@ def positions(view: View) -> dict[str, int]:
         if not (slot.type == LOGICAL and slot.wal_status == "lost")
         if not slot.temporary and (every or slot.name in kept) and (position := slot.confirmed_flush_lsn or slot.restart_lsn)
     }
-    if view.server.problem:  # a server that gives no session still has its slots
-        found = {name: at for name, at in view.stored.status.slots.items() if name in kept} | found
+    if view.server.problem and view.last_read is not None:  # a server that gives no session still has its slots
+        found = {name: at for name, at in view.last_read.status.slots.items() if name in kept} | found
     if view.server.lsn:
         found[slot_name(view.me)] = int(view.server.lsn)
     return found

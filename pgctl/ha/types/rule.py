@@ -2,48 +2,61 @@
 
 A table is a tuple of rules. The first whose facts all hold decides; the last needs none. Ids are numbered with gaps, so that
 a feature's rule can stand between two, and are never reused: they are in logs, in metrics and in the stored event history.
+
+A rule is tried only in a cycle that has read the DCS, unless it is a `local_rule`, whose facts and action do without.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from typing import Any, Generic, TypeVar, cast, overload
 
 from pgctl.ha.types.effects import Answer, Request
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 
-Details = Callable[[View], str | None]
+Seen = TypeVar("Seen", bound=View, contravariant=True)
+
+Details = Callable[[Seen], str | None]
 """The values behind a fact, as the end of a sentence; None if there is nothing to add."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fact:
+class Fact(Generic[Seen]):
     """A yes-or-no question about a view, with a sentence for either answer. `~fact` is its contrary."""
 
     name: str
-    holds: Callable[[View], bool]
+    holds: Callable[[Seen], bool]
     sentence: str
     contrary: str
-    details: Details | None = None
-    contrary_details: Details | None = None
+    details: Details[Seen] | None = None
+    contrary_details: Details[Seen] | None = None
 
-    def __call__(self, view: View) -> bool:
+    def __call__(self, view: Seen) -> bool:
         return self.holds(view)
 
-    def __invert__(self) -> "Fact":
+    def __invert__(self) -> "Fact[Seen]":
         name = self.name.removeprefix("not_") if self.name.startswith("not_") else f"not_{self.name}"
         return Fact(
             name, lambda view: not self.holds(view), self.contrary, self.sentence, self.contrary_details, self.details
         )
 
-    def why_not(self, view: View) -> str:
+    def why_not(self, view: Seen) -> str:
         """Why it does not hold in `view`, for `pgctl explain`."""
         values = self.contrary_details(view) if self.contrary_details is not None else ""
         return f"{self.contrary}: {values}" if values else self.contrary
 
 
+@overload
 def fact(
-    sentence: str, contrary: str, why_not: Details | None = None, *, why: Details | None = None
-) -> Callable[[Callable[[View], bool]], Fact]:
+    sentence: str, contrary: str, why_not: Details[View] | None = None, *, why: Details[View] | None = None
+) -> Callable[[Callable[[Seen], bool]], Fact[Seen]]: ...
+@overload
+def fact(
+    sentence: str, contrary: str, why_not: Details[ReadView] | None = None, *, why: Details[ReadView] | None = None
+) -> Callable[[Callable[[ReadView], bool]], Fact[ReadView]]: ...
+def fact(
+    sentence: str, contrary: str, why_not: Details[Any] | None = None, *, why: Details[Any] | None = None
+) -> Callable[[Callable[[Any], bool]], Fact[Any]]:
     """Turns a function into a fact with that name. The sentences are for a fact that holds, and for one that does not."""
     return lambda holds: Fact(holds.__name__, holds, sentence, contrary, why, why_not)
 
@@ -70,19 +83,30 @@ class Rule:
     ids: tuple[str, ...]
     """Only a guard has several: one for each situation in which its decision has a name of its own."""
     sentence: str
-    when: tuple[Fact, ...]
+    when: tuple[Fact[View], ...]
     then: Callable[[View], Plan]
+    needs_dcs: bool = False
+    """Its facts and its action take a `ReadView`: they may be called only where it `applies`."""
 
     @property
     def id(self) -> str:
         return self.ids[0]
+
+    def applies(self, view: View) -> bool:
+        return was_read(view) or not self.needs_dcs
 
     def within(self, situation: str) -> "Rule":
         """The rule under its id for that situation."""
         return replace(self, ids=(next((each for each in self.ids if each.startswith(f"{situation}.")), self.id),))
 
 
-def rule(ids: str, sentence: str, when: list[Fact], then: Callable[[View], Plan]) -> Rule:
+def rule(ids: str, sentence: str, when: list[Fact[ReadView]], then: Callable[[ReadView], Plan]) -> Rule:
+    facts = cast("tuple[Fact[View], ...]", tuple(when))
+    return Rule(tuple(ids.split()), sentence, facts, cast("Callable[[View], Plan]", then), needs_dcs=True)
+
+
+def local_rule(ids: str, sentence: str, when: list[Fact[View]], then: Callable[[View], Plan]) -> Rule:
+    """A rule that is also tried while the DCS cannot be read."""
     return Rule(tuple(ids.split()), sentence, tuple(when), then)
 
 
@@ -92,7 +116,7 @@ def match(table: tuple[Rule, ...], view: View) -> tuple[Rule, tuple[tuple[str, s
     The last row has no facts, so there always is one.
     """
     passed_over: list[tuple[str, str]] = []
-    for row in table:
+    for row in (each for each in table if each.applies(view)):
         failed = next((fact for fact in row.when if not fact(view)), None)
         if failed is None:
             return row, tuple(passed_over)

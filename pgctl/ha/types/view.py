@@ -6,7 +6,7 @@ decision.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import ClassVar, NamedTuple, TypeGuard
+from typing import ClassVar, NamedTuple, TypeGuard, cast
 
 from pgctl.ha.types.effects import Answer, FailsafeAnswers, Request
 from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild, Restart, Rewind
@@ -148,9 +148,6 @@ class Host:
         return replace(self, tags=self.tags.apart()) if restored_to else self
 
 
-_UNREAD = Cluster("")
-
-
 @dataclass(frozen=True, slots=True)
 class View:
     """All that one cycle knows. `cluster` is None if the DCS could not be read; `dcs_problem` says why."""
@@ -189,23 +186,19 @@ class View:
         return self.host.name
 
     @property
-    def stored(self) -> Cluster:
-        """The cluster as the DCS has it; an empty one while it cannot be read."""
-        return self.cluster or _UNREAD
-
-    @property
     def last_read(self) -> Cluster | None:
         """The latest reading of the DCS, however old; None if this agent has had none."""
         return self.cluster or self.memory.cluster
 
     @property
     def leads(self) -> bool:
-        """Whether the leader key names this member."""
-        return self.stored.leader_name == self.me
+        """Whether the leader key is known to name this member. Without the DCS only `lease` tells who leads."""
+        return self.cluster is not None and self.cluster.leader_name == self.me
 
     @property
     def another_leads(self) -> bool:
-        return self.stored.leader_name not in (None, self.me)
+        """Whether the leader key is known to name another member."""
+        return self.cluster is not None and self.cluster.leader_name not in (None, self.me)
 
     @property
     def follows(self) -> bool:
@@ -259,6 +252,17 @@ class ReadView(View):
 
 def was_read(view: View) -> TypeGuard[ReadView]:
     return view.cluster is not None
+
+
+def with_reading(view: View, cluster: Cluster) -> ReadView:
+    return cast("ReadView", replace(view, cluster=cluster))
+
+
+def as_last_read(view: View) -> ReadView | None:
+    """The view with the latest reading of the DCS, for what an old one cannot make unsafe; None if there was none."""
+    if was_read(view):
+        return view
+    return None if view.memory.cluster is None else with_reading(view, view.memory.cluster)
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Rejected
 from pgctl.ha.replication import upstream as upstreams
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read, with_reading
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase
@@ -29,7 +29,7 @@ def upgrade(executor: CommandExecutor, command: Command, view: View) -> Reply | 
     cluster = executor.store.read(budget=executor.budget())
     if command.body.get("cancel") or command.body.get("force"):
         change = _cancelled if command.body.get("cancel") else _fallen_back
-        plan = change(replace(view, cluster=cluster), command.requested_by or "an operator")
+        plan = change(with_reading(view, cluster), command.requested_by or "an operator")
         if isinstance(plan, str):
             return Reply(409, plan)
         if command.body.get("dry_run"):
@@ -45,6 +45,8 @@ def upgrade(executor: CommandExecutor, command: Command, view: View) -> Reply | 
 
 def finish(executor: CommandExecutor, command: Command, view: View) -> Reply | None:
     """Gives up the rollback, or else removes the data of former versions."""
+    if not was_read(view):
+        return Reply(503, "the DCS cannot be read, and only it says whether the former version is still needed")
     ended = _end_rollback(executor.store, view, command.requested_by, executor.budget())
     return ended or executor.begin_long(command, view)
 
@@ -64,9 +66,9 @@ def ask_host(runner: LongCommands, command: Command) -> Document | str:
     return write_host_report(on_server.report(server, major, budget, runner.stopped))
 
 
-def _cancelled(view: View, by: str) -> UpgradePlan | str:
+def _cancelled(view: ReadView, by: str) -> UpgradePlan | str:
     """The plan of an upgrade that an operator gives up, or why that is not possible."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     if not found.open:
         return "no upgrade is under way"
     if not view.leads:
@@ -76,9 +78,9 @@ def _cancelled(view: View, by: str) -> UpgradePlan | str:
     return found.abandoned(f"it was cancelled by {by}") or found
 
 
-def _fallen_back(view: View, by: str) -> UpgradePlan | str:
+def _fallen_back(view: ReadView, by: str) -> UpgradePlan | str:
     """The plan by which this member takes the cluster back from a primary that is lost, or why it cannot."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     why = f"{found.first} was lost with PostgreSQL {found.to}, and {by} gave it up"
     return fallback.blocker(view) or found.fallen_back(FORCED, why)._replace(by=by)
 
@@ -139,9 +141,9 @@ def _former_version(cluster: Cluster, view: View) -> Upstream | str:
     return server
 
 
-def _end_rollback(where: ClusterStore, view: View, by: str, budget: Seconds) -> Reply | None:
+def _end_rollback(where: ClusterStore, view: ReadView, by: str, budget: Seconds) -> Reply | None:
     """Gives up the rollback: its keeper becomes a standby of the new version. None if no member keeps a former version."""
-    cluster, found = view.stored, view.stored.upgrade
+    cluster, found = view.cluster, view.cluster.upgrade
     if cluster.leader_name != view.me or found.step != Step.DONE:
         return None
     if not found.keeper and not (found.back_step and found.fault):

@@ -16,7 +16,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.model.upgrade import AUTOMATIC
 from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FallBack
@@ -25,22 +25,22 @@ AFTER = 10.0
 """Seconds without a leader, in which `first` or a standby with its version could have taken over."""
 
 
-def awaited_in_vain(view: View) -> bool:
+def awaited_in_vain(view: ReadView) -> bool:
     """Whether this member has the data that it handed over, and the other version has had no leader for a while."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     handed = found.can_fall_back and found.leader == view.me and view.server.system_identifier == found.old
-    return handed and view.stored.leader is None and vacancy.duration(view) >= AFTER
+    return handed and view.cluster.leader is None and vacancy.duration(view) >= AFTER
 
 
-def under_way(view: View) -> bool:
-    return view.stored.upgrade.open and view.stored.upgrade.fallback != ""
+def under_way(view: ReadView) -> bool:
+    return view.cluster.upgrade.open and view.cluster.upgrade.fallback != ""
 
 
-def blocker(view: View) -> str | None:
+def blocker(view: ReadView) -> str | None:
     """Why an operator cannot have this member take the cluster back; None if that is possible."""
-    found = view.stored.upgrade
-    if view.stored.leader is not None:
-        return f"{view.stored.leader_name} is the leader"
+    found = view.cluster.upgrade
+    if view.cluster.leader is not None:
+        return f"{view.cluster.leader_name} is the leader"
     if view.settings.pause:
         return "the cluster is in maintenance mode"
     if vacancy.duration(view) < AFTER:
@@ -53,19 +53,19 @@ def blocker(view: View) -> str | None:
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-def begin(view: View) -> Plan:
+def begin(view: ReadView) -> Plan:
     """For the former leader: falls back if that loses nothing, and else says how an operator can."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     if found.unclaimed and not found.fallback:
         why = f"{found.first} did not take over with PostgreSQL {found.to}, and has accepted no write"
         return Plan((in_place.write(view, found.fallen_back(AUTOMATIC, why)),), view.memory, 0.0, why, alarm=True)
-    how = f"`pgctl upgrade {view.stored.scope} --back` falls back to PostgreSQL {found.former}, and loses them"
+    how = f"`pgctl upgrade {view.cluster.scope} --back` falls back to PostgreSQL {found.former}, and loses them"
     return replace(lead_actions.wait_soon(view), reason=f"{found.first} may have accepted writes: {how}", alarm=True)
 
 
-def claim(view: View) -> Plan:
+def claim(view: ReadView) -> Plan:
     """For `first`. In a fallback its server has to be made independent of the lost one before."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     if not found.fallback or live.done(view, FallBack):
         return Plan((in_place.write(view, found._replace(claimed=True)),), view.memory, wake_in=0.0)
     if server_facts.failed_recently(view):

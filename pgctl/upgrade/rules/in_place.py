@@ -20,7 +20,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.rule import Plan, fact
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model import health
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Cluster
@@ -32,15 +32,15 @@ _ANY = 2**63
 """Bytes that a standby may lag while the upgrade waits for it."""
 
 
-def open_plan(view: View) -> UpgradePlan:
+def open_plan(view: ReadView) -> UpgradePlan:
     """The plan of the upgrade in place that is under way; an empty one if there is none."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     return found if found.open and found.way == IN_PLACE else UpgradePlan()
 
 
-def blocker(view: View) -> str | None:
+def blocker(view: ReadView) -> str | None:
     """Why a leader whose server runs cannot upgrade now; None if it can."""
-    found, cluster = open_plan(view), view.stored
+    found, cluster = open_plan(view), view.cluster
     if not found.revocable:
         return None
     failure = view.ended.message if view.ended is not None and not view.ended.ok else None
@@ -48,24 +48,24 @@ def blocker(view: View) -> str | None:
     return general_blocker(view, found) or failure or _problems_of_others(view, patient)
 
 
-def general_blocker(view: View, found: UpgradePlan) -> str | None:
+def general_blocker(view: ReadView, found: UpgradePlan) -> str | None:
     """What prevents an upgrade to another major version, live or in place."""
     if found.leader != view.me:
         return f"{view.me} is the leader now, not {found.leader}"
     if remote_primary.section(view) is not None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
-    if view.stored.failover_request is not None:
+    if view.cluster.failover_request is not None:
         return "a switchover or failover is requested"
-    return parts.stops_writes(view.stored, found.copies)
+    return parts.stops_writes(view.cluster, found.copies)
 
 
-def lagging(view: View) -> str | None:
+def lagging(view: ReadView) -> str | None:
     """The standbys that are far behind, as writes would wait until they have all WAL, and logical slots without a consumer,
     which pg_upgrade would refuse. None if there are none.
     """
     idle = [slot.name for slot in view.server.slots if slot.plugin and not slot.active and not slot.temporary]
     missing = f"no consumer is connected to the logical slot {', '.join(idle)}" if idle else ""
-    return "; ".join(filter(None, (_problems_of_others(view, view.stored), missing))) or None
+    return "; ".join(filter(None, (_problems_of_others(view, view.cluster), missing))) or None
 
 
 def _problems_of_others(view: View, cluster: Cluster) -> str | None:
@@ -76,33 +76,33 @@ def _problems_of_others(view: View, cluster: Cluster) -> str | None:
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-def write(view: View, changed: UpgradePlan) -> WriteUpgrade:
-    return WriteUpgrade(changed, view.stored.revision("upgrade"))
+def write(view: ReadView, changed: UpgradePlan) -> WriteUpgrade:
+    return WriteUpgrade(changed, view.cluster.revision("upgrade"))
 
 
-def _closed(view: View, why: str) -> tuple[WriteUpgrade, ...]:
+def _closed(view: ReadView, why: str) -> tuple[WriteUpgrade, ...]:
     """Closes a plan that can still be given up, if there is one."""
     closed = open_plan(view).abandoned(why)
     return () if closed is None else (write(view, closed),)
 
 
-def give_up(view: View) -> Plan:
+def give_up(view: ReadView) -> Plan:
     """Gives up the upgrade while the server runs."""
     why = blocker(view) or ""
     return reconcile.add(reconcile.leading(view), *_closed(view, why), reason=why, alarm=True)
 
 
-def give_up_and_start(view: View) -> Plan:
+def give_up_and_start(view: ReadView) -> Plan:
     """The old version's data is intact, and nothing was written meanwhile. The next cycle starts the server."""
     why = view.recall(Retries).last_failure or "the agent ended meanwhile"
     return Plan(_closed(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
-def take_next_step(view: View) -> Plan:
+def take_next_step(view: ReadView) -> Plan:
     """Finds the step by what is there: whether a data directory is prepared, whether the plan names it, and which data the
     server has.
     """
-    found, ready = view.stored.upgrade, view.server.prepared_upgrade
+    found, ready = view.cluster.upgrade, view.server.prepared_upgrade
     if found.step == Step.UPGRADED:
         return close(view)
     if not ready:
@@ -112,50 +112,50 @@ def take_next_step(view: View) -> Plan:
     return _upgrade(view) if (found.step, found.new) == (Step.UPGRADING, ready) else _announce(view)
 
 
-def _prepare(view: View) -> Plan:
-    found = view.stored.upgrade
+def _prepare(view: ReadView) -> Plan:
+    found = view.cluster.upgrade
     return reconcile.add(reconcile.leading(view), StartJob(PrepareUpgrade(to=found.to)), reason=f"to PostgreSQL {found.to}")
 
 
-def _announce(view: View) -> Plan:
+def _announce(view: ReadView) -> Plan:
     """Writes into the plan which data will be authoritative, before anything stops."""
-    known = view.stored.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
+    known = view.cluster.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
     return reconcile.add(reconcile.leading(view), write(view, known), wake_in=0.0, reason="its data directory is prepared")
 
 
-def _upgrade(view: View) -> Plan:
+def _upgrade(view: ReadView) -> Plan:
     """Runs pg_upgrade, and keeps the lease meanwhile."""
     timeout = view.settings.stop_timeout
-    job = UpgradeData(by=view.stored.upgrade.by, timeline=timeline_claim.next_timeline(view), timeout=timeout)
-    return replace(lead_actions.start(view, job, keep_fence=True), reason=f"to PostgreSQL {view.stored.upgrade.to}")
+    job = UpgradeData(by=view.cluster.upgrade.by, timeline=timeline_claim.next_timeline(view), timeout=timeout)
+    return replace(lead_actions.start(view, job, keep_fence=True), reason=f"to PostgreSQL {view.cluster.upgrade.to}")
 
 
-def write_upgraded(view: View) -> WriteUpgrade:
+def write_upgraded(view: ReadView) -> WriteUpgrade:
     """The write that makes the new version's data the cluster's. `/history` is still the old version's."""
-    return write(view, view.stored.upgrade._replace(step=Step.UPGRADED, timeline=view.stored.history.timeline))
+    return write(view, view.cluster.upgrade._replace(step=Step.UPGRADED, timeline=view.cluster.history.timeline))
 
 
-def commit(view: View) -> Plan:
+def commit(view: ReadView) -> Plan:
     """From here on the new version's data is authoritative. A later cycle starts the server on it."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     counted = write_upgraded(view)
-    return Plan((counted, WriteInitialize(found.new, view.stored.revision("initialize"))), view.memory, wake_in=0.0)
+    return Plan((counted, WriteInitialize(found.new, view.cluster.revision("initialize"))), view.memory, wake_in=0.0)
 
 
-def prepared_in_vain(view: View) -> bool:
+def prepared_in_vain(view: ReadView) -> bool:
     """Whether a data directory is left of an upgrade that was given up; not right after its removal failed."""
-    return view.server.prepared_upgrade != "" and not view.stored.upgrade.open and (view.ended is None or view.ended.ok)
+    return view.server.prepared_upgrade != "" and not view.cluster.upgrade.open and (view.ended is None or view.ended.ok)
 
 
-def drop_prepared(view: View) -> Plan:
+def drop_prepared(view: ReadView) -> Plan:
     return reconcile.add(reconcile.leading(view), StartJob(DropUpgradeCopy()), reason="a data directory is left of it")
 
 
-def close(view: View) -> Plan:
+def close(view: ReadView) -> Plan:
     """Closes the plan, and writes `initialize` if the leader died between the two writes."""
-    found = view.stored.upgrade
-    lags = view.stored.initialize != found.new
-    written = (WriteInitialize(found.new, view.stored.revision("initialize")),) if lags else ()
+    found = view.cluster.upgrade
+    lags = view.cluster.initialize != found.new
+    written = (WriteInitialize(found.new, view.cluster.revision("initialize")),) if lags else ()
     return reconcile.add(
         reconcile.leading(view),
         *written,
@@ -168,68 +168,68 @@ def close(view: View) -> Plan:
 # --- members that are left with the other version's data, also after a live upgrade --------------------------------------
 
 
-def _show_leader(view: View) -> str:
-    leader = view.stored.leader_member
+def _show_leader(view: ReadView) -> str:
+    leader = view.cluster.leader_member
     return server_facts.show_leader(view) if leader is None else f"{leader.name} is {leader.state or 'unknown'}"
 
 
 @fact("the leader accepts writes, and can be cloned", "there is no leader yet that can be cloned", _show_leader)
-def leader_serves(view: View) -> bool:
-    leader = view.stored.leader_member
+def leader_serves(view: ReadView) -> bool:
+    leader = view.cluster.leader_member
     return leader is not None and health.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
 
 
-def made_live(view: View) -> bool:
+def made_live(view: ReadView) -> bool:
     """Whether the last live upgrade made this member's data from the cluster's."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     return found.first == view.me and found.old != "" and view.server.upgraded_from == found.old
 
 
-def never_served(view: View) -> bool:
+def never_served(view: ReadView) -> bool:
     """Whether this member's data was made for a live upgrade that was given up: all of it came from the leader."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     lost_unclaimed = found.fallback == AUTOMATIC and found.leader == view.me and view.server.system_identifier == found.old
     return lost_unclaimed or (made_live(view) and (found.step == Step.GIVEN_UP or found.revocable))
 
 
-def handed_over_here(view: View) -> bool:
+def handed_over_here(view: ReadView) -> bool:
     """Whether this member was the primary until the other version had all its data, in a live upgrade: nothing was written
     since.
 
     Not data that followed for a rollback: it may have what a failover has lost.
     """
-    found, control = view.stored.upgrade, view.server.control
+    found, control = view.cluster.upgrade, view.server.control
     if found.revocable or (found.way, found.leader) != (LIVE, view.me) or found.back == view.me or found.fallback:
         return False
     stopped = not view.server.running and control is not None and control.state == "shut down"
     return stopped and found.old != "" and view.server.system_identifier == found.old
 
 
-def _rollback_ended_here(view: View) -> bool:
+def _rollback_ended_here(view: ReadView) -> bool:
     """Whether an operator ended the rollback that was kept here: its data is no longer needed."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     return found.leader == view.me and found.back_step == Step.GIVEN_UP and not found.fault
 
 
-def _left_behind(view: View) -> bool:
+def _left_behind(view: ReadView) -> bool:
     """Whether the data may have WAL that a failover before the upgrade has given up, as a former primary that came back as
     a standby. The new version's server cannot be compared with it, but `/history` still has the old switch points.
     """
     server, end = view.server, own_data.wal_end(view)
     timeline = end.timeline if end is not None else server.control.last_timeline if server.control is not None else None
-    if timeline is None or timeline >= view.stored.upgrade.timeline:
+    if timeline is None or timeline >= view.cluster.upgrade.timeline:
         return False
-    return end is None or not timelines.can_follow(view.stored.history.line, timeline, end.lsn)
+    return end is None or not timelines.can_follow(view.cluster.history.line, timeline, end.lsn)
 
 
-def clone_leader(view: View) -> Plan:
+def clone_leader(view: ReadView) -> Plan:
     """Clones the leader, as other members may have data of the former version. Keeps the data of a former primary, which may
     have what no other member has.
     """
-    leader = view.stored.leader_member
+    leader = view.cluster.leader_member
     origin = upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
     why = "its data is of a major version that the cluster has left"
-    identifier = view.stored.known_identifier or ""
+    identifier = view.cluster.known_identifier or ""
     needless = never_served(view) or _rollback_ended_here(view)
     own_wal = (divergence.holds_own_wal(view) or _left_behind(view)) and not needless
     former = own_wal and handed_over_here(view)

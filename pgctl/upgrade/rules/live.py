@@ -33,7 +33,7 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View
 from pgctl.model.lsn import lag
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
@@ -64,30 +64,30 @@ MOST_KEPT = 16 * 1024**3
 """Bytes of WAL that are retained for the other version if the free space is unknown."""
 
 
-def open_plan(view: View) -> UpgradePlan:
+def open_plan(view: ReadView) -> UpgradePlan:
     """The plan of the live upgrade that is under way; an empty one if there is none."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     return found if found.open and found.way == LIVE else UpgradePlan()
 
 
-def is_first(view: View) -> bool:
+def is_first(view: ReadView) -> bool:
     """Whether this member is to get, or has, the new version, and nothing has failed."""
     found = open_plan(view)
     return found.revocable and not found.fault and found.first == view.me
 
 
-def clones_here(view: View) -> bool:
+def clones_here(view: ReadView) -> bool:
     """Whether this standby is to clone the new version beside its own data before the handover."""
     found = open_plan(view)
     return found.step == Step.FOLLOWING and not found.fault and view.me in found.copies
 
 
-def has_clone(view: View) -> bool:
+def has_clone(view: ReadView) -> bool:
     """Whether this member has a clone of the data that the last plan names."""
-    return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.stored.upgrade.new
+    return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.cluster.upgrade.new
 
 
-def clone_left_over(view: View) -> bool:
+def clone_left_over(view: ReadView) -> bool:
     """Whether a clone is left that no upgrade needs; not right after its removal failed."""
     return view.server.upgraded_copy != "" and not clones_here(view) and not failure(view)
 
@@ -103,9 +103,9 @@ def done(view: View, kind: type[Job]) -> bool:
     return view.job is not None and isinstance(view.job.job, kind) and view.job.ended and view.job.ok
 
 
-def blocker(view: View) -> str | None:
+def blocker(view: ReadView) -> str | None:
     """Why the leader cannot continue the upgrade; None if it can."""
-    found, cluster = open_plan(view), view.stored
+    found, cluster = open_plan(view), view.cluster
     if why := in_place.general_blocker(view, found):
         return why
     if (first := cluster.member(found.first)) is None:
@@ -119,12 +119,12 @@ def blocker(view: View) -> str | None:
     return too_far_behind(view, found.first) or failure(view)
 
 
-def slots(view: View) -> tuple[Slot, ...]:
+def slots(view: ReadView) -> tuple[Slot, ...]:
     """The slots by which the other version follows this leader."""
-    return tuple(slot for slot in view.server.slots if view.stored.upgrade.keeps(slot.name))
+    return tuple(slot for slot in view.server.slots if view.cluster.upgrade.keeps(slot.name))
 
 
-def too_far_behind(view: View, follower: str) -> str | None:
+def too_far_behind(view: ReadView, follower: str) -> str | None:
     """Why this leader cannot keep the WAL for the other version any longer; None if it can."""
     if any(slot.wal_status == "lost" for slot in slots(view)):
         return f"{follower} was so far behind that the server of {view.me} has removed what it lacks"
@@ -135,11 +135,11 @@ def too_far_behind(view: View, follower: str) -> str | None:
     return None
 
 
-def needless(view: View) -> str | None:
+def needless(view: ReadView) -> str | None:
     """Why the job under way is to end; None if it is needed, or is not an upgrade's. The switch itself is never ended."""
-    if view.cluster is None or view.running is None:
+    if view.running is None:
         return None
-    found, over = view.stored.upgrade, "the upgrade is over"
+    found, over = view.cluster.upgrade, "the upgrade is over"
     follows = is_first(view) or found.keeper == view.me
     match view.running.job:
         case PrepareUpgrade():
@@ -158,22 +158,22 @@ def needless(view: View) -> str | None:
             return None
 
 
-def following_conf(view: View) -> ServerConfig:
+def following_conf(view: ReadView) -> ServerConfig:
     """For a server that follows another version. It admits clients, as libpq tries no further host after a refused login."""
     conf = upstreams.primary_conf(view)
-    if view.stored.upgrade.format < FORMAT:  # the leader's sessions there would wait for NOBODY
+    if view.cluster.upgrade.format < FORMAT:  # the leader's sessions there would wait for NOBODY
         return replace(conf, closed=True, sync_names="")
     return replace(conf, read_only=True, sync_names=NOBODY)
 
 
-def next_job(view: View) -> Job | None:
+def next_job(view: ReadView) -> Job | None:
     """The leader's next job; None while it waits for `first` or for the clones."""
     found = open_plan(view)
     if found.fault:
         return UnpublishUpgrade()
     if found.step == Step.ORDERED:
         return PublishUpgrade()
-    member = view.stored.member(found.first)
+    member = view.cluster.member(found.first)
     first = upstreams.upstream_of(view, member, slot=False) if member is not None else None
     if found.step != Step.FOLLOWING or found.copying or first is None:
         return None
@@ -185,13 +185,13 @@ def next_job(view: View) -> Job | None:
 # --- the leader's actions ---------------------------------------------------------------------------------------------
 
 
-def with_error(view: View, why: str) -> WriteUpgrade:
-    return in_place.write(view, view.stored.upgrade.failed(why))
+def with_error(view: ReadView, why: str) -> WriteUpgrade:
+    return in_place.write(view, view.cluster.upgrade.failed(why))
 
 
-def next_step(view: View) -> Plan:
+def next_step(view: ReadView) -> Plan:
     """The leader's next step, beside its reconciliation."""
-    plan, found = reconcile.leading(view), view.stored.upgrade
+    plan, found = reconcile.leading(view), view.cluster.upgrade
     if found.step == Step.UPGRADED:
         return in_place.close(view)
     why = None if found.fault else blocker(view)
@@ -208,34 +208,34 @@ def next_step(view: View) -> Plan:
     return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {found.to}")
 
 
-def hand_over(view: View) -> Plan:
+def hand_over(view: ReadView) -> Plan:
     """Writes that from now on only the new version's data is authoritative, and releases the leader lock."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     written: list[Request[Answer]] = [
         in_place.write_upgraded(view),
-        WriteInitialize(found.new, view.stored.revision("initialize")),
+        WriteInitialize(found.new, view.cluster.revision("initialize")),
     ]
     if view.settings.synchronous:
-        written.append(WriteSync(SyncState(found.first), view.stored.revision("sync")))
-    released = (ReleaseLease(view.stored.revision("leader")), *reconcile.fence(view, armed=False))
+        written.append(WriteSync(SyncState(found.first), view.cluster.revision("sync")))
+    released = (ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
     return Plan((*written, *released), reason=f"to {found.first}")
 
 
 # --- the standbys' actions -----------------------------------------------------------------------------------------------
 
 
-def build(view: View) -> Plan:
+def build(view: ReadView) -> Plan:
     """Makes this standby a server of the new version."""
     leader = upstreams.leader_upstream(view)
     if leader is None:
         return lead_actions.follow_soon(view)
-    job = BuildUpgrade(to=view.stored.upgrade.to, source=leader, conf=upstreams.standby_conf(view))
+    job = BuildUpgrade(to=view.cluster.upgrade.to, source=leader, conf=upstreams.standby_conf(view))
     return replace(lead_actions.start(view, job), reason=f"to PostgreSQL {job.to}")
 
 
-def follow(view: View) -> Plan:
+def follow(view: ReadView) -> Plan:
     """Keeps the server from accepting writes, and reports once it follows."""
-    found, leader = view.stored.upgrade, upstreams.leader_upstream(view)
+    found, leader = view.cluster.upgrade, upstreams.leader_upstream(view)
     if found.step == Step.PUBLISHED and done(view, FollowUpgrade):
         known = found._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
         return reconcile.add(reconcile.quiet(view), in_place.write(view, known))
@@ -247,39 +247,39 @@ def follow(view: View) -> Plan:
     return lead_actions.start(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
 
 
-def watch(view: View) -> tuple[StartJob, ...]:
+def watch(view: ReadView) -> tuple[StartJob, ...]:
     """Starts to watch the apply workers. While the leader does not serve they fail through no fault of the upgrade."""
     return (StartJob(WatchUpgrade()),) if view.job is None and in_place.leader_serves(view) else ()
 
 
-def cancel_job(view: View) -> Plan:
+def cancel_job(view: ReadView) -> Plan:
     """A leader continues its reconciliation, which opens the new version to clients."""
     why, leading = needless(view) or "", view.leads and view.server.phase is Phase.PRIMARY and not view.busy
     plan = reconcile.leading(view) if leading else reconcile.quiet(view)
     return replace(plan, effects=(CancelJob(why), *plan.effects), reason=why)
 
 
-def give_up(view: View) -> Plan:
+def give_up(view: ReadView) -> Plan:
     """The leader then removes what it kept, and this member follows it again."""
     why = f"{view.me}: {failure(view)}"
     return Plan((with_error(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
-def reconcile_clone(view: View) -> Plan:
+def reconcile_clone(view: ReadView) -> Plan:
     """Makes the clone, removes it, or gives the upgrade up because it could not be made."""
     if clone_left_over(view):
         return reconcile.add(reconcile.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
     return give_up(view) if failure(view) else _copy(view)
 
 
-def _copy(view: View) -> Plan:
+def _copy(view: ReadView) -> Plan:
     """Clones while the server keeps running as a standby. The plan says whether there is a clone."""
-    found, plan = view.stored.upgrade, reconcile.following(view)
+    found, plan = view.cluster.upgrade, reconcile.following(view)
     if (having := has_clone(view)) != (view.me in found.copied):
         others = tuple(name for name in found.copied if name != view.me)
         known = found._replace(copied=(*others, view.me) if having else others)
         return reconcile.add(plan, in_place.write(view, known), wake_in=0.0)
-    member = view.stored.member(found.first)
+    member = view.cluster.member(found.first)
     first = upstreams.upstream_of(view, member) if member is not None else None
     if first is None:
         return lead_actions.follow_soon(view)

@@ -25,7 +25,7 @@ from pgctl.ha.slots.wanted import PHYSICAL
 from pgctl.ha.types.effects import SetSlots, StartJob
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan
@@ -48,14 +48,16 @@ class FormerVersion(NamedTuple):
 
 
 def observe(view: View) -> FormerVersion:
-    found, last = view.stored.upgrade, view.recall(FormerVersion)
+    if not was_read(view):
+        return view.recall(FormerVersion)
+    found, last = view.cluster.upgrade, view.recall(FormerVersion)
     if not found.keeper or found.back_step != Step.FOLLOWING or found.first != view.me:
         return FormerVersion()
     reached = min((at for slot in live.slots(view) if (at := slot.confirmed_flush_lsn)), default=None)
     return FormerVersion() if reached is None else last if last.lsn == reached else FormerVersion(reached, view.now)
 
 
-def stalled(view: View) -> bool:
+def stalled(view: ReadView) -> bool:
     """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
     last = view.recall(FormerVersion)
     if view.since(last.since) < STALLED_AFTER or (view.server.lsn or 0) <= last.lsn:
@@ -63,16 +65,16 @@ def stalled(view: View) -> bool:
     return any(not slot.active for slot in live.slots(view))
 
 
-def is_over(view: View) -> bool:
+def is_over(view: ReadView) -> bool:
     """Whether this leader has to end the rollback, or to remove what it kept for it."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     to_clear_up = found.step == Step.DONE and found.back != "" and found.back_step == Step.GIVEN_UP
     return to_clear_up or blocker(view) is not None
 
 
-def blocker(view: View) -> str | None:
+def blocker(view: ReadView) -> str | None:
     """Why this leader can no longer keep a rollback possible; None if it can, or if there is none."""
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     if not found.keeper or found.step != Step.DONE:
         return None
     if found.first != view.me:
@@ -83,9 +85,9 @@ def blocker(view: View) -> str | None:
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-def keep(view: View) -> Plan:
+def keep(view: ReadView) -> Plan:
     """For the former leader. The plan shows a failure, and the agent tries again after a while."""
-    found, leader, retries = view.stored.upgrade, upstreams.leader_upstream(view), view.recall(Retries)
+    found, leader, retries = view.cluster.upgrade, upstreams.leader_upstream(view), view.recall(Retries)
     if why := live.failure(view):
         noted = () if found.fault == why else (in_place.write(view, found._replace(back_step="", fault=why)),)
         later = replace(view, memory=view.memory.put(retries._replace(retry_at=Instant(view.now + AGAIN_AFTER))))
@@ -105,38 +107,38 @@ def keep(view: View) -> Plan:
     return lead_actions.start(view, job, f"PostgreSQL {found.former} follows {leader.name}")
 
 
-def _drop_slots(view: View) -> tuple[SetSlots, ...]:
+def _drop_slots(view: ReadView) -> tuple[SetSlots, ...]:
     """Drops the slots of standbys that were to clone this server for a cancelled rollback: they would fill its disk."""
     physical = (slot for slot in view.server.slots if slot.type == PHYSICAL)
     left = tuple(slot.name for slot in physical if changes.step(view, slot, None, leading=False) is changes.Step.DROP)
     return (SetSlots(SlotPlan(drop=left)),) if left else ()
 
 
-def _timeline(view: View) -> int:
+def _timeline(view: ReadView) -> int:
     """The timeline to begin before the start; 0 for none. A crashed server recovers first, and is then stopped for that."""
     control = view.server.control
     due = control is not None and control.cleanly_stopped and _outdated(view, control.last_timeline)
     return timeline_claim.free_timeline(view) if due else 0
 
 
-def _outdated(view: View, timeline: int | None) -> bool:
+def _outdated(view: ReadView, timeline: int | None) -> bool:
     """Whether the leader has reached this timeline. It opens a new one with each promotion, as after a power cut."""
-    leader = view.stored.leader_member
+    leader = view.cluster.leader_member
     return leader is not None and timeline is not None and timeline <= (leader.timeline or 0)
 
 
-def doubt(view: View) -> Plan:
+def doubt(view: ReadView) -> Plan:
     """For the leader: notes in the plan that the former version has stalled, so that the member with the former version
     checks itself.
     """
-    found = view.stored.upgrade
+    found = view.cluster.upgrade
     why = "it has made no progress for a minute"
     return reconcile.add(reconcile.leading(view), in_place.write(view, found._replace(back_step="", fault=why)), reason=why)
 
 
-def end(view: View) -> Plan:
+def end(view: ReadView) -> Plan:
     """For the leader, beside its reconciliation: writes down the reason, then removes what was kept."""
-    plan, found = reconcile.leading(view), view.stored.upgrade
+    plan, found = reconcile.leading(view), view.cluster.upgrade
     if why := blocker(view):
         ended = found._replace(back_step=Step.GIVEN_UP, fault=why)
         return reconcile.add(plan, in_place.write(view, ended), wake_in=0.0, reason=why, alarm=True)

@@ -5,7 +5,7 @@ from pgctl.ha.facts import server
 from pgctl.ha.rules import common
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.rule import Fact, Plan, Rule, rule
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import ReadView
 from pgctl.upgrade.rules import facts, fallback, in_place, live, rollback
 
 
@@ -14,16 +14,16 @@ def _give_up(id: str) -> Rule:
     return rule(id, sentence, [facts.live_upgrade_failed], live.give_up)
 
 
-def _claim(id: str, *more: Fact) -> Rule:
+def _claim(id: str, *more: Fact[ReadView]) -> Rule:
     sentence = "the cluster was handed over to the data here: claim it in the plan, before it can accept writes"
     return rule(id, sentence, [facts.upgrade_unclaimed, *more], fallback.claim)
 
 
-def take_next_step(view: View) -> Plan:
+def take_next_step(view: ReadView) -> Plan:
     """The leader's next step; or the end of the upgrade, or of the rollback from it, if something prevents it."""
     if in_place.prepared_in_vain(view):
         return in_place.drop_prepared(view)
-    if not view.stored.upgrade.open:
+    if not view.cluster.upgrade.open:
         return rollback.end(view) if rollback.is_over(view) else rollback.doubt(view)
     if live.open_plan(view).open:
         return live.next_step(view)

@@ -38,7 +38,7 @@ def test_a_checkpoint_is_pending_until_pg_control_has_the_timeline(
     phase: Phase, timeline: int | None, checkpointed: int | None, pending: bool
 ) -> None:
     server = ServerState(phase, timeline=timeline, checkpoint_timeline=checkpointed)
-    view = View(Instant(1000), Wall(1000), HOST, server)
+    view = View(Instant(1000), Wall(1000), HOST, server, Cluster("prod"))
     assert member_key.member(view).checkpoint_pending is pending
 
 
@@ -54,17 +54,19 @@ def test_a_restored_backup_counts_as_no_data_until_it_is_recovered() -> None:
 
 @pytest.mark.parametrize("said", [True, False])
 def test_a_server_that_hangs_has_not_got_any_further(said: bool) -> None:
-    before = member_key.member(View(Instant(1), Wall(1), HOST, ServerState(Phase.PRIMARY)))._replace(checkpoint_pending=said)
+    before = member_key.member(View(Instant(1), Wall(1), HOST, ServerState(Phase.PRIMARY), Cluster("prod")))._replace(
+        checkpoint_pending=said
+    )
     view = View(Instant(1000), Wall(1000), HOST, HUNG, cluster=LED, memory=Memory(published=before))
     assert member_key.member(view).checkpoint_pending is said
 
 
 def test_one_that_hangs_from_its_promotion_on_has_its_checkpoint_to_come() -> None:
-    before = member_key.member(View(Instant(1), Wall(1), HOST, ServerState(Phase.STANDBY)))
+    before = member_key.member(View(Instant(1), Wall(1), HOST, ServerState(Phase.STANDBY), Cluster("prod")))
     view = View(Instant(1000), Wall(1000), HOST, HUNG, cluster=LED, memory=Memory(published=before))
     assert member_key.member(view).role is Role.PRIMARY and member_key.member(view).checkpoint_pending
     assert member_key.member(replace(view, memory=Memory())).checkpoint_pending
-    assert not member_key.member(replace(view, cluster=None)).checkpoint_pending
+    assert not member_key.member(replace(view, cluster=Cluster("prod"))).checkpoint_pending
 
 
 def control(state: str) -> ControlData:
@@ -96,6 +98,7 @@ def test_why_a_server_does_not_start_is_in_the_key():
         HOST,
         down,
         memory=Memory().put(Retries(start_failures=1, last_failure="port 5432 is in use")),
+        cluster=Cluster("prod"),
     )
     assert member_key.member(failed).problems == ("port 5432 is in use",)
     assert member_key.member(replace(failed, server=ServerState(Phase.STANDBY))).problems == ()
@@ -103,7 +106,7 @@ def test_why_a_server_does_not_start_is_in_the_key():
 
 def test_why_a_running_server_does_not_answer_the_agent_is_in_the_key():
     full = ServerState(Phase.PRIMARY, problem="the server runs, and does not tell its state: too many clients")
-    assert member_key.member(View(Instant(1000), Wall(1000), HOST, full)).problems == (full.problem,)
+    assert member_key.member(View(Instant(1000), Wall(1000), HOST, full, Cluster("prod"))).problems == (full.problem,)
 
 
 def test_a_name_that_keeps_a_member_from_being_synchronous_is_in_the_key():
@@ -122,7 +125,7 @@ def test_what_a_server_cannot_take_is_in_the_key():
         RejectedParameter("checkpoint_timeout", "1", "too low", "30"),
     )
     server = ServerState(Phase.STANDBY, rejected_parameters=rejected, start_error="the server could not start again: x")
-    assert member_key.member(View(Instant(1000), Wall(1000), HOST, server)).problems == (
+    assert member_key.member(View(Instant(1000), Wall(1000), HOST, server, Cluster("prod"))).problems == (
         "the server could not start again: x",
         'the server cannot take work_men = "5MB": unknown; it is left out',
         'the server cannot take checkpoint_timeout = "1": too low; 30 is used instead',
@@ -178,4 +181,6 @@ def test_a_standby_far_behind_in_replay_says_so(phase: Phase, megabytes: int, no
     server = ServerState(phase, lsn=Lsn(at), replay_lsn=Lsn(at - megabytes * 1024**2))
     host = replace(HOST, tags=HOST.tags._replace(nofailover=nofailover))
     text = "it has 745 MB of WAL to replay, and could accept writes only after that (7.8s to 78s)"
-    assert member_key.member(View(Instant(1000), Wall(1000), host, server)).problems == ((text,) if told else ())
+    assert member_key.member(View(Instant(1000), Wall(1000), host, server, Cluster("prod"))).problems == (
+        (text,) if told else ()
+    )

@@ -151,7 +151,7 @@ def _created(view: View) -> list[str]:
 
 def _of_feed(leader: str, **positions: int) -> View:
     view = _with_lost_feed(leader, **positions)
-    return replace(view, cluster=view.stored._replace(config={}))
+    return replace(view, cluster=view.cluster._replace(config={}))
 
 
 FEED = Slot("feed", "logical", False, Lsn(0x5000000), Lsn(0x5000000), "app", "pgoutput")
@@ -162,8 +162,8 @@ def test_a_slot_that_a_new_primary_lacks_stays_lost_until_an_operator_creates_it
     status = member_key.status(view)
     assert (_created(view), status.lost_slots, "feed" in status.slots) == ([], ("feed",), False)
     assert "pg_create_logical_replication_slot('feed', 'pgoutput') in app" in member_key.problems(view)[0]
-    new_agent = _next(replace(_of_feed("a"), cluster=view.stored._replace(status=status)))
-    emptied_dcs = _next(replace(view, cluster=view.stored._replace(status=Status())))
+    new_agent = _next(replace(_of_feed("a"), cluster=view.cluster._replace(status=status)))
+    emptied_dcs = _next(replace(view, cluster=view.cluster._replace(status=Status())))
     assert _created(new_agent) == _created(emptied_dcs) == []
     fixed = _next(new_agent, FEED)
     assert member_key.status(fixed).lost_slots == member_key.problems(fixed) == ()
