@@ -77,6 +77,8 @@ class Event(NamedTuple):
     """Of a failover: what the new leader saw happen to the former one."""
     synchronous: bool = False
     """Of a failover: the new leader is proven to have every commit that waited for a standby, as all do by default."""
+    restored_to: str = ""
+    """The recovery target, if the promotion ends a point-in-time recovery."""
 
 
 class Reported(NamedTuple):
@@ -146,7 +148,7 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     return Event(at, what, timeline=timeline, refused=refused, lost=_lost(document), synchronous=synchronous, **words)
 
 
-_SAME = ("member", "rule", "by", "why", "failed", "poolers", "disconnected", "cause")
+_SAME = ("member", "rule", "by", "why", "failed", "poolers", "disconnected", "cause", "restored_to")
 _WORDS = {"source": "from", "target": "to"} | dict(zip(_SAME, _SAME, strict=True))
 
 

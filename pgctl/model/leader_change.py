@@ -21,6 +21,8 @@ def cause(journal: Journal, event: Event) -> str:
 
     The former leader's last word counts first, because it knows best why it stopped.
     """
+    if event.restored_to:
+        return f"point-in-time recovery to {event.restored_to}{f', requested by {event.by}' if event.by else ''}"
     if event.by:
         return f"requested by {event.by}"
     if event.what != "failover":

@@ -182,7 +182,7 @@ def _sends(me: str, members: Mapping[str, Alerting]) -> bool:
 
 def _last_failover(reading: Reading) -> Event | None:
     found = (each for each in reading.known.journal.events if each.what == "failover") if reading.known else ()
-    return max((each for each in found if not each.failed), key=lambda each: each.at, default=None)
+    return max((each for each in found if not each.failed and not each.restored_to), key=lambda each: each.at, default=None)
 
 
 def _text(verdict: Verdict, me: str, failover: str = "") -> str:

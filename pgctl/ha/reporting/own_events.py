@@ -102,6 +102,7 @@ def _event(view: View, job: Job) -> Event:
             moved = "failover" if former not in ("", view.me) else "promotion"
             if request is not None and due:
                 moved = "switchover" if request.switchover else "failover"
+                event = event._replace(restored_to=request.restored_to)
             if moved == "failover" and (seen := view.recall(LeaderLoss)).leader == former:
                 event = event._replace(cause=seen.cause, synchronous=seen.synchronous)
             return event._replace(what=moved, source=former, target=view.me, by=request.by if request and due else "")

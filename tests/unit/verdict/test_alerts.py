@@ -113,6 +113,13 @@ def test_an_agent_that_starts_right_after_a_failover_does_not_hide_it():
     assert members.live(60, failed_over()) == [("a", "failover")]
 
 
+def test_a_point_in_time_recovery_is_not_sent_as_a_failover():
+    cluster = failed_over()
+    *earlier, last = cluster.journal.events
+    journal = cluster.journal._replace(events=(*earlier, last._replace(restored_to="2030-01-01T14:05:00+00:00")))
+    assert Members().live(120, cluster._replace(journal=journal)) == []
+
+
 def test_alerts_need_no_leader_and_no_dcs():
     members = Members()
     assert members.live(60, healthy(), without_dcs="abc") == [("a", "degraded")]
