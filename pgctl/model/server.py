@@ -284,6 +284,11 @@ class ServerState:
     def running(self) -> bool:
         return self.phase in RUNNING
 
+    @property
+    def queried(self) -> bool:
+        """Whether it has just answered. Otherwise its slots, senders and parameters are old, or empty for want of any."""
+        return self.phase in (Phase.PRIMARY, Phase.STANDBY) and not self.problem
+
     def reported(self, positions: Positions) -> bool:
         """Whether the positions are of this start and role of the server."""
         return (self.phase, self.postmaster and self.postmaster.start_time) == (positions.phase, positions.start_time)

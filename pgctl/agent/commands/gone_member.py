@@ -24,7 +24,7 @@ def blocker(cluster: Cluster, view: View, name: str) -> str | None:
 
 def forgotten(view: View, name: str) -> Reply | None:
     """The reply once the cluster keeps nothing for the member; None until then."""
-    if not was_read(view) or not view.leads:
+    if not was_read(view) or not view.leads or not view.server.queried:
         return None
     cluster = view.cluster
     slot, wanted = slot_name(name), wanted_slots.wanted(view, leading=True)

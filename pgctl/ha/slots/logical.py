@@ -323,7 +323,13 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
 
 
 def _confirming(view: ReadView) -> tuple[str, ...]:
-    """Slots of the standbys that stream from here and may take over: no consumer may be ahead of them."""
+    """Slots of the standbys that stream from here and may take over: no consumer may be ahead of them.
+
+    If the server cannot say which of them stream, their keys do.
+    """
     streaming = {slot.name for slot in view.server.slots if slot.active and slot.type == wanted_slots.PHYSICAL}
-    able = [slot_name(member.name) for member in wanted_slots.streaming(view) if not member.tags.nofailover]
-    return tuple(sorted(name for name in able if name in streaming))
+    able = [member for member in wanted_slots.streaming(view) if not member.tags.nofailover and member.name != view.me]
+    if not view.server.queried:
+        direct = (member for member in able if wanted_slots.expected_active(view, member, leading=True))
+        streaming = {slot_name(member.name) for member in direct if member.replication_state == "streaming"}
+    return tuple(sorted(streaming.intersection(slot_name(member.name) for member in able)))

@@ -63,6 +63,8 @@ def lagging(view: ReadView) -> str | None:
     """The standbys that are far behind, as writes would wait until they have all WAL, and logical slots without a consumer,
     which pg_upgrade would refuse. None if there are none.
     """
+    if not view.server.queried:
+        return "the server cannot be asked for its logical slots"
     idle = [slot.name for slot in view.server.slots if slot.plugin and not slot.active and not slot.temporary]
     missing = f"no consumer is connected to the logical slot {', '.join(idle)}" if idle else ""
     return "; ".join(filter(None, (_problems_of_others(view, view.cluster), missing))) or None

@@ -404,6 +404,7 @@ def test_a_member_is_forgotten_once_nothing_is_kept_for_it(client: CommandClient
     assert client.shared_store.values()["failover"] == "{}"
     kept = (
         leading(slot("old_1")),
+        replace(leading(), server=ServerState(Phase.PRIMARY, problem="it does not say which slots it has")),
         leading(status=Status(retain_slots=("old_1",))),
         leading(sync=SyncState("a", ("OLD-1",)), settings=Settings(synchronous_mode=SyncMode.ON)),
         leading(failsafe={"old-1": "http://x"}, settings=Settings(failsafe_mode=True)),
