@@ -3,7 +3,6 @@
 Names compare without case here, and are spelt as their members spell them.
 """
 
-from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.sync import evidence, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
@@ -73,8 +72,9 @@ def _for_switchover(view: ReadView) -> tuple[str, ...]:
     It is added, and replaces none: the cluster keeps its failover candidates whatever becomes of the request. Commits will
     wait for it, so it must be prompt, and have caught up.
     """
-    named = sync_candidate.named(view.cluster, view.cluster.failover_request)
-    if named is None or failover_requests.wait_for(view) > view.settings.loop_wait + election.CATCH_UP_WITHIN:
+    request = view.cluster.failover_request
+    named, at = sync_candidate.named(view.cluster, request), request.scheduled_at if request else None
+    if named is None or (at is not None and at.timestamp() - view.wall > view.settings.loop_wait + election.CATCH_UP_WITHIN):
         return ()
     sender = next((sender for member, sender in eligible(view) if member.name == named.name), None)
     if sender is None or named.tags.nofailover or named.name in slow.overdue(view):
