@@ -87,7 +87,7 @@ from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals, Retries
 from pgctl.ha.slots.logical import CopiedSlots
 from pgctl.ha.sync.evidence import SyncEvidence
-from pgctl.ha.sync.next_step import OwnSyncWrites
+from pgctl.ha.sync.next_step import NamesInEffect, OwnSyncWrites
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Memory
@@ -279,7 +279,8 @@ def cluster(draft: Draft, words: Words) -> None:
     if words.flag("unreadable"):
         last = draft.cluster if words.flag("known") else None
         draft.cluster = None
-        draft.memory = draft.memory._replace(settings=Settings(ttl=30, pause=words.flag("pause")), cluster=last)
+        settings = (last.settings if last else Settings(ttl=30))._replace(pause=words.flag("pause"))
+        draft.memory = draft.memory._replace(settings=settings, cluster=last)
         return
     assert draft.cluster is not None
     start = words.number("primary_start_timeout")
@@ -345,7 +346,8 @@ def names(draft: Draft, words: Words) -> None:
     )
     if started := words.number("started"):
         evidence = evidence._replace(run_since=Instant(NOW - started))
-    draft.memory = draft.memory._replace(conf=ServerConfig(standby=standby, sync_names=written, settings={})).put(evidence)
+    draft.memory = draft.memory._replace(conf=ServerConfig(standby=standby, sync_names=written, settings={}))
+    draft.memory = draft.memory.put(evidence, NamesInEffect(None if standby else text))
 
 
 def walsender(draft: Draft, words: Words) -> None:

@@ -38,6 +38,8 @@ def word(effect: object) -> str:
                 extra = [
                     "as a standby of " + (upstream.name if upstream else "nobody") if job.conf.standby else "as a primary"
                 ]
+            if isinstance(job, jobs.StartPrimary) and job.conf.sync_names is not None:
+                extra.append(f"names {job.conf.sync_names or 'none'}")
             return " ".join(["StartJob", job.name, *extra])
         case e.MoveFence(armed):
             return "MoveFence armed" if armed else "MoveFence open"
