@@ -65,7 +65,7 @@ class Finding:
 
 def check(record: Record) -> list[Finding]:
     """The finding of every law of this mode."""
-    return [_judge(law, record) for law in LAWS if record.mode in law.modes]
+    return [_judge(law, record) for law in LAWS if law.applies(record.modes)]
 
 
 def _judge(law: Law, record: Record) -> Finding:

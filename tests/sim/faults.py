@@ -11,12 +11,12 @@ from functools import partial
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Seconds
-from tests.sim import generators
+from tests.sim import generators, modes, stored
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
 from tests.sim.orders import SOON, Operator, Strike
-from tests.sim.record import ActBegan
+from tests.sim.record import ActBegan, MachineFrozen
 from tests.sim.record_agents import ActWithoutEffect, ForeignData, TimelineTaken
 from tests.sim.remote_model import Remote
 from tests.sim.world import World
@@ -24,6 +24,8 @@ from tests.sim.world import World
 FENCE_MOST = 8.0
 CALM = 3.0
 POWER_BACK = 8.0
+RESUMES = 0.3
+"""Seconds for which a server runs before its guards do, when a frozen machine resumes."""
 RECOVERIES = (0.5, 3.0, 10.0, 20.0)
 """Seconds for which servers replay WAL after a power cut."""
 JUMPS = {5.0: -3600.0, 8.0: -7.0, 15.0: 7.0, 30.0: 3600.0}
@@ -51,6 +53,8 @@ FIT: dict[str, Callable[[Node], bool]] = {
     ),
     **dict.fromkeys(("freeze guards", "kill guards"), _is_alive),
     **dict.fromkeys(("slow replay", "promotion hangs", "foreign timeline"), lambda node: node.server.standby),
+    modes.STALL: lambda node: node.server.standby,
+    modes.OPEN: lambda node: node.server.writable,
     "cancel commits": lambda node: bool(node.server.waiting),
     "replace data": lambda node: not node.server.writable and node.host_up,
 }
@@ -85,7 +89,12 @@ class Injector:
 
     def _member(self, act: Act) -> Node:
         """Whom it names; or who is there to be struck, if that one is not."""
-        named = self._nodes[act.member] if act.member != generators.LEADER else self._leading()
+        leader, listed = self._leading(), stored.sync(self._world.shared_store).standbys
+        standbys = sorted(
+            (node for node in self._nodes.values() if node is not leader), key=lambda node: node.name not in listed
+        )
+        roles = {generators.LEADER: leader, generators.SYNCHRONOUS: standbys[0], generators.OTHER: standbys[-1]}
+        named = {**self._nodes, **roles}[act.member]
         fit = FIT.get(act.kind)
         return named if fit is None else next((node for node in (named, *self._nodes.values()) if fit(node)), named)
 
@@ -144,6 +153,10 @@ class Injector:
             "drift clock": lambda: node.clock.run_at(1 + DRIFT if act.number > 10 else 1 - DRIFT),
             "cut short": lambda: setattr(self._world, "effects_left", int(act.number)),
             "late fence": lambda: self._span(node.fence, "late", lasts, 0.25, 0.0),
+            modes.FREEZE: lambda: self._freeze_machine(node, lasts),
+            modes.STALL: lambda: self._span(node.server, "stalled", lasts, True, False),
+            modes.OPEN: lambda: self._open_transaction(node, lasts),
+            modes.EMPTIED: self._empty_store,
             "replace data": lambda: self._replace_data(node, min(lasts, 8.0)),
         }
 
@@ -235,6 +248,26 @@ class Injector:
             node.fence.frozen_until = self._world.now + lasts
         return frozen
 
+    def _freeze_machine(self, node: Node, lasts: float) -> bool:
+        """Server, agent and fence stand still. Not during a job, whose postmaster the model cannot hold."""
+        world, idle = self._world, node.alive and not node.frozen and node.agent.jobs.running is None
+        if not idle or not _is_up(node) or lasts < 1 or not self._freeze_guards(node, lasts - RESUMES):
+            return False
+        world.note(MachineFrozen(world.now, node.name, True))
+        self._span(node.server, "frozen", lasts - 2 * RESUMES, True, False)
+        world.at(lasts, lambda: world.note(MachineFrozen(world.now, node.name, False)))
+        return True
+
+    def _open_transaction(self, node: Node, lasts: float) -> bool:
+        """No client commits, and the flushed WAL ends inside a record."""
+        server = node.server
+        if not server.writable or server.still:
+            return False
+        self._world.replication.write_uncommitted(server)
+        server.torn_at = server.cut_at = server.flushed
+        self._span(server, "busy", lasts, True, False)
+        return True
+
     def _kill_guards(self, node: Node, lasts: float) -> bool:
         killed = self._kill(node, lasts)
         if killed:
@@ -290,6 +323,7 @@ class Injector:
         if not self._others_may_lead(node):
             return False
         node.lose_host()
+        node.remove_by_order()
         server = node.server
         server.empty()
         server.identifier, server.phase, server.control = "7999999999999999999", Phase.DOWN, "shut down"
@@ -332,6 +366,19 @@ class Injector:
 
         self._world.at(lasts, elected)
 
+    def _empty_store(self) -> bool:
+        """All keys and leases are lost. No lock delay covers that, so all is calm, or nothing runs."""
+        shared_store = self._world.shared_store
+        dark = not any(node.host_up for node in self._nodes.values())
+        if not dark and not self._end_lease(covered=False):
+            return False
+        for lease in list(shared_store.leases):
+            shared_store.end_early(lease, Seconds(0))
+        with shared_store.changing:
+            for key in sorted(shared_store.rows):
+                shared_store.write(key, None)
+        return True
+
     def _end_lease(self, *, covered: bool) -> bool:
         """The store ends the leader's lease before its time.
 
@@ -358,7 +405,7 @@ class Injector:
         return not any(
             act.at - CALM < now < act.at + act.lasts + CALM
             for act in self._acts
-            if not act.order and act.kind not in ("revoke lease", "old fence record")
+            if not act.order and act.kind not in ("revoke lease", "old fence record", modes.EMPTIED)
         )
 
     def _cut(self, link: frozenset[str], lasts: float) -> None:
@@ -381,6 +428,7 @@ class Injector:
         for node in self._nodes.values():
             self._take_away(node)
             node.cut_from_store, node.fail_jobs, node.host_up, node.server.hung = False, False, True, False
+            node.server.frozen = node.server.stalled = node.server.busy = False
             node.slow_jobs = node.server.disk_hangs = node.server.postmaster_hangs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False
             node.server.replay_stands_at, node.server.recovers_for = None, 0.0

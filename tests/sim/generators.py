@@ -13,6 +13,8 @@ SPAN = 90.0
 NAMES = ("a", "b", "c")
 LEADER = "leader"
 """Whoever takes writes when the act happens."""
+SYNCHRONOUS, OTHER = "synchronous", "other"
+"""The first standby in `/sync` then; and the member that is neither that one nor the leader."""
 TTLS = (5.0, 8.0, 15.0, 30.0)
 AFTER, QUIET = 10.0, 45.0
 """Seconds from the end of the last act until everything heals, at most; and after a story."""
@@ -65,9 +67,23 @@ class Plan:
     preferred: str = ""
     """Who is tagged preferred_leader; never drawn, for the lead returns when all has been quiet for long."""
 
+    beside: tuple[Mode, ...] = ()
+    """Modes whose settings are in force as well."""
+    tags: tuple[tuple[str, str, object], ...] = ()
+    """More tags: member, name and value."""
+
+    @property
+    def rows(self) -> list[modes.Row]:
+        return [modes.TABLE[mode] for mode in (*self.beside, self.mode)]
+
     @property
     def document(self) -> dict[str, object]:
-        return {**modes.document(self.mode, self.ttl, self.count), "primary_start_timeout": self.primary_start_timeout}
+        more = {name: value for row in self.rows for name, value in row.settings.items()}
+        return {
+            **more,
+            **modes.document(self.mode, self.ttl, self.count),
+            "primary_start_timeout": self.primary_start_timeout,
+        }
 
 
 def draw(seed: int, mode: Mode = Mode.ASYNCHRONOUS, kinds: tuple[str, ...] = (), more: tuple[str, ...] = ()) -> Plan:
@@ -75,7 +91,7 @@ def draw(seed: int, mode: Mode = Mode.ASYNCHRONOUS, kinds: tuple[str, ...] = (),
     rng, row = random.Random(f"plan {seed}"), modes.TABLE[mode]
     story = () if kinds else modes.story(mode, rng, more)
     drawn = kinds or modes.acts(mode, rng, more)
-    acts = _told(rng, story) if story else _drawn(rng, drawn, row.first if not kinds and drawn != modes.CALM else "")
+    acts = _told(rng, story) if story else any_acts(rng, drawn, row.first if not kinds and drawn != modes.CALM else "")
     nofailover = rng.choice(NAMES) if rng.random() < 0.2 else ""
     ttl, count = rng.choice(row.ttls), rng.choice(row.counts) if row.counts else 0
     primary_start_timeout = rng.choice((0.0, 4.0, 10.0)) if story or rng.random() < 0.2 else 300.0
@@ -93,7 +109,7 @@ def _within(row: modes.Row, act: Act) -> Act:
     return replace(act, number=row.ttls[0]) if act.kind == "ttl" and act.number < row.ttls[0] else act
 
 
-def _drawn(rng: random.Random, kinds: tuple[str, ...], first: str) -> list[Act]:
+def any_acts(rng: random.Random, kinds: tuple[str, ...], first: str) -> list[Act]:
     acts = [_act(rng, first, None)] if first else []
     for _ in range(rng.randint(2, 12)):
         acts.append(_act(rng, rng.choice(kinds), acts[-1] if acts else None))

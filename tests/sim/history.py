@@ -6,15 +6,15 @@ from pgctl.agent.workers.store_watcher import matters
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.replication.remote_primary import NAME as REMOTE
 from pgctl.model.cluster import Revision
-from pgctl.model.member import Tags
+from pgctl.model.documents import tags as tag_documents
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
-from tests.sim import checkers, generators, shortcuts, spread, stored
+from tests.sim import checkers, shortcuts, spread, stored, swarm
 from tests.sim.checkers import Finding
 from tests.sim.checks import liveness
 from tests.sim.faults import Injector
 from tests.sim.generators import NAMES, SPAN, Plan
-from tests.sim.modes import TABLE, Mode
+from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation, Node
 from tests.sim.record import End, FailsafeSet, FinalServer, KeySet, Record, RequestSet, SyncSet, WritesBegan
 from tests.sim.record_agents import ConfigSet, InitializeSet
@@ -49,7 +49,7 @@ class Outcome:
 @shortcuts.taken()
 def run(seed: int, plan: Plan | None = None, mutation: Mutation = SOUND, mode: Mode = Mode.ASYNCHRONOUS) -> Outcome:
     """Plays the history of `seed` in a mode; with a plan given, that one instead of the drawn one (for shrinking)."""
-    world, drawn = World(seed), plan or generators.draw(seed, mode)
+    world, drawn = World(seed), plan or swarm.plan(seed, mode)
     admin = ClusterStore(InprocStore(world.shared_store, "operator", world.clock), "sim")
     remote = Remote(world, NAMES) if drawn.mode is Mode.STANDBY else None
     nodes = _nodes(world, drawn, mutation)
@@ -90,12 +90,16 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
         plan.primary_start_timeout,
     )
     world.record.nofailover = frozenset({plan.nofailover} - {""})
+    world.record.beside = frozenset(plan.beside)
+    world.record.nosync = frozenset(name for name, tag, _ in plan.tags if tag == "nosync")
     nodes = {}
     for name in NAMES:
         published = {"preferred_leader": True} if name == plan.preferred else {}
-        tags = Tags(nofailover=name == plan.nofailover, preferred_leader=name == plan.preferred, published=published)
+        published |= {tag: value for member, tag, value in plan.tags if member == name}
+        tags = tag_documents.read(published)._replace(nofailover=name == plan.nofailover)
         nodes[name] = Node(world, name, bootstrap=document, tags=tags, mutation=mutation)
-        nodes[name].watchdog_mode, nodes[name].server.version = TABLE[plan.mode].watchdog, TABLE[plan.mode].version
+        nodes[name].watchdog_mode = next((row.watchdog for row in plan.rows if row.watchdog != "off"), "off")
+        nodes[name].server.version = max(row.version for row in plan.rows)
         nodes[name].server.can_rewind = plan.rewinds
         nodes[name].server.boasts = 1000 if mutation.reports_ahead else 0
     for node in nodes.values():

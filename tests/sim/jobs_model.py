@@ -270,6 +270,8 @@ class JobsModel:
     def _remove(self, job: jobs.Rebuild) -> None:
         """Sets the log aside where the job says that it may hold what nobody else has."""
         node, server, world = self._node, self._server, self._world
+        if job.requested:
+            node.remove_by_order()
         if job.own_wal and not node.mutation.sets_nothing_aside:
             server.set_aside.append(server.wal)
         everywhere = world.replication.archived | {

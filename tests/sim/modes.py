@@ -25,6 +25,8 @@ ORDERS = ("switchover", "switchover", "failover", "pause", "restart", "reinitial
 CALM = ("switchover", "switchover", "switchover", "pause", "restart", "ttl")
 BOOTSTRAP = ("fail jobs", "fail jobs", "kill agent", "cut store", "lose replies", "freeze agent", "cut store from all")
 """Faults of the seconds in which a cluster is made."""
+FREEZE, STALL, OPEN, EMPTIED = OF_SWARM = ("freeze machine", "stall disk", "open transaction", "empty store")
+"""Faults that only `swarm` draws."""
 KEPT, STRAY, GONE = "kept", "stray", "d"
 """Slots that `ignore_slots` matches, that belong to nobody, and of a member that comes and goes."""
 
@@ -150,6 +152,8 @@ class Mode(StrEnum):
     LOGICAL = "logical"
     """A permanent logical slot, on servers of PostgreSQL 16, whose standbys make their own."""
     UPGRADE = "upgrade"
+    SWARM = "swarm"
+    """Each seed draws its own combination of the others: see `swarm`."""
 
 
 @dataclass(frozen=True)
@@ -185,6 +189,7 @@ TABLE: Mapping[Mode, Row] = {
                       stories=OF_WATCHDOG),
     Mode.LOGICAL: Row({"slots": {FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}, version=160000),
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
+    Mode.SWARM: Row(more=OF_SWARM),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,
         Mode.WATCHED, Mode.LOGICAL, Mode.UPGRADE)  # fmt: skip

@@ -22,7 +22,16 @@ from tests.sim.failsafe_model import Disk
 from tests.sim.fence_model import FenceModel
 from tests.sim.host_clock import TOLERATED, HostClock
 from tests.sim.postgres_model import Server
-from tests.sim.record import GuardsReleased, HeldTwice, LeaseEndedEarly, LeaseOverrun, NamesSet, WritesBegan, WritesEnded
+from tests.sim.record import (
+    GuardsReleased,
+    HeldTwice,
+    LastCopyRemoved,
+    LeaseEndedEarly,
+    LeaseOverrun,
+    NamesSet,
+    WritesBegan,
+    WritesEnded,
+)
 from tests.sim.record_agents import AgentBegan, HostLost, ShutdownEnded
 from tests.sim.watchdog_model import DeviceModel, MarkModel
 from tests.sim.world import World
@@ -133,7 +142,7 @@ class Node:
             nonlocal began
             if server.starts != number or not server.running:
                 return
-            if server.hung:
+            if server.still:
                 self.world.at(0.5, begin)
                 return
             began = self.world.now
@@ -175,11 +184,17 @@ class Node:
         self.ring()
         return True
 
+    def remove_by_order(self) -> None:
+        """Notes what only this member has, before its data goes."""
+        others = {record for other in self.peers.values() for record in other.server.wal}
+        self.world.note(LastCopyRemoved(self.world.now, self.name, frozenset(self.server.wal) - others))
+
     def lose_host(self) -> None:
         self.world.note(HostLost(self.world.now, self.name))
         self.kill_agent()
         self.server.lose_tail()
         self.server.vanish()
+        self.server.frozen = False
         self.fence.lose()
         self.disk.lose()
         self.device.lose()
@@ -247,6 +262,9 @@ class Node:
             final=own_data.status(agent.shown).final,
             unbound=failsafe.unbound(agent.shown, agent.promise.read(), Instant(other.clock.now())),
             last_promotion=server.last_promotion,
+            detached=server.detached,
+            next_record_end=server.next_record_end,
+            live=False,
         )
 
     # --- the leader key ---------------------------------------------------------------------------------------------

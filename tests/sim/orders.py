@@ -70,7 +70,9 @@ class Operator:
         return self._admin.read(budget=SOON).leader_name
 
     def configure(self, **changes: object) -> None:
-        config = self._admin.read(budget=SOON).config or {}
+        config = self._admin.read(budget=SOON).config
+        if config is None:  # there is nothing to edit until a leader has written the settings
+            return
         self._admin.write_config({**config, **changes}, budget=SOON)
         self._world.keep_leases()
 

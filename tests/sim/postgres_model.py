@@ -17,7 +17,17 @@ from dataclasses import dataclass, field, replace
 
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData, Phase, Postmaster, RestoredBackup, ServerState, Slot, WalEnd, WalSender
+from pgctl.model.server import (
+    ControlData,
+    KeptNames,
+    Phase,
+    Postmaster,
+    RestoredBackup,
+    ServerState,
+    Slot,
+    WalEnd,
+    WalSender,
+)
 from pgctl.model.server_config import ServerConfig, SlotPlan
 from pgctl.model.timeline import Switch, TimelineHistory
 from tests.sim import logical_model, sync_names_model
@@ -25,6 +35,8 @@ from tests.sim.sync_names_model import SyncNames
 
 RECORD = 0x100
 BASE = 0x1000000000
+PART = 24
+"""Bytes of a record that are flushed while the rest is not: an open transaction has its WAL flushed by whole pages."""
 UNREPLAYED = 0x100000
 """Bytes by which replay is behind for each record that waits for it: what takes long to replay is large."""
 
@@ -68,6 +80,18 @@ class Server:
     promoted_in: int = -1
     """The start in which it was ordered to promote: its WAL receiver goes on to no other timeline from then on."""
     hung: bool = False
+    frozen: bool = False
+    """Its whole machine stands still."""
+    stalled: bool = False
+    """As a standby it receives and writes, and flushes nothing."""
+    torn_at: int | None = None
+    """Records after which a part of the next one is flushed. Its positions include that part until it crashes."""
+    cut_at: int | None = None
+    """Records after which its disk has such a part."""
+    busy: bool = False
+    """Only an open transaction writes."""
+    kept_settings: Mapping[str, object] | None = None
+    kept_names: KeptNames = KeptNames()
     disk_hangs: bool = False
     postmaster_hangs: bool = False
     """With either it answers its agent and its standbys, and no client commits. A new postmaster does not hang."""
@@ -132,6 +156,14 @@ class Server:
         return self.phase is Phase.PRIMARY and not self.apart
 
     @property
+    def still(self) -> bool:
+        return self.hung or self.frozen
+
+    def end(self, count: int) -> Lsn:
+        """The flushed position after so many complete records."""
+        return Lsn(position(count) + (PART if count == self.torn_at else 0))
+
+    @property
     def checkpointed(self) -> bool:
         """Whether pg_control carries the timeline that the server is on: after a promotion only with the next checkpoint."""
         return self.control_timeline == self.timeline
@@ -162,7 +194,7 @@ class Server:
     @property
     def serves(self) -> bool:
         """Whether walsenders work: the last ones to end in a clean stop."""
-        return self.phase in (Phase.PRIMARY, Phase.STANDBY, Phase.STOPPING) and not self.hung
+        return self.phase in (Phase.PRIMARY, Phase.STANDBY, Phase.STOPPING) and not self.still
 
     def history(self) -> TimelineHistory:
         return TimelineHistory(self.timeline, tuple(Switch(line, position(at)) for line, at in self.switches))
@@ -180,9 +212,10 @@ class Server:
     def look(self, senders: tuple[WalSender, ...] = ()) -> ServerState:
         """What a probe finds. The marks of an upgrade are files, so it finds them in every phase."""
         state, former, copy = self._state(senders), self._former(), self._copied()
-        if not (former or self.prepared or copy):
-            return state
-        return replace(state, prepared_upgrade=self.prepared, upgraded_from=former, upgraded_copy=copy)
+        begun = self.cut_at == self.flushed and not self.writable and not self.streams
+        return replace(state, prepared_upgrade=self.prepared, upgraded_from=former, upgraded_copy=copy,
+                       kept_settings=self.kept_settings, kept_names=self.kept_names,
+                       next_record_end=position(self.flushed + 1) if begun else None)  # fmt: skip
 
     def _state(self, senders: tuple[WalSender, ...]) -> ServerState:
         if (self.hung and self.running) or self.phase in (Phase.STARTING, Phase.STOPPING):
@@ -200,6 +233,7 @@ class Server:
                                wal_end=self._wal_end(), to_recover=RestoredBackup() if self.restored else None,
                                system_identifier=self.identifier, standby_signal=self.recovers)  # fmt: skip
         at, up, standby = position(self.flushed), self.phase in (Phase.PRIMARY, Phase.STANDBY), self.standby
+        reached = self.end(len(self.wal) if standby and self.stalled else self.flushed)  # a standby tells what is written
         return ServerState(
             self.phase,
             postmaster=Postmaster(1, self.born) if self.running else None,
@@ -207,15 +241,16 @@ class Server:
             system_identifier=self.identifier,
             timeline=self.timeline if up else None,
             checkpoint_timeline=self.control_timeline if up else None,
-            lsn=at if up else None,
-            receive_lsn=at if standby else None,
+            lsn=reached if up else None,
+            receive_lsn=reached if standby else None,
+            detached=standby and self.upstream is None and not self.streams,
             replay_lsn=Lsn(at + self.boasts * RECORD - self.unreplayed * UNREPLAYED) if standby else None,
             replication_state="streaming" if self.streams and standby else None,
             senders=senders,
             sync_names=self.names_text if up else "",
             commits_wait=bool(self.waiting and self.names.names),
             slots=tuple(
-                Slot(name, "physical", name in {one.application_name for one in senders}, position(at))
+                Slot(name, "physical", name in {one.application_name for one in senders}, self.end(at))
                 for name, at in sorted(self.slots.items())
             )
             + logical_model.shown(self, position),
@@ -248,6 +283,7 @@ class Server:
         self.phase = Phase.STARTING
         self.control = "in archive recovery" if standby else "in production"
         self.streams = self.hung = self.postmaster_hangs = self.restored = False
+        self.torn_at, self.busy = None, False
         self.starts += 1
         self.born = self.starts
         self.reload()
@@ -304,6 +340,7 @@ class Server:
         if self.phase in (Phase.PRIMARY, Phase.STANDBY):
             self._close(how)
             self.phase, self.streams, self.flushed = Phase.STARTING, False, len(self.wal)
+            self.torn_at, self.busy = None, False
             self.starts += 1
 
     def vanish(self) -> None:
@@ -322,7 +359,7 @@ class Server:
         del self.wal[self.flushed :]
 
     def promote(self, timeline: int = 0) -> None:
-        self.flushed, self.replay_stands_at = len(self.wal), None
+        self.flushed, self.replay_stands_at, self.torn_at, self.cut_at = len(self.wal), None, None, None
         self.switches = [*self.switches, (self.timeline, len(self.wal))]
         self.timeline = max(self.timeline + 1, timeline)
         self.phase, self.control, self.streams = Phase.PRIMARY, "in production", False
@@ -372,6 +409,7 @@ class Server:
         self.timeline, self.switches = other.timeline, list(other.switches)
         self.control_timeline, self.checkpoint_at = other.control_timeline, other.flushed
         self.published = self.apart = self.unopened = self.restored = False
+        self.cut_at, self.kept_settings, self.kept_names = None, None, other.kept_names
         self.phase, self.control, self.slots, self.logical = Phase.DOWN, "in archive recovery", {}, {}
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
 
@@ -385,6 +423,7 @@ class Server:
         """The disk of a stopped server becomes that of the snapshot."""
         self.copy_from(snapshot)
         self.control, self.checkpoint_at, self.slots = snapshot.control, snapshot.checkpoint_at, dict(snapshot.slots)
+        self.kept_settings = snapshot.kept_settings
 
     def recover(self, timeline: int) -> None:
         """The recovery of a restored backup, to the end of its own WAL; it leaves a stopped primary."""
@@ -400,7 +439,7 @@ class Server:
 
     def empty(self) -> None:
         self.crash()
-        self.restored, self.last_promotion = False, History()
+        self.restored, self.last_promotion, self.kept_settings, self.kept_names = False, History(), None, KeptNames()
         self.identifier, self.wal, self.timeline, self.switches, self.phase = None, [], 1, [], Phase.EMPTY
         self.flushed, self.written_names, self.slots, self.logical, self.prepared = 0, "", {}, {}, ""
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
@@ -415,6 +454,8 @@ class Server:
         self.written_names = str(own) if conf.sync_names is None else conf.sync_names
         self.closed_to_clients = conf.closed or conf.read_only
         self.last_promotion = conf.last_promotion or self.last_promotion
+        self.kept_settings = self.kept_settings if conf.settings is None else conf.settings
+        self.kept_names = self.kept_names if conf.kept_names is None else conf.kept_names
 
     def reload(self) -> None:
         if self.apart and not self.closed_to_clients:

@@ -46,6 +46,24 @@ class GuardsReleased:
 
 
 @dataclass(frozen=True, slots=True)
+class MachineFrozen:
+    """A whole machine stands still, or its guards have had their first turn since."""
+
+    at: float
+    member: str
+    frozen: bool
+
+
+@dataclass(frozen=True, slots=True)
+class LastCopyRemoved:
+    """An operator had a member's data removed, and with it `records` that no other member has."""
+
+    at: float
+    member: str
+    records: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
 class DivergedFollowed:
     """A standby streams from a server whose log is no continuation of its own."""
 
@@ -306,6 +324,8 @@ Event = (
     | WritesBegan
     | WritesEnded
     | GuardsReleased
+    | MachineFrozen
+    | LastCopyRemoved
     | DivergedFollowed
     | JobStarted
     | PointOfNoReturn
@@ -337,3 +357,10 @@ class Record:
     """How many synchronous standbys are asked for."""
     primary_start_timeout: float = 300.0
     """primary_start_timeout in seconds."""
+    beside: frozenset[Mode] = frozenset()
+    """Modes whose settings are in force as well."""
+    nosync: frozenset[str] = frozenset()
+
+    @property
+    def modes(self) -> frozenset[Mode]:
+        return self.beside | {self.mode}

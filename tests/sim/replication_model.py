@@ -61,6 +61,8 @@ def receive(server: Server, source: Server) -> bool:
         server.flushed = max(server.flushed, min(theirs, dict(source.switches).get(server.timeline, mine)))
         server.timeline, server.switches = source.timeline, list(source.switches)
     server.streams = True
+    if source.torn_at == len(server.wal):
+        server.torn_at = server.cut_at = source.torn_at
     if server.name in source.slots:
         source.slots[server.name] = server.flushed
     return True
@@ -106,8 +108,8 @@ class Replication:
 
     def _write(self, at: float, ticks: int) -> None:
         """Clients find a server that takes writes, and write to it from `at`, one record every `EVERY` seconds."""
-        writable = [server for server in self._world.servers.values() if server.writable and not server.hung]
-        writable = [server for server in writable if not (server.disk_hangs or server.postmaster_hangs)]
+        writable = [server for server in self._world.servers.values() if server.writable and not server.still]
+        writable = [server for server in writable if not (server.disk_hangs or server.postmaster_hangs or server.busy)]
         if writable and self.clients:
             self.commit(writable[0] if len(writable) == 1 else self._world.random.choice(writable), at, ticks)
 
@@ -126,6 +128,11 @@ class Replication:
             self._world.record.acknowledged.extend((at + n * EVERY, first + n, server.name) for n in range(ticks))
         return first
 
+    def write_uncommitted(self, server: Server) -> None:
+        """One record that is no commit, flushed."""
+        server.wal.append(self._next_record)
+        server.flushed, self._next_record = len(server.wal), self._next_record + 1
+
     def of_another_cluster(self) -> range:
         """Records that this one never wrote. Their archive keeps them."""
         first, self._next_record = self._next_record, self._next_record + FOREIGN
@@ -139,15 +146,17 @@ class Replication:
 
     def _flush(self, at: float) -> None:
         for server in self._world.servers.values():
-            if server.flushed < len(server.wal) and server.running and not server.hung:
+            if server.flushed < len(server.wal) and server.running and not server.still:
                 self._sync(server, at)
             if server.logical and server.writable:
                 logical_model.consume(server)
         for server in self._world.servers.values():
-            if server.waiting and not server.hung:
+            if server.waiting and not server.still:
                 self._acknowledge(server, at)
 
     def _sync(self, server: Server, at: float) -> None:
+        if server.stalled and server.standby:
+            return
         if not server.slow_disk or at >= server.next_flush:
             server.flushed = len(server.wal)
             server.next_flush = at + server.slow_disk
@@ -182,7 +191,7 @@ class Replication:
 
     def _silent(self, server: Server, upstream: Server) -> bool:
         """Whether nothing comes through, and nobody is told."""
-        dumb = server.hung or server.vanished or upstream.hung or upstream.vanished
+        dumb = server.still or server.vanished or upstream.still or upstream.vanished
         return dumb or not self._world.linked(server.name, upstream.name)
 
     def followers(self, server: Server) -> Iterable[Server]:
@@ -204,6 +213,8 @@ class Replication:
 
     def drain(self, server: Server) -> None:
         """A clean stop: all of the log is flushed, here and by those who stream; nobody is told any more."""
+        if server.torn_at == len(server.wal) and not server.recovers:
+            self.write_uncommitted(server)
         server.flushed = len(server.wal)
         for other in list(self.followers(server)):
             if not self._silent(other, server):
@@ -215,6 +226,6 @@ class Replication:
         streaming = {other.name: other for other in self.followers(server)}
         return tuple(
             WalSender("r", name, None, "streaming", server.names.state(name, streaming), server.names.priority(name),
-                      position(len(other.wal)), position(other.flushed), position(other.flushed))
+                      other.end(len(other.wal)), other.end(other.flushed), position(other.flushed))
             for name, other in streaming.items()
         )  # fmt: skip

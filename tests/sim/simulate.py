@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from itertools import product
 
 from pgctl.primitives.clock import SystemClock
-from tests.sim import generators
+from tests.sim import swarm
 from tests.sim.history import run
 from tests.sim.modes import LIVE, Mode
 from tests.sim.shrink import shorter
@@ -27,7 +27,7 @@ Played = tuple[str, Tally]
 def play(task: Task) -> Played:
     """The story of one seed in one mode, if it breaks a law, else nothing; and what happened in it."""
     seed, mode, more = task
-    outcome = run(seed, generators.draw(seed, mode, more=more), mode=mode)
+    outcome = run(seed, swarm.plan(seed, mode, more), mode=mode)
     tally = Tally()
     tally.add(outcome.record.events, outcome.findings)
     return shorter(outcome) if outcome.violations else "", tally
@@ -44,7 +44,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="simulate", description=__doc__)
     parser.add_argument("start", type=int)
     parser.add_argument("count", type=int, help="histories of each mode")
-    parser.add_argument("modes", nargs="*", type=Mode, metavar="MODE", default=LIVE, help=", ".join(Mode))
+    parser.add_argument("modes", nargs="*", type=Mode, metavar="MODE", default=(*LIVE, Mode.SWARM), help=", ".join(Mode))
     parser.add_argument("--more", action="append", default=[], metavar="ACT", help="draw it as often as all others together")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()

@@ -26,6 +26,7 @@ from tests.sim.record import (
     JobStarted,
     KeyReleased,
     KeySet,
+    LastCopyRemoved,
     LeaseEndedEarly,
     LeaseOverrun,
     NamesSet,
@@ -278,12 +279,24 @@ def test_without_a_fault_nothing_acknowledged_is_lost() -> None:
     assert broken(record(*FAILOVER, crash, log=(1,))) == set()
 
 
-def test_in_synchronous_mode_only_an_order_excuses_what_is_lost() -> None:
-    law, crash = "synchronous commits kept", ActBegan(5, "crash server", "a", 5)
-    ordered = ActBegan(5, "failover", "b", 5, order=True)
-    for begun, lost in ((crash, True), (ordered, False)):
-        found = replace(record(*FAILOVER, begun, log=(1,)), mode=Mode.QUORUM)
-        assert (law in broken(found)) is lost
+@pytest.mark.parametrize(
+    ("events", "excused"),
+    [
+        *(((B_TAKES, ActBegan(5, kind, "b", 5, order=True)), False) for kind in ("pause", "failover", "reinitialize")),
+        ((replace(B_TAKES, named="b"),), True),
+        ((replace(B_TAKES, named="c"),), False),
+        ((B_TAKES, LastCopyRemoved(5, "a", frozenset({2}))), True),
+        ((B_TAKES, LastCopyRemoved(5, "c", frozenset())), False),
+    ],
+)
+def test_in_synchronous_mode_only_a_loss_that_was_announced_is_excused(events, excused) -> None:
+    found = replace(record(*A_LEADS, *A_ENDS, B_OPENS, *events, log=(1,)), mode=Mode.QUORUM)
+    assert ("synchronous commits kept" not in broken(found)) is excused
+
+
+def test_a_failover_does_not_excuse_the_loss_of_what_its_candidate_had() -> None:
+    found = replace(record(*A_LEADS, *A_ENDS, replace(B_TAKES, named="b"), B_OPENS, log=()), mode=Mode.QUORUM)
+    assert "synchronous commits kept" in broken(found)
 
 
 def test_a_planned_switchover_loses_nothing_even_where_something_else_failed_long_before() -> None:

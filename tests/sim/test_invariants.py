@@ -9,8 +9,8 @@ from pgctl.model.events import Journal
 from tests.sim import test_checkers as checked
 from tests.sim import test_checkers_agents as agents
 from tests.sim.checkers import LAWS, Verdict
-from tests.sim.modes import STRAY, Mode
-from tests.sim.record import DataRemoved, Event, HandedOver, KeySet, Record, WritesBegan, WritesEnded
+from tests.sim.modes import STALL, STRAY, Mode
+from tests.sim.record import ActBegan, DataRemoved, Event, HandedOver, KeySet, Record, SyncSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import SlotChanged, TimelineTaken
 from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, verdicts
 
@@ -34,6 +34,10 @@ def counterexamples() -> dict[str, list[Record]]:
 
 
 OTHERS = {
+    "a synchronous standby takes over": in_mode(
+        Mode.SYNCHRONOUS, *A_LEADS, SyncSet(2, checked.AB), ActBegan(5, "lose host", "a", 90)
+    ),
+    "a stalled standby is replaced": in_mode(Mode.SYNCHRONOUS, *FAILOVER, ActBegan(7, STALL, "a", 30)),
     "one writable server": record(*A_LEADS, WritesBegan(4, "b", "promoted", (1,))),
     "only the key's holder confirms": record(*A_LEADS, KeySet(1.1, "a", "primary"), KeySet(3, None), KeySet(9, "b")),
     "old timeline never takes the key": record(*FAILOVER, KeySet(9, "a", "primary", 1, 2)),

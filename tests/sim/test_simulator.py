@@ -5,9 +5,9 @@ import os
 import pytest
 
 from tests.sim.checkers import LAWS, Verdict
-from tests.sim.generators import LEADER, NAMES, Act, Plan
+from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
-from tests.sim.modes import LIVE, UPGRADE, Mode
+from tests.sim.modes import LIVE, STALL, UPGRADE, Mode
 from tests.sim.record import ActBegan, WritesBegan, WritesEnded
 from tests.sim.shrink import shorter
 
@@ -27,6 +27,8 @@ STRANDED = Plan(
 )
 """With seed 1 b leads. It follows a foreign timeline after its demotion, a is tagged nofailover, and c has no data."""
 RARE = {
+    "a synchronous standby takes over": Plan(9.0, "", (Act(10.0, "lose host", LEADER, 66.0),), Mode.SYNCHRONOUS),
+    "a stalled standby is replaced": Plan(9.0, "", (Act(10.0, STALL, SYNCHRONOUS, 20.0),), Mode.SYNCHRONOUS),
     "primary without the key stops": Plan(
         5.0,
         "",

@@ -1,11 +1,21 @@
 """Laws of the data: branches of history, what is acknowledged, what may be removed."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 
 from tests.sim.checks import standby
 from tests.sim.checks.law import HELD, ON_ITS_WAY, PRIMARIES, SYNCHRONOUS, Law, Seen, Stint, stints
 from tests.sim.modes import Mode
-from tests.sim.record import ActBegan, DataRemoved, DivergedFollowed, HandedOver, JobStarted, KeySet, Record, WritesBegan
+from tests.sim.record import (
+    ActBegan,
+    DataRemoved,
+    DivergedFollowed,
+    HandedOver,
+    JobStarted,
+    KeySet,
+    LastCopyRemoved,
+    Record,
+    WritesBegan,
+)
 from tests.sim.record_agents import ForeignData, JobEnded, Rewound, StatusWritten
 
 EXCUSED_FOR = 60.0
@@ -128,14 +138,31 @@ def acknowledged_kept(record: Record) -> Seen:
 
 
 def acknowledged_never_lost(record: Record) -> Seen:
-    """In synchronous mode nothing that was acknowledged is lost, but by an order that accepts it, or with the data
-    directory of the last who had it.
-    """
-    accepted = [event for event in record.events if isinstance(event, ActBegan) and event.order and _excuses(event)]
+    """In synchronous mode nothing that was acknowledged is lost, but what a request announced and its sender accepted."""
     yield from _changes(record)
-    for stint, lost in _losses(record):
-        if not any(_near(stint, event) for event in accepted):
-            yield f"{lost} records of {stint.member}, which ended at {stint.until:.3f} ({stint.how})"
+    for stint, lost in _losses(record, _accepted(record)):
+        yield f"{lost} records of {stint.member}, which ended at {stint.until:.3f} ({stint.how})"
+
+
+def _accepted(record: Record) -> set[int]:
+    """A failover announces the loss of what its candidate has not received from the primaries before it, and a
+    reinitialization that of what is in the member's data alone. A pause and a switchover announce none.
+    """
+    found, named, earlier = set[int](), None, stints(record)
+    for event in record.events:
+        match event:
+            case LastCopyRemoved(records=records):
+                found |= records
+            case KeySet(holder=holder):
+                named = holder if event.named == holder else None
+            case WritesBegan(member=member) if member == named:
+                before = [stint for stint in earlier if stint.since < event.at and stint.member != member]
+                theirs = {number for at, number, by in record.acknowledged if any(each.covers(at, by) for each in before)}
+                found |= theirs.difference(event.log)
+                named = None
+            case _:
+                pass
+    return found
 
 
 def handed_over_whole(record: Record) -> Seen:
@@ -163,10 +190,11 @@ def told_as_it_is(record: Record) -> Seen:
             yield wrong if event.reported > event.log else HELD
 
 
-def _losses(record: Record) -> Iterable[tuple[Stint, int]]:
+def _losses(record: Record, accepted: Set[int] = frozenset()) -> Iterable[tuple[Stint, int]]:
     """Stints, and how many records acknowledged in them the last primary lacks."""
     assert record.end is not None
     kept = next((set(server.log) for server in record.end.servers if server.writable), None)
+    kept = None if kept is None else kept | accepted
     lost = [(at, member) for at, number, member in record.acknowledged if kept is not None and number not in kept]
     for stint in stints(record) if lost else []:
         count = sum(stint.covers(at, member) for at, member in lost) if stint.ours else 0

@@ -8,7 +8,17 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from tests.sim.modes import Mode
-from tests.sim.record import Event, GuardsReleased, HandedOver, KeySet, LeaseEndedEarly, Record, WritesBegan, WritesEnded
+from tests.sim.record import (
+    Event,
+    GuardsReleased,
+    HandedOver,
+    KeySet,
+    LeaseEndedEarly,
+    MachineFrozen,
+    Record,
+    WritesBegan,
+    WritesEnded,
+)
 
 Seen = Iterator[str]
 HELD = ""
@@ -33,6 +43,15 @@ class Law:
     end: bool = False
     modes: frozenset[Mode] = EVERYWHERE
     stranded: bool = False
+
+    def applies(self, modes: frozenset[Mode]) -> bool:
+        """A law of the plain mode is ruled out by any mode that it does not name; another is brought in by any that it does.
+
+        Strict mode goes with quorum commit too, and is then no priority mode.
+        """
+        if Mode.ASYNCHRONOUS in self.modes:
+            return modes <= self.modes
+        return bool(modes & self.modes) and not (self.modes == PRIORITY and Mode.QUORUM in modes)
 
 
 @dataclass
@@ -90,10 +109,12 @@ class Watch:
     believe in its lease."""
     new: set[str] = field(default_factory=set)
     """Who takes writes as a cluster of its own making, and has not led yet."""
+    frozen: set[str] = field(default_factory=set)
+    """Machines on which nothing runs. What one acknowledges as it resumes is judged by `synchronous commits kept`."""
 
     @property
     def guarded(self) -> set[str]:
-        return self.writable - self.free - self.new
+        return self.writable - self.free - self.new - self.frozen
 
 
 def watched(record: Record) -> Iterator[tuple[Event, Watch]]:
@@ -114,6 +135,8 @@ def watched(record: Record) -> Iterator[tuple[Event, Watch]]:
                 now.holder = holder
                 now.kept_for = now.kept_for if holder is None else None
                 now.new.discard(holder or "")
+            case MachineFrozen(member=member, frozen=frozen):
+                (now.frozen.add if frozen else now.frozen.discard)(member)
             case LeaseEndedEarly(member=member):
                 now.kept_for = member
             case _:

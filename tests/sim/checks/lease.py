@@ -1,7 +1,7 @@
 """Laws of the lease: who may take writes, and who may hold the leader key."""
 
 from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen, watched
-from tests.sim.modes import Mode
+from tests.sim.modes import FREEZE, Mode
 from tests.sim.record import (
     ActBegan,
     GuardsReleased,
@@ -9,6 +9,7 @@ from tests.sim.record import (
     KeyReleased,
     KeySet,
     LeaseOverrun,
+    MachineFrozen,
     PointOfNoReturn,
     Record,
     WritesBegan,
@@ -26,7 +27,7 @@ def one_writable(record: Record) -> Seen:
             if before not in ("", event.member):
                 yield HELD
             before = event.member
-        if isinstance(event, WritesBegan | WritesEnded | GuardsReleased) and len(now.guarded) > 1:
+        if isinstance(event, WritesBegan | WritesEnded | GuardsReleased | MachineFrozen) and len(now.guarded) > 1:
             yield f"at {event.at:.3f} {' and '.join(sorted(now.guarded))} take writes"
 
 
@@ -44,7 +45,7 @@ def promoted_as_holder(record: Record) -> Seen:
     for event, now in watched(record):
         if not isinstance(event, PointOfNoReturn):
             continue
-        agreed = record.mode is Mode.FAILSAFE and not event.promotes
+        agreed = Mode.FAILSAFE in record.modes and not event.promotes
         if event.member in (event.holder, now.kept_for):
             yield HELD
         elif not agreed:
@@ -69,7 +70,7 @@ def confirms_as_holder(record: Record) -> Seen:
     Or it is kept for them after a lease that ended early. But for who makes the cluster, and whom pause has set free, until
     they hold the key or stop; and whose fence is frozen while the agent's own stop of the server takes its time.
     """
-    frozen = [event for event in record.events if isinstance(event, ActBegan) and event.kind == "freeze fence"]
+    frozen = [event for event in record.events if isinstance(event, ActBegan) and event.kind in ("freeze fence", FREEZE)]
     acknowledged, excused = iter(record.acknowledged), set[str]()
     commit, holders = next(acknowledged, None), (None, None)
     for event, now in watched(record):

@@ -53,7 +53,7 @@ def commits_return(record: Record) -> Seen:
 def sync_is_full(record: Record) -> Seen:
     """`/sync` lists as many standbys as are asked for, or (quorum) all of them."""
     assert record.end is not None
-    others = len(record.end.servers) - 1
+    others = sum(not server.writable and server.member not in record.nosync for server in record.end.servers)
     wanted = others if record.mode is Mode.QUORUM else min(others, record.count)
     if not record.end.sync.active or len(record.end.sync.standbys) != wanted:
         yield f"/sync is {record.end.sync}, {wanted} standbys were asked for"

@@ -2,7 +2,7 @@
 
 from tests.sim.checks import quiet
 from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen, watched
-from tests.sim.modes import GO_BACK, UPGRADE_LIVE, Mode
+from tests.sim.modes import EMPTIED, GO_BACK, UPGRADE_LIVE, Mode
 from tests.sim.record import ActBegan, FailsafeSet, Record, RequestSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import HostLost
 
@@ -54,7 +54,7 @@ def _reasons(record: Record, acts: list[ActBegan], member: str, at: float, named
         )
     ]
     store = [act for act in late if act.kind in OF_STORE]
-    asks = record.mode is Mode.FAILSAFE and member in named
+    asks = Mode.FAILSAFE in record.modes and member in named
     if asks and len(store) < len(late) and store:
         return late  # one silent member ends such a lead
     own = [act for act in late if act.order or (act.member == member and act not in store) or act.kind in OF_ALL]
@@ -68,5 +68,5 @@ AFTERMATH = 25.0
 TAKEN_UP_WITHIN = 35.0
 """Seconds after which an order that had to wait is dropped or carried out."""
 OF_STORE = frozenset({"cut store", "cut store from all", "elect store"})
-OF_ALL = frozenset({"stale reads", "late requests", "lose replies"})
+OF_ALL = frozenset({"stale reads", "late requests", "lose replies", EMPTIED})
 LAWS = (Law("no healthy leader stopped", not_stopped_in_vain, modes=PRIMARIES),)

@@ -5,9 +5,11 @@ from dataclasses import dataclass, field
 
 from pgctl.model.sync import SyncState
 from tests.sim import sync_names_model
+from tests.sim.checks import quiet
 from tests.sim.checks.law import HELD, PRIORITY, SYNCHRONOUS, Law, Seen, Watch, watched
-from tests.sim.modes import Mode
-from tests.sim.record import Event, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
+from tests.sim.modes import OPEN, STALL, Mode
+from tests.sim.record import ActBegan, Event, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
+from tests.sim.record_agents import AgentBegan
 from tests.sim.sync_names_model import SyncNames
 
 
@@ -47,10 +49,10 @@ def promoted_from_sync(record: Record) -> Seen:
 
 
 def listed_confirm(record: Record) -> Seen:
-    """Priority mode: who takes writes and maintains `/sync` waits for every standby listed there."""
+    """Priority mode: who takes writes and maintains `/sync` waits for every standby listed there; also without the key."""
     for event, now, state in states(record):
         leader = state.sync.leader
-        if leader is None or leader not in now.guarded or now.holder != leader:
+        if leader is None or leader not in now.guarded or now.holder not in (leader, None):
             continue
         names = state.of(leader)
         missing = [each for each in state.sync.standbys if not names.priority(each)]
@@ -77,7 +79,7 @@ def overlapping(record: Record) -> Seen:
         leader, voters = state.sync.leader, frozenset(state.sync.standbys)
         if leader is None or not voters:
             continue
-        for primary in now.guarded & {now.holder}:
+        for primary in now.guarded & {now.holder or leader}:
             names = state.of(primary or "")
             who, listed = voters | {leader}, frozenset(names.names) | {primary or ""}
             count = names.count if names.names else 0
@@ -96,7 +98,41 @@ def strict_never_alone(record: Record) -> Seen:
             yield f"at {event.at:.3f} {primary} would confirm commits alone" if alone else HELD
 
 
+def stalled_replaced(record: Record) -> Seen:
+    """Commits do not wait long for a standby that flushes nothing, where one is needed and the other is well by now."""
+    stalls = [event for event in record.events if isinstance(event, ActBegan) and event.kind == STALL]
+    for stall in stalls if record.count == 1 and not record.nosync else ():
+        since, until = stall.at + 1, stall.at + REPLACED_WITHIN
+        alone = not any(other is not stall and other.at < until and other.until + 1 > stall.at for other in stalls)
+        members = {event.member for event in record.events if isinstance(event, AgentBegan)}
+        if (
+            stall.until > until
+            and alone
+            and all(quiet.of(record, each, since, until, frozenset({STALL})) for each in members)
+        ):
+            went_on = any(since < at <= until for at, _, _ in record.acknowledged)
+            yield HELD if went_on else f"commits wait for {stall.member} from {stall.at:.3f} to {until:.3f}"
+
+
+def taken_over(record: Record) -> Seen:
+    """A synchronous standby takes over from a leader whose host stays lost, also if it has lost its own power with it."""
+    acts = [event for event in record.events if isinstance(event, ActBegan) and event.kind != OPEN]
+    for lost in acts if all(act.kind == "lose host" for act in acts) else ():
+        since, until = lost.at + 1, lost.at + TAKEN_OVER_WITHIN
+        written = [event.sync for event in record.events if isinstance(event, SyncSet) and event.at < since]
+        able = written and written[-1].leads(lost.member) and {*written[-1].standbys} - record.nofailover
+        if able and lost.until > until and all(act is lost or act.until < lost.at + 5 for act in acts):
+            promoted = any(isinstance(event, WritesBegan) and since < event.at <= until for event in record.events)
+            yield HELD if promoted else f"{lost.member} is lost at {lost.at:.3f}, and nobody is promoted by {until:.3f}"
+
+
+TAKEN_OVER_WITHIN = 60.0
+"""Seconds: the longest lease, a boot, the race, and a slow start and promotion."""
+REPLACED_WITHIN = 12.0
+"""Seconds: maximum_delay_on_syncnode, and the cycles that notice it and take the steps."""
 LAWS = (
+    Law("a synchronous standby takes over", taken_over, modes=PRIORITY),
+    Law("a stalled standby is replaced", stalled_replaced, modes=SYNCHRONOUS),
     Law("only a synchronous standby promoted", promoted_from_sync, modes=PRIORITY),
     Law("standbys in /sync confirm commits", listed_confirm, modes=PRIORITY),
     Law("/sync names the primary first", claimed_before_promotion, modes=SYNCHRONOUS),

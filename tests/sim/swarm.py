@@ -1,0 +1,76 @@
+"""Swarm testing: each seed draws its own settings, tags and few kinds of fault, so that features meet. Pure.
+
+A few kinds, drawn often, reach states that all kinds together hardly ever do. Half of the histories tell a story instead,
+in a combination that has what the story needs.
+Source: Groce et al., Swarm Testing, ISSTA 2012.
+"""
+
+import random
+from dataclasses import replace
+from typing import NamedTuple
+
+from tests.sim import generators, modes
+from tests.sim.generators import LEADER, NAMES, OTHER, SYNCHRONOUS, Act, Plan
+from tests.sim.modes import EMPTIED, FREEZE, OPEN, STALL, Mode
+
+SETUP_TTL = 9.0
+REPLICATION = (Mode.SYNCHRONOUS, Mode.SYNCHRONOUS, Mode.QUORUM, Mode.QUORUM, Mode.ASYNCHRONOUS)
+CHANCES = {Mode.FAILSAFE: 0.6, Mode.STRICT: 0.3, Mode.LOGICAL: 0.15}
+TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_priority", 2), ("noloadbalance", True))
+
+
+class Story(NamedTuple):
+    acts: tuple[Act, ...]
+    mode: Mode | None = None
+    beside: tuple[Mode, ...] = ()
+
+
+ONLY_STANDBYS_BOOT = (Act(12, "lose host", SYNCHRONOUS, 3), Act(12, "lose host", OTHER, 3), Act(12, "lose host", LEADER, 66))
+"""A power cut that the leader's host does not survive."""
+STORIES = (
+    Story((Act(0, "cut store from all", LEADER, 40), Act(20, "crash server", LEADER)), beside=(Mode.FAILSAFE,)),
+    Story((Act(0, FREEZE, LEADER, 45), Act(0, "cut store", OTHER, 50)), Mode.QUORUM),
+    Story((Act(0, OPEN, LEADER, 15), *ONLY_STANDBYS_BOOT), Mode.SYNCHRONOUS),
+    Story((Act(0, STALL, SYNCHRONOUS, 14), Act(25, STALL, SYNCHRONOUS, 30)), Mode.SYNCHRONOUS),
+    Story((Act(0, "power cut", LEADER, 8), Act(4, EMPTIED, LEADER))),
+)
+
+
+def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
+    """The plan of a seed in any mode."""
+    return draw(seed, more) if mode is Mode.SWARM else generators.draw(seed, mode, more=more)
+
+
+def draw(seed: int, more: tuple[str, ...] = ()) -> Plan:
+    """One in three has the settings of `setup`, as far as its story lets it. Even seeds tell the stories in turn."""
+    rng = random.Random(f"swarm {seed}")
+    story = Story(()) if seed % 2 or more else STORIES[seed // 2 % len(STORIES)]
+    found = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,)) if rng.random() < 1 / 3 else _any(rng)
+    mode, beside = story.mode or found.mode, {*found.beside, *story.beside}
+    # Without synchronous replication nothing keeps a machine that resumes from acknowledging commits.
+    kinds = (
+        modes.FAULTS
+        + modes.ORDERS
+        + 3 * tuple(each for each in modes.OF_SWARM if each != FREEZE or mode != Mode.ASYNCHRONOUS)
+    )
+    if story.acts:
+        begin = rng.uniform(10, 20)
+        acts = [replace(act, at=begin + act.at) for act in story.acts]
+    else:
+        acts = generators.any_acts(rng, (*rng.sample(kinds, rng.randint(2, 6)), *more), "")
+    beside -= {Mode.STRICT} if mode is Mode.ASYNCHRONOUS else set()
+    return replace(found, mode=mode, beside=tuple(sorted(beside)), acts=tuple(sorted(acts, key=lambda act: act.at)))
+
+
+def _any(rng: random.Random) -> Plan:
+    return Plan(
+        ttl=rng.choice((5.0, SETUP_TTL, 15.0, 30.0)),
+        nofailover=rng.choice(NAMES) if rng.random() < 0.2 else "",
+        acts=(),
+        mode=rng.choice(REPLICATION),
+        count=rng.choice((1, 1, 1, 2)),
+        primary_start_timeout=rng.choice((0.0, 10.0, 300.0, 300.0)),
+        rewinds=rng.random() > 0.25,
+        beside=tuple(mode for mode, chance in CHANCES.items() if rng.random() < chance),
+        tags=tuple((rng.choice(NAMES), *tag) for tag in TAGS if rng.random() < 0.2),
+    )

@@ -1,0 +1,75 @@
+"""The seeds of the swarm that every run plays. They break nothing, and they find the faults that once got past all tests."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.ha.failover import vote
+from pgctl.ha.sync import next_step, slow
+from tests.sim import swarm
+from tests.sim.checkers import LAWS
+from tests.sim.history import run
+from tests.sim.modes import Mode, drawable
+from tests.sim.postgres_model import Server
+from tests.sim.shrink import shorter
+
+SEEDS = range(24)
+
+
+@pytest.mark.sim
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_seed_breaks_an_invariant(seed):
+    outcome = run(seed, mode=Mode.SWARM)
+    assert not outcome.violations, shorter(outcome)
+
+
+def test_the_seeds_play_what_setup_makes_and_other_combinations():
+    plans = [swarm.draw(seed) for seed in SEEDS]
+    assert sum((plan.mode, plan.beside) == (Mode.SYNCHRONOUS, (Mode.FAILSAFE,)) for plan in plans) >= 5
+    assert any(plan.mode is Mode.QUORUM and {Mode.STRICT, Mode.FAILSAFE} <= {*plan.beside} for plan in plans)
+    assert {act.kind for plan in plans for act in plan.acts} <= drawable(Mode.SWARM)
+
+
+def test_a_combination_is_judged_by_the_invariants_of_its_parts():
+    names = {law.name for law in LAWS if law.applies(frozenset({Mode.QUORUM, Mode.STRICT, Mode.FAILSAFE}))}
+    assert {"voters and names overlap", "strict mode never confirms alone", "failsafe promises kept"} <= names
+    assert not {"standbys in /sync confirm commits", "only the key's holder confirms"} & names
+
+
+def probed_as(monkeypatch, **fields):
+    look = Server.look
+    monkeypatch.setattr(Server, "look", lambda *given: replace(look(*given), **fields))
+
+
+def unread_is_empty(monkeypatch):
+    names = next_step.names_at_start
+    monkeypatch.setattr(next_step, "names_at_start", lambda view: names(view) if view.cluster is not None else "")
+
+
+def voters_go_on_confirming(monkeypatch):
+    monkeypatch.setattr(vote, "must_detach", lambda view: False)
+    probed_as(monkeypatch, detached=True)
+
+
+def half_a_record_counts(monkeypatch):
+    probed_as(monkeypatch, next_record_end=None)
+
+
+def only_remembered_evidence(monkeypatch):
+    for name in ("overdue", "stalled"):
+        monkeypatch.setattr(slow, name, lambda view: frozenset())
+
+
+@pytest.mark.sim
+@pytest.mark.parametrize(
+    ("mutate", "seed", "law"),
+    [
+        (unread_is_empty, 0, "voters and names overlap"),
+        (voters_go_on_confirming, 2, "synchronous commits kept"),
+        (half_a_record_counts, 14, "a synchronous standby takes over"),
+        (only_remembered_evidence, 6, "a stalled standby is replaced"),
+    ],
+)
+def test_a_fix_that_is_taken_out_is_missed(monkeypatch, mutate, seed, law):
+    mutate(monkeypatch)
+    assert seed in SEEDS and law in {finding.law for finding in run(seed, mode=Mode.SWARM).violations}
