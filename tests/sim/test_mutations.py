@@ -168,7 +168,7 @@ SEEDS = 12
 
 def seed_of(plan: Callable[[int], Plan]) -> int:
     """The seed at which its mutants are caught."""
-    return 6 if plan is stuck_restart else 1
+    return 9 if plan is stuck_restart else 1
 
 
 def violated(plan: Callable[[int], Plan], seed: int, mutation: Mutation = SOUND) -> set[str]:
