@@ -243,7 +243,7 @@ def test_ids_are_unique_numbered_and_the_last_row_always_matches() -> None:
 def every_fact_that_fails_is_explained(view: View) -> None:
     """Whatever the view: words, and none of them from the code, for each fact or its contrary, whichever does not hold."""
     assert {name for _, name in decide.decide(view, RULES).passed_over} <= RULES.facts.keys()
-    for fact in RULES.facts.values():
+    for fact in {fact for row in RULES.by_id.values() if row.applies(view) for fact in row.when}:
         failed = ~fact if fact(view) else fact
         assert not failed(view)
         explained = failed.why_not(view)
