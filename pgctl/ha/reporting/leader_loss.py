@@ -47,7 +47,7 @@ def observe(view: View) -> LeaderLoss:
     found, cluster = view.recall(LeaderLoss), view.cluster
     if cluster is None or view.job is not None and view.leads:
         return found
-    if view.server.phase is not Phase.STANDBY:
+    if view.server.phase is not Phase.STANDBY or (view.leads and view.settings.standby_cluster is not None):
         return LeaderLoss()
     commits = downtime.observe_commits(view)
     if commits.last != found.commit:

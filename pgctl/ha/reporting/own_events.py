@@ -98,12 +98,14 @@ def _event(view: View, job: Job) -> Event:
     due = was_read(view) and failover_requests.due(view)
     match job:
         case Promote():
-            former = view.recall(Vacancy).former_leader or ""
+            seen, former = view.recall(LeaderLoss), view.recall(Vacancy).former_leader or ""
+            if former == view.me:  # in strict and quorum mode it has held the leader lock for a cycle or two by now
+                former = seen.leader or former
             moved = "failover" if former not in ("", view.me) else "promotion"
             if request is not None and due:
                 moved = "switchover" if request.switchover else "failover"
                 event = event._replace(restored_to=request.restored_to)
-            if moved == "failover" and (seen := view.recall(LeaderLoss)).leader == former:
+            if moved == "failover" and seen.leader == former:
                 event = event._replace(cause=seen.cause, synchronous=seen.synchronous)
             return event._replace(what=moved, source=former, target=view.me, by=request.by if request and due else "")
         case Stop():

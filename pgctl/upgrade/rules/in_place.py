@@ -21,7 +21,7 @@ from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Rebuild
 from pgctl.ha.types.rule import Plan, fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model import health
+from pgctl.model import health, states
 from pgctl.model import timeline as timelines
 from pgctl.model.cluster import Cluster
 from pgctl.model.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
@@ -172,7 +172,7 @@ def close(view: ReadView) -> Plan:
 
 def _show_leader(view: ReadView) -> str:
     leader = view.cluster.leader_member
-    return server_facts.show_leader(view) if leader is None else f"{leader.name} is {leader.state or 'unknown'}"
+    return server_facts.show_leader(view) if leader is None else f"{leader.name} {states.predicate(leader.state)}"
 
 
 @fact("the leader accepts writes, and can be cloned", "there is no leader yet that can be cloned", _show_leader)

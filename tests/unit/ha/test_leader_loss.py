@@ -25,7 +25,9 @@ from tests.unit.ha.test_event_history import view
 SETTINGS = settings.Settings(ttl=20, loop_wait=5, synchronous_mode=SyncMode.ON)
 
 
-def failover(*, last_commit=100, stream_ends=999, unreplayed=0, sync=SyncState("a", ("b",)), former=(), **stored):
+def failover(
+    *, last_commit=100, stream_ends=999, unreplayed=0, sync=SyncState("a", ("b",)), former=(), lock_first=False, **stored
+):
     """Commits come steadily until `last_commit`. The lease of a ends at 118, and b is the primary at 119."""
     memory = Memory()
 
@@ -45,6 +47,7 @@ def failover(*, last_commit=100, stream_ends=999, unreplayed=0, sync=SyncState("
     for now in range(42, 118, 5):
         cycle(now, "a")
     last = cycle(118, None)
+    last = cycle(118, "b") if lock_first else last
     memory = last.memory.put(own_events.begin(last, "", (StartJob(Promote()),), ""))
     cycle(119, "b", Phase.PRIMARY, JobState(Promote(), 118, ended=True, ok=True, ended_at=119))
     return memory.of(OwnEvents).recent_events[-1]
@@ -53,6 +56,10 @@ def failover(*, last_commit=100, stream_ends=999, unreplayed=0, sync=SyncState("
 def test_with_steady_commits_the_downtime_is_known_to_a_second():
     event = failover()
     assert (event.what, event.cause, event.synchronous, event.refused) == ("failover", "a's host was lost", True, (18, 19))
+
+
+def test_a_promotion_in_a_later_cycle_than_the_leader_lock_is_a_failover_too():
+    assert failover(lock_first=True) == failover()
 
 
 def test_idle_time_is_no_downtime():
