@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
@@ -51,12 +51,10 @@ MATCHERS: tuple[dict[str, object], ...] = (
 @st.composite
 def slot_views(draw: st.DrawFn) -> View:
     """A view with slots on its server, in its settings and in `/status`."""
-    view = draw(views())
+    view = draw(views().filter(was_read))
     have = draw(st.lists(found(), max_size=5, unique_by=lambda slot: slot.name))
     version = draw(st.sampled_from((0, 150000, 160000, 170000)))
     view = replace(view, server=replace(view.server, slots=tuple(have), version=version))
-    if view.cluster is None:
-        return view
     changed = view.cluster.settings._replace(
         slots=draw(st.sampled_from(({}, {"spare": None}, {"feed": FEED, "spare": {}}, {"feed": {"type": "odd"}}))),
         ignore_slots=tuple(draw(st.lists(st.sampled_from(MATCHERS), max_size=2))),
