@@ -78,7 +78,7 @@ def rejections(
     a candidate that is catching up, so that is a reason only if the answer is to be `final`.
     """
     leader = (statuses or {}).get(cluster.leader_name or "")
-    patroni_leads = leader is not None and leader.reachable and leader.live
+    patroni_leads = leader is not None and leader.reachable and leader.patroni
     case = _Case(cluster, request, now, not request.switchover if failover is None else failover, patroni_leads)
     found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
     return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))

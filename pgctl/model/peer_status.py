@@ -60,7 +60,9 @@ class PeerStatus:
     failsafe: bool = False
     """It is the leader in failsafe mode, or has promised such a leader not to take over."""
     live: bool = True
-    """It queries its positions for every answer, as Patroni does."""
+    """Its positions were queried for this answer, as Patroni's always are."""
+    patroni: bool = False
+    """The member runs Patroni."""
     identifier: str = ""
     """The system identifier of its data; empty where it does not say."""
     restored_to: str = ""

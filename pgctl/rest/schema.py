@@ -136,6 +136,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         up_to_date="pgctl" not in body or any(map(json_values.flag, (body.get("cluster_unlocked"), own.get("current_lsn")))),
         failsafe=json_values.flag(body.get("failsafe_mode_is_active")),
         live="pgctl" not in body,
+        patroni="pgctl" not in body,
         identifier=json_values.text(body.get("database_system_identifier")) or "",
         restored_to=(json_values.text(own.get("restored_to")) or "") if body.get("state") == State.RESTORED else "",
         version=json_values.integer(body.get("server_version")) or 0,

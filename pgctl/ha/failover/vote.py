@@ -21,7 +21,7 @@ def must_detach(view: View) -> bool:
         return False
     if not was_read(view):
         # Patroni's positions are final whether there is a leader or not.
-        return _votes_count(cluster) and any(peer.final and not peer.live for peer in peers)
+        return _votes_count(cluster) and any(peer.final and not peer.patroni for peer in peers)
     if cluster.leader is not None or candidates.backoff(view) > 0 or failover_outcome.primary_retired(cluster, peers):
         return False
     return _votes_count(cluster) or election.only_a_source(candidates.election_for(view), candidates.own_status(view))

@@ -221,6 +221,7 @@ def test_a_candidate_that_stays_asynchronous_is_refused_with_the_reason() -> Non
     assert why(NOSYNC) == ["c cannot be made a synchronous standby: it has the tag nosync"]
     assert why(cascade) == ["c cannot be made a synchronous standby: it streams from b by its tag replicatefrom"]
     standby = PeerStatus("c", True, lsn=Lsn(10_000_000))
-    assert "the leader runs Patroni" in why(SYNC, {"a": PeerStatus("a", True), "c": standby})[0]
+    assert "the leader runs Patroni" in why(SYNC, {"a": PeerStatus("a", True, patroni=True), "c": standby})[0]
     assert why(SYNC, {"a": PeerStatus("a", True, live=False), "c": standby}) == []
+    assert why(SYNC, {"a": PeerStatus("a", True, live=True), "c": standby}) == []  # as the page has asked it
     assert why(SYNC, {"a": PeerStatus("a", True, live=False)}) == ["no standby is eligible"]
