@@ -6,7 +6,7 @@ from typing import Any
 from pgctl.ha import retries, vacancy
 from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serving
-from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress
+from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstream
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import logical, lost, wanted
 from pgctl.ha.sync import evidence, next_step, release, slow
@@ -21,6 +21,7 @@ OBSERVERS: tuple[Observer, ...] = (
     retries.observe,
     retries.observe_refusals,
     progress.observe,
+    upstream.observe,
     replay_progress.observe,
     outdated_dcs.observe,
     foreign_timeline.observe,

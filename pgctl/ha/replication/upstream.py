@@ -5,6 +5,7 @@ leader follows the remote primary, and the others cascade from it.
 """
 
 from dataclasses import replace
+from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import logical as logical_slots
@@ -18,6 +19,20 @@ from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.server_config import KnownTimelines, ServerConfig, Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.upgrade import Step
+
+
+class KeptUpstream(NamedTuple):
+    """The upstream in the configuration that this agent, or one of its jobs, wrote last."""
+
+    upstream: Upstream | None = None
+
+
+def observe(view: View) -> KeptUpstream:
+    """A job that has ended wrote its own configuration, or may have."""
+    written = view.memory.conf
+    if view.ended is not None:
+        written = getattr(view.ended.job, "conf", written)
+    return view.recall(KeptUpstream) if written is None else KeptUpstream(written.upstream if written.standby else None)
 
 
 def upstream_of(view: View, member: Member, *, slot: bool = True) -> Upstream | None:
@@ -127,9 +142,7 @@ def _upstream(view: View) -> Upstream | None:
     if leader == view.me and remote_primary.section(view) is not None:
         return remote_primary.upstream(view, slot=True)
     found = upstream_of(view, member) if member is not None else None
-    kept = view.memory.conf
-    if found is None and kept is not None and kept.standby:
-        found = kept.upstream
+    found = found or observe(view).upstream
     return remote_primary.upstream(view) if found is None and leader is None else found
 
 
