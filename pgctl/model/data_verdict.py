@@ -65,9 +65,9 @@ def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
 
 
 def received(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
-    """Where the member's WAL ends on disk. Its own answer is up to a loop_wait old, so its primary may know more."""
+    """How far the member's WAL goes at least. Its answer is up to a loop_wait old, so its primary may know more."""
     senders = leader.senders_to(member.name) if leader else ()
-    return max([member.lsn, *(sender.flush_lsn or Lsn(0) for sender in senders)])
+    return max([member.lsn or Lsn(0), *(sender.flush_lsn or Lsn(0) for sender in senders)])
 
 
 def lost_wal(cluster: Cluster, member: PeerStatus) -> int:

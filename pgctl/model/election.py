@@ -11,7 +11,6 @@ from pgctl.model import data_verdict, health, replay, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.data_verdict import DataState, Verdict
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import SyncMode
@@ -199,7 +198,7 @@ def stored_status(member: Member) -> PeerStatus:
         role=member.role,
         state=member.state,
         primary=health.is_leading(member),
-        lsn=member.xlog_location or Lsn(0),
+        lsn=member.xlog_location,
         replayed=member.replay_lsn,
         replay_hangs=member.replay_hangs,
         timeline=member.timeline,
@@ -306,7 +305,7 @@ def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
         return False
     proven = (each for each in election.sources if each.final and cluster.sync.is_standby(each.name))
     complete = (each for each in proven if not data_verdict.lost_wal(cluster, each))
-    return any(each.timeline == member.timeline and 0 < each.lsn <= member.lsn for each in complete)
+    return any(each.timeline == member.timeline and each.lsn and each.lsn <= member.position for each in complete)
 
 
 def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:

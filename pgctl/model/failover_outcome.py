@@ -77,10 +77,10 @@ def if_leader_fails(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Out
 def outcome(held: Election, members: Collection[PeerStatus]) -> Outcome:
     """The result of the automatic election among `members`, once they have all noticed that the leader is gone."""
     cluster, leader = held.cluster, held.leader
-    written = max(cluster.status.optime, leader.lsn if leader else 0)
+    written = max(cluster.status.optime, (leader and leader.lsn) or 0)
     settled = [_settled(held, member) for member in members if member.name != cluster.leader_name]
     # The members will know only the position that the leader last wrote into the DCS.
-    held = held._replace(cluster=cluster._replace(leader=None), leader=leader and replace(leader, lsn=Lsn(0)))
+    held = held._replace(cluster=cluster._replace(leader=None), leader=leader and replace(leader, lsn=None))
     first = [standing(held, member, settled) for member in election.ranked(held, settled)]
     last = [standing(held, _fetched(each.member, each.source), settled) if each.source else each for each in first]
     blockers = {each.member.name: each.blocker for each in last}
@@ -94,7 +94,7 @@ def outcome(held: Election, members: Collection[PeerStatus]) -> Outcome:
         candidates=(name, *(other for other, blocker in blockers.items() if blocker is None and other != name)),
         source=max(sources, key=_end).name if fetches and sources else "",
         awaited=tuple(each.name for each in winner.awaited),
-        behind=lsns.lag(written, winner.member.lsn),
+        behind=lsns.lag(written, winner.member.position),
         lossless=cluster.synchronous and bool(cluster.sync.standbys) and not cluster.local_commits,
     )
 
@@ -163,7 +163,7 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     heard = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
     sound = not data_verdict.is_foreign(cluster, voter.identifier) and not data_verdict.lost_wal(cluster, voter)
     known = voter.timeline is not None and member.timeline is not None
-    return heard and sound and (_end(voter) <= _end(member) if known else voter.lsn <= member.lsn)
+    return heard and sound and (_end(voter) <= _end(member) if known else voter.position <= member.position)
 
 
 # --- WAL that only other members have ---------------------------------------------------------------------------------
@@ -210,9 +210,9 @@ def _may_be_ahead(held: Election, other: PeerStatus, member: PeerStatus) -> bool
         led = lines[-1].leader == other.name if lines else stored is not None and health.is_leading(stored)
         return other.unserved and held.seen_leader is None and led
     if other.wal_end != UNKNOWN_END:
-        return other.wal_end.lsn > member.lsn
+        return other.wal_end.lsn > member.position
     return (held.seen_leader or (lines[-1].leader if lines else "")) in ("", other.name)
 
 
 def _end(member: PeerStatus) -> WalEnd:
-    return WalEnd(member.timeline or 0, member.lsn)
+    return WalEnd(member.timeline or 0, member.position)

@@ -85,13 +85,21 @@ def of_switchover(
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
     candidate = request.candidate or ""
     status = statuses.get(candidate)
-    behind = lsns.lag(cluster.status.optime, status.lsn) if status is not None and status.reachable else 0
+    if status is None or not status.reachable or status.lsn is None:
+        loss = f"an unknown amount of WAL: {candidate} has not reported its position"
+        waits = _until_promoted(cluster, request, statuses) if cluster.leader else _refused_already(candidate)
+        return Forecast(action, steps, waits, loss)
+    behind = lsns.lag(cluster.status.optime, status.lsn)
     if cluster.leader is not None:
         loss = f"what {candidate} has not received when {cluster.leader.name} has stopped, now {show_bytes(behind)}"
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
     unheard = "what was written after the former leader last reported its position"
     loss = f"{show_bytes(behind)} of WAL that {candidate} lacks, and {unheard}" if behind else unheard
-    return Forecast(action, steps, WritesWait(f"they are refused already, until {candidate} is promoted"), loss)
+    return Forecast(action, steps, _refused_already(candidate), loss)
+
+
+def _refused_already(candidate: str) -> WritesWait:
+    return WritesWait(f"they are refused already, until {candidate} is promoted")
 
 
 def _slots_at_risk(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> str | None:
@@ -190,7 +198,7 @@ def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[st
 
 def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
     name = status.name
-    if not status.reachable:
+    if not status.reachable or status.lsn is None:
         return f"  {name}: {status.why_unreachable}"
     lag = lsns.lag(cluster.status.optime, status.lsn)
     synchronous = ", synchronous" if cluster.sync.active and cluster.sync.is_standby(name) else ""

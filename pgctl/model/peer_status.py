@@ -22,8 +22,8 @@ class PeerStatus:
     state: str = ""
     primary: bool = False
     """The member reports a running primary."""
-    lsn: Lsn = Lsn(0)
-    """The position that the leader race compares; 0 if unknown."""
+    lsn: Lsn | None = None
+    """The position that the leader race compares; None if it has not reported one."""
     received: Lsn | None = None
     replayed: Lsn | None = None
     replay_hangs: bool = False
@@ -102,5 +102,5 @@ class PeerStatus:
 
     @property
     def position(self) -> Lsn:
-        """How far its WAL goes, whether its server runs or not; 0 if it has not reported that."""
-        return self.lsn if self.reachable or self.wal_end is None else self.wal_end.lsn
+        """How far its WAL is known to go, whether its server runs or not. A lower bound: 0 proves nothing."""
+        return (self.lsn or Lsn(0)) if self.reachable or self.wal_end is None else self.wal_end.lsn

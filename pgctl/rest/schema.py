@@ -113,7 +113,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         role="primary" if role == "master" else role,
         state=state,
         primary=bool(written) or role in ("primary", "master"),
-        lsn=Lsn(max(written or 0, received or 0, replayed or 0)),
+        lsn=max(filter(None, (written, received, replayed)), default=None),
         received=received,
         replayed=replayed,
         replay_hangs=json_values.flag(own.get("replay_hangs")),

@@ -105,7 +105,7 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
     document["standby_cluster"] = cluster.settings.standby_cluster is not None
     document["last_change"] = events.to_mapping(change) if (change := judge.last_change(cluster)) else None
     document["takeover"] = _takeover(cluster, heard, known, now)
-    end = max((each.lsn for each in statuses.values() if each.primary), default=cluster.status.optime)
+    end = max((each.lsn for each in statuses.values() if each.primary and each.lsn), default=cluster.status.optime)
     listed = {str(each["name"]): each for each in _mappings(stored["members"])}
     document["members"] = [
         _member(listed.get(member.name, {"name": member.name}), statuses.get(member.name), heard, end, now)
@@ -150,7 +150,7 @@ def _member(
         found["timeline"] = status.timeline
     if status.primary:
         return {key: value for key, value in found.items() if not key.endswith(("lag", "lsn"))}
-    if status.replayed is not None:
+    if status.replayed is not None and end:
         found["replay_lag"] = lsns.lag(end, status.replayed)
         found["receive_lag"] = lsns.lag(end, status.received or status.replayed)
     return found

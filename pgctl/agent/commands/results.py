@@ -47,6 +47,8 @@ def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
         return None
     waiting = ", ".join(parameter.name for parameter in view.server.pending_restart)
     refused = tuple(f"the server cannot take {each}" for each in view.server.rejected_parameters)
+    if view.server.running and not view.server.queried:
+        refused = (*refused, "the server's parameters, as far as is known: it did not answer")
     sentences = (*left, *refused, *((f"{waiting}: restart the server for it",) if waiting else ()))
     return Reply(202, f"in effect, except for {'; '.join(sentences)}" if sentences else "in effect")
 

@@ -34,7 +34,8 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
     if reading.known is None:
         return ()
     cluster = reading.current(reading.known)
-    end = max((each.lsn for each in reading.answers if each.primary and each.name == cluster.leader_name), default=0)
+    leader = reading.by_name.get(cluster.leader_name or "")
+    end = (leader and leader.primary and leader.lsn) or cluster.status.optime
     lines = []
     for row in sorted(cluster_view.rows(cluster, for_people=True), key=lambda row: not row.leader):
         status = reading.statuses.get(row.name)
@@ -43,8 +44,8 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
             continue
         streams = status.body and not row.leader and json_values.text(status.body.get("replication_state"))
         state = streams or (status.state if status.body and status.state != row.member.state else row.state)
-        known = status.replayed is not None and not row.leader
-        lag = lsns.lag(end or cluster.status.optime, status.replayed or 0) if known else None
+        known = end and status.replayed is not None and not row.leader
+        lag = lsns.lag(end, status.replayed or 0) if known else None
         record = own_fields(status).get("lag")
         last = record[-1] if isinstance(record, list) and record and isinstance(record[-1], list) else []
         seconds = 0.0 if lag == 0 else json_values.seconds(last[-1]) if lag and last else None

@@ -120,7 +120,7 @@ def brought_up_to_date(document: Mapping[str, object], statuses: Sequence[PeerSt
         tuple(_member(name, row, heard.get(name)) for name, row in rows.items()),
         next((status.identifier for status in heard.values()), ""),
         settings,
-        status=Status(max((status.lsn for status in heard.values() if status.primary), default=Lsn(0))),
+        status=Status(max((status.lsn for status in heard.values() if status.primary and status.lsn), default=Lsn(0))),
         sync=SyncState(next(iter((*leading, *standbys)), None), standbys),
     )
 

@@ -345,7 +345,7 @@ def fetch_wal(view: ReadView) -> Plan:
         *((EndReplayBlockers(),) if view.server.replay_blockers else ()),
         *reconcile.publish(view),
     )
-    missing = show_bytes(lsns.lag(source.lsn, view.server.lsn or Lsn(0)))
+    missing = show_bytes(lsns.lag(source.position, view.server.lsn or Lsn(0)))
     wake_in = FETCHED if view.since(since) < view.settings.failover_catchup_timeout else SOON
     return Plan(effects, view.memory.put(vacancy._replace(fetching_since=since)), wake_in, f"{missing} from {source.name}")
 

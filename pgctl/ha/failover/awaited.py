@@ -118,7 +118,7 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
         return False
     own = replace(own_data.status(view), wal_end=end)
     if peer.reachable:
-        return peer.timeline == end.timeline and peer.lsn > end.lsn and _only_a_source(view, peer)
+        return peer.timeline == end.timeline and peer.position > end.lsn and _only_a_source(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):
         return peer.wal_end.lsn > end.lsn
     starts = peer.wal_end is not None or peer.unserved

@@ -38,7 +38,7 @@ def complete_candidates(view: ReadView) -> tuple[str, ...]:
     names = takeover.eligible(view, request, Assume.CATCHES_UP)
     able = [peer for peer in view.peers or () if peer.name in names]
     back = request is not None and bool(request.restored_to)
-    complete = [peer for peer in able if back or peer.lsn >= control.checkpoint_lsn]
+    complete = [peer for peer in able if back or peer.position >= control.checkpoint_lsn]
     chosen = next((peer for peer in able if peer.name == view.recall(Handover).target), None)
     if chosen is not None and chosen not in complete and not time_over(view):
         # Wait a moment for the chosen member, if the others have more to replay.

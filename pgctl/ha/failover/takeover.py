@@ -123,7 +123,7 @@ def substitutes_for_backup(view: ReadView) -> tuple[str, ...]:
 
 def _eligible_but_for_sync(view: ReadView) -> dict[str, WalEnd]:
     """With the ends of their WAL, which the callers compare with the data here instead of the last leader's position."""
-    ends = {peer.name: WalEnd(peer.timeline or 0, peer.lsn) for peer in view.peers or ()}
+    ends = {peer.name: WalEnd(peer.timeline or 0, peer.position) for peer in view.peers or ()}
     return {name: ends[name] for name in eligible(view, assume=Assume.ENOUGH_WAL)}
 
 

@@ -56,7 +56,7 @@ def status(view: View) -> PeerStatus:
         reachable=server.lsn is not None,
         state=server.phase,
         primary=server.phase is Phase.PRIMARY,
-        lsn=server.lsn or Lsn(0),
+        lsn=server.lsn,
         replayed=server.replay_lsn,
         replay_hangs=replay_progress.hangs(view),
         timeline=server.timeline,
@@ -110,7 +110,7 @@ def overtaken(view: ReadView) -> bool:
     end = wal_end(view)
     if view.server.phase is not Phase.DOWN or end is None or end.lsn >= _written(view, end).lsn:
         return False
-    return view.peers is None or any(peer.reachable and peer.lsn > end.lsn for peer in view.peers)
+    return view.peers is None or any(peer.reachable and peer.position > end.lsn for peer in view.peers)
 
 
 def wal_end(view: View) -> WalEnd | None:

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import failover_outcome
+from pgctl.model import failover_outcome, forecast
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.election import Reason
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, Tags
 from pgctl.model.peer_status import PeerStatus
@@ -74,3 +75,8 @@ def test_a_standby_that_recovers_with_more_wal_is_awaited():
 
 def test_a_promise_to_the_leader_ends_with_it():
     assert outcome(SYNCHRONOUS, b={"failsafe": True}).candidates == ("b",)
+
+
+def test_the_loss_of_a_failover_to_a_member_that_did_not_answer_is_unknown():
+    silent = {"b": PeerStatus("b", False)}
+    assert forecast.of_switchover(ASYNCHRONOUS, FailoverRequest(None, "b"), silent).loss.startswith("an unknown amount")

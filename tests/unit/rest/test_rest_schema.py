@@ -78,8 +78,8 @@ def test_a_body_without_positions_is_kept_for_who_wants_the_rest() -> None:
     assert (found.state, found.role, found.body["state"]) == ("creating replica", "uninitialized", "creating replica")
 
 
-def test_missing_positions_are_zero() -> None:
-    assert (read(STANDBY | {"xlog": {}}).reachable, read(STANDBY | {"xlog": {}}).lsn) == (True, 0)
+def test_missing_positions_are_unknown() -> None:
+    assert (read(STANDBY | {"xlog": {}}).reachable, read(STANDBY | {"xlog": {}}).lsn) == (True, None)
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_an_endpoint_replaces_the_path(api_url: str, path: str, wanted: str) -> 
 def test_a_server_that_recovers_tells_where_its_wal_ends() -> None:
     end = WalEnd(3, Lsn(500))
     found = read({"state": "starting", "role": "replica", "pgctl": schema.write_wal_end(end)})
-    assert (found.reachable, found.lsn, found.timeline, found.wal_end) == (False, 0, 3, end)
+    assert (found.reachable, found.lsn, found.timeline, found.wal_end) == (False, None, 3, end)
     assert read({"state": "starting", "pgctl": schema.write_wal_end(UNKNOWN_END)}).wal_end == UNKNOWN_END
     assert read({"state": "starting", "pgctl": schema.write_wal_end(None)}).wal_end is None
     assert read({"state": "starting", "pgctl": {"wal_end": {"location": -1, "timeline": "x"}}}).wal_end == UNKNOWN_END
