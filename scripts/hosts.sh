@@ -23,7 +23,8 @@ tag=pgctl-${HOSTS:-host}
 base=$state/hosts-$suite disks=/var/tmp/${tag}s
 groups=$(findmnt -n -o TARGET -t cgroup2 | head -n 1)
 
-make_base() {
+make_base() (
+    mkdir -p "$state" && exec 9>"$base.lock" && flock 9 # hosts of another name may boot at the same time
     [ ! -e "$base/complete" ] || return 0
     command -v debootstrap >/dev/null || install_packages debootstrap
     say "making a Debian $suite in $base, some minutes"
@@ -33,7 +34,7 @@ make_base() {
         --include=systemd,systemd-sysv,dbus,iproute2,procps,python3,postgresql,etcd-server,openssl,hostname \
         "$suite" "$base/root" >"$base/log" 2>&1 || fail "debootstrap failed" "Its reason stands at the end of $base/log."
     touch "$base/complete"
-}
+)
 
 network() {
     ip netns add $tag-switch
