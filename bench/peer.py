@@ -1,7 +1,7 @@
 """pgctl beside a released Patroni: the same servers, etcd, YAML and client, one cluster after the other, and a table.
 
 Each begins with the settings that it gives a new cluster. `make bench PEER=patroni` installs the peer and runs this;
-BENCH_ARGS="switchover list" plays these rows alone. `docs/performance.md` says what each row means, and takes the table.
+BENCH_ARGS="switchover list" plays these rows alone. `docs/reference/performance.md` explains each row.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-# Alerts for Prometheus on the metrics of pgctl-agent, and of Patroni as far as it has them: docs/monitoring.md.
+# Alerts for Prometheus on the metrics of pgctl-agent, and of Patroni as far as it has them: docs/reference/monitoring.md.
 # The job that scrapes the members is to be called pgctl or patroni, and to scrape at least every 30 s.
 groups:
   - name: pgctl

@@ -1,4 +1,4 @@
-# The entries of docs/troubleshooting.md, with what their commands print. The part backups plays those about backups.
+# The entries of docs/how-to/troubleshooting.md, with what their commands print. The part backups plays those about backups.
 says() { await on "$1" "COLUMNS=80 pgctl status 2>&1 | tee status | grep -q '$2' && cat status"; } # N WORDS
 boot
 on 3 "mount -t tmpfs -o size=600M,uid=postgres,gid=postgres,mode=755 tmpfs /var/lib/postgresql"

@@ -67,5 +67,5 @@ def page() -> str:
             lines += [f"## `{name}`" if name else "## The member", "", *_rows(keys, known), ""]
     tags = (f"| `{place}` | {meaning} |" for place, meaning in known.items() if place.startswith("tags."))
     lines += ["## `tags`", "", "Other tags are shown, and have no effect.", "", "| key | meaning |", "|---|---|", *tags, ""]
-    about = "One section names [the distributed configuration store](stores.md). Variables are like `PGCTL_ETCD3_HOSTS`."
+    about = "One section names [the DCS](dcs.md). Variables are like `PGCTL_ETCD3_HOSTS`."
     return "\n".join((*lines, "## The DCS", "", about, "", "| section | keys |", "|---|---|", *stores, ""))

@@ -1,4 +1,4 @@
-"""`docs/rules.md`: each situation with its table of rules, as the agents use them."""
+"""`docs/internals/rules.md`: each situation with its table of rules, as the agents use them."""
 
 import importlib
 

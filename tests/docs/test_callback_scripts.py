@@ -9,7 +9,7 @@ from urllib.parse import parse_qs
 
 import pytest
 
-PAGE = Path(__file__).parents[2] / "docs" / "callbacks.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "callbacks.md"
 
 OWN_NETWORK = ["unshare", "--map-root-user", "--net"]
 

@@ -11,10 +11,10 @@ from tests.docs import configuration_page, man_page, rule_pages, settings_page
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
-    "settings.md": settings_page.page(),
-    "configuration.md": configuration_page.page(),
+    "reference/settings.md": settings_page.page(),
+    "reference/configuration.md": configuration_page.page(),
     "pgctl.1": man_page.page(),
-    "rules.md": rule_pages.page(),
+    "internals/rules.md": rule_pages.page(),
 }
 
 

@@ -8,7 +8,7 @@ import yaml
 from pgctl.config import check, sample
 from pgctl.model.values import merge
 
-PAGE = (Path(__file__).parents[2] / "docs" / "passwords.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "secrets.md").read_text()
 
 
 def test_the_page_names_keys_that_there_are() -> None:

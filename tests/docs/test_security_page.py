@@ -23,7 +23,7 @@ from pgctl.rest.client import ApiCall, MemberClient
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import rest_services
 
-PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_text()
 BUDGET = Seconds(10)
 
 

@@ -1,4 +1,4 @@
-"""Passwords are changed while a client writes: docs/passwords.md, step by step, with every session broken after each one."""
+"""Passwords are changed while a client writes: docs/how-to/secrets.md, with every session broken after each one."""
 
 import json
 import re

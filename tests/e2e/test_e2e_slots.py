@@ -1,6 +1,6 @@
 """Slots that outlive their leader: standbys keep the log for each other, and a logical consumer misses nothing.
 
-One cluster, hurt in the order of the tests. What each version does for a logical slot is named in `docs/slots.md`.
+One cluster, hurt in the order of the tests. What each version does for a logical slot is named in `docs/internals/slots.md`.
 """
 
 from collections.abc import Iterator

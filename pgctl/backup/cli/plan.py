@@ -76,7 +76,7 @@ def select_member(cluster: Cluster, statuses: Iterable[PeerStatus], name: str | 
         return member
     if not able:
         raise PgctlError(
-            "no member can be restored beside the leader", hint="Add one that can be promoted: see docs/members.md."
+            "no member can be restored beside the leader", hint="Add one that can be promoted: see docs/how-to/members.md."
         )
     return min(able, key=lambda member: (member.name not in holds, cluster.sync.lists(member.name), member.name))
 

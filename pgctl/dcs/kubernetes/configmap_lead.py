@@ -10,7 +10,7 @@ So a cluster can move between the two, member by member. Proof that no two membe
 - Only the writer of a claim removes it, after it has been the leader and has released the Lease. The claim's stamp names the
   writer. So while a member is the leader by the Lease, the ConfigMap is claimed and no member can take it.
 
-Limitation: if the last member that uses the Lease dies, the others cannot take over. See docs/kubernetes.md.
+Limitation: if the last member that uses the Lease dies, the others cannot take over. See docs/reference/kubernetes.md.
 """
 
 import contextlib

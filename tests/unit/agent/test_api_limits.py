@@ -1,4 +1,4 @@
-"""What many clients at once may cost an agent: the limits that `docs/security.md` names, tried on a server of its own."""
+"""What many clients at once may cost an agent: the limits of `docs/reference/security.md`, on a server of its own."""
 
 import socket
 import subprocess

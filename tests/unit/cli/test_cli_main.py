@@ -137,7 +137,7 @@ def test_no_traceback_and_no_output_for_a_malformed_store(cluster: FakeCluster) 
 
 
 def test_every_command_is_in_the_reference() -> None:
-    reference = (ROOT / "docs" / "cli.md").read_text(encoding="utf-8")
+    reference = (ROOT / "docs" / "reference" / "commands.md").read_text(encoding="utf-8")
     headings = " ".join(line for line in reference.splitlines() if line.startswith("###"))
     assert [name for name in command_table.all_commands() if f"`{name}`" not in headings] == []
 

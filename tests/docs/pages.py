@@ -1,0 +1,42 @@
+"""The pages of the manual, and what they are made of: headings, links and fenced blocks."""
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
+PARTS = ("guide", "how-to", "reference", "internals")
+FORWARDS = ("install.md", "kubernetes.md", "members.md", "monitoring.md")
+"""Addresses that earlier releases print. Each only links to where its subject is."""
+
+_FENCED = re.compile(r"^ *```(\w*)[^\n]*\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
+
+
+def every() -> list[Path]:
+    return sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
+
+
+def blocks(page: Path, language: str) -> list[str]:
+    return [text for kind, text in _FENCED.findall(page.read_text()) if kind == language]
+
+
+def prose(page: Path) -> str:
+    return _FENCED.sub("", page.read_text())
+
+
+def anchors(page: Path) -> set[str]:
+    """As GitHub makes them of the headings."""
+    headings = re.findall(r"^#+ (.*)", prose(page), re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def links(page: Path) -> list[str]:
+    """Those into this repository."""
+    return [link for link in re.findall(r"\]\(([^)\s]+)\)", prose(page)) if "://" not in link]
+
+
+def leads_somewhere(link: str, start: Path) -> bool:
+    """`start` is the page that has the link."""
+    name, _, anchor = link.partition("#")
+    target = start.parent / name if name else start
+    return target.exists() and (not anchor or anchor in anchors(target))

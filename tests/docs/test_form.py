@@ -1,0 +1,28 @@
+"""The manual has four parts, and every link into it leads somewhere."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.docs import pages
+from tests.docs.pages import DOCS, ROOT
+
+SOURCES = ("pgctl", "monitoring", "systemd", "kubernetes", "scripts", "bench")
+
+
+def test_every_page_is_in_one_of_the_parts() -> None:
+    found = {str(page.relative_to(DOCS)) for page in DOCS.rglob("*.md") if page.parent.name not in pages.PARTS}
+    assert found - {"index.md"} == set(pages.FORWARDS)
+
+
+@pytest.mark.parametrize("page", pages.every(), ids=lambda page: str(page.relative_to(ROOT)))
+def test_links_lead_to_a_page_and_a_heading(page: Path) -> None:
+    assert [link for link in pages.links(page) if not pages.leads_somewhere(link, page)] == []
+
+
+def test_pages_that_programs_name_exist() -> None:
+    files = [each for folder in SOURCES for each in (ROOT / folder).rglob("*") if each.is_file() and each.suffix != ".pyc"]
+    texts = (each.read_text(errors="replace") for each in (*files, ROOT / "CHANGES.rst"))
+    named = {link for text in texts for link in re.findall(r"(?<![\w/.-])docs/[\w/-]+\.md(?:#[\w-]+)?", text)}
+    assert named and [link for link in named if not pages.leads_somewhere(link, ROOT / "README.md")] == []
