@@ -4,6 +4,7 @@
 #   hosts.sh boot [N]        db1, db2 and db3, or one of them, at 10.24.5.N and fd00:24:5::N, with PostgreSQL and etcd as packaged
 #   hosts.sh on N COMMAND    runs a shell command as root on host N; without one, a shell
 #   hosts.sh beside COMMAND  runs one where an application would be: in their network, and on none of them
+#   hosts.sh serve COMMAND   starts a program of this machine there, such as an S3 server, which runs until `stop`
 #   hosts.sh cut N, mend N   pulls its network cable, and puts it back
 #   hosts.sh crash N         its power goes; `power N` boots it again
 #   hosts.sh wipe N          the same, and its disk is a new one
@@ -12,6 +13,7 @@
 # Needs root, network namespaces, overlay mounts and cgroup v2. Nothing outside can be reached from these hosts, nor they from
 # there. What they share, a Debian, is made once, in some minutes, and kept in the cache; STATE=DIR names another place for it.
 # HOSTS=NAME gives another three, apart from these. All three mount the same /srv, which outlives a wipe.
+# NET=192.0.2 boots them in that network instead, without IPv6.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -37,10 +39,12 @@ make_base() (
 )
 
 network() {
+    net=${NET:-10.24.5}
     ip netns add $tag-switch
     ip -n $tag-switch link add br0 type bridge
     ip -n $tag-switch link set br0 up
-    ip -n $tag-switch address add 10.24.5.254/24 dev br0
+    ip -n $tag-switch link set lo up
+    ip -n $tag-switch address add $net.254/24 dev br0
     ip -n $tag-switch address add fd00:24:5::254/64 dev br0 nodad
     for n in 1 2 3; do
         ip netns add $tag-$n
@@ -48,8 +52,8 @@ network() {
         ip -n $tag-switch link set port$n master br0 up
         ip -n $tag-$n link set lo up
         ip -n $tag-$n link set eth0 up
-        ip -n $tag-$n address add 10.24.5.$n/24 dev eth0
-        ip -n $tag-$n address add fd00:24:5::$n/64 dev eth0 nodad
+        ip -n $tag-$n address add $net.$n/24 dev eth0
+        [ -n "${NET:-}" ] || ip -n $tag-$n address add fd00:24:5::$n/64 dev eth0 nodad
     done
 }
 
@@ -70,7 +74,8 @@ power() { # N
     disk=$disks/$1 group=$groups/$tag-$1
     mkdir -p "$group" "$disks/shared" "$disk/over/etc" "$disk/work" "$disk/root"
     echo "db$1" >"$disk/over/etc/hostname"
-    printf '127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 db%s\n' "$1" >"$disk/over/etc/hosts" # as Debian's installer has it
+    [ -e "$disk/over/etc/hosts" ] || # as Debian's installer has it
+        printf '127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 db%s\n' "$1" >"$disk/over/etc/hosts"
     cat >"$disk/boot.sh" <<'END'
 echo $$ >"$3/cgroup.procs"
 exec nsenter --net="/run/netns/$4" unshare --mount --pid --uts --ipc --cgroup --fork --kill-child --propagation private sh -euc '
@@ -90,6 +95,7 @@ exec nsenter --net="/run/netns/$4" unshare --mount --pid --uts --ipc --cgroup --
     ln -s pts/ptmx dev/ptmx
     ln -s /proc/self/fd dev/fd
     for each in "null 3" "zero 5" "full 7" "random 8" "urandom 9"; do mknod -m 666 "dev/${each% *}" c 1 "${each#* }"; done
+    mknod -m 666 dev/tty c 5 0
     pivot_root . .old
     umount --lazy /.old
     rmdir /.old
@@ -125,13 +131,18 @@ boot)
     ;;
 on) shift && on "$@" ;;
 beside) shift && exec nsenter --net=/run/netns/$tag-switch --root="$base/root" --wd="$base/root" -- sh -c "$*" ;;
+serve)
+    shift && mkdir -p "$groups/$tag-services"
+    setsid sh -c 'echo $$ >"$0/cgroup.procs" && exec "$@"' "$groups/$tag-services" nsenter --net=/run/netns/$tag-switch -- "$@" \
+        </dev/null >>"$disks/services.log" 2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&- &
+    ;;
 cut) ip -n $tag-switch link set "port$2" down ;;
 mend) ip -n $tag-switch link set "port$2" up ;;
 crash) crash "$2" ;;
 power) power "$2" ;;
 wipe) crash "$2" && rm -rf "${disks:?}/$2" && power "$2" ;;
 stop)
-    for n in 1 2 3; do crash $n; done
+    for n in 1 2 3 services; do crash $n; done
     for n in 1 2 3 switch; do ip netns delete $tag-$n 2>/dev/null || true; done
     rm -rf $disks
     ;;

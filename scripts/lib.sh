@@ -94,6 +94,14 @@ _apt_get() {
     }
 }
 
+# The first archive of Debian itself in either format of sources; not the one of security updates.
+debian_archive() {
+    cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources 2>/dev/null |
+        sed -n -e 's/^URIs:[[:space:]]*\([^[:space:]]*\).*/\1/p' \
+            -e 's/^deb[[:space:]]\{1,\}\(\[[^]]*\][[:space:]]*\)\{0,1\}\([^[:space:]]*\).*/\2/p' |
+        grep -E '/debian/?$' | head -n 1
+}
+
 # Debian's PostgreSQL makes a cluster and starts it on port 5432; it is not needed here. The file is read when a
 # server is installed, and is gone again afterwards. (Releases too old to read it make their cluster; it is in no one's way.)
 _no_cluster=/etc/postgresql-common/createcluster.d/pgctl.conf

@@ -28,14 +28,7 @@ command -v apt-get >/dev/null && command -v dpkg >/dev/null ||
 keys=/usr/share/keyrings/debian-archive-keyring.gpg
 [ -r "$keys" ] || fail "there are no keys of Debian's archive in $keys" "On Debian: apt-get install debian-archive-keyring."
 
-# The first archive of Debian itself in either format of sources; not the one of security updates.
-archive() {
-    cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources 2>/dev/null |
-        sed -n -e 's/^URIs:[[:space:]]*\([^[:space:]]*\).*/\1/p' \
-            -e 's/^deb[[:space:]]\{1,\}\(\[[^]]*\][[:space:]]*\)\{0,1\}\([^[:space:]]*\).*/\2/p' |
-        grep -E '/debian/?$' | head -n 1
-}
-uri=$(archive)
+uri=$(debian_archive)
 [ -n "$uri" ] || fail "no source of apt names an archive of Debian" "Put the program ${program##*/} into PATH, then try again."
 
 say "unpacking $package of $suite"
