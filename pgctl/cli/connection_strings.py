@@ -4,15 +4,12 @@ A host that loses its power closes no connection and refuses none, so each drive
 Sources: the manuals of libpq 15, pgJDBC 42, Npgsql 8, pgx 5 and node-postgres 8.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
 from pgctl.model import addresses
 from pgctl.primitives.errors import UsageError
-
-_STATEMENT_WITHIN = 30
-"""Seconds, for drivers whose strings cannot set keepalives: only a limit on each answer ends their wait for a lost host."""
 
 
 class Destination(NamedTuple):
@@ -26,11 +23,18 @@ class Destination(NamedTuple):
     database: str = ""
     username: str = ""
     password: str = ""
+    short_timeouts: bool = False
+    """Gives a silent host up as soon as fast failover has replaced it, at the price of some healthy sessions."""
 
     @property
     def connect_timeout(self) -> int:
         """Seconds. Short if there is another place to try; a single proxy holds the client until there is a primary."""
-        return 10 if self.proxied and len(self.places) == 1 else 3
+        return 10 if self.proxied and len(self.places) == 1 else 1 if self.short_timeouts else 3
+
+    @property
+    def answer_timeout(self) -> int:
+        """Seconds, for drivers whose strings cannot set keepalives: only this limit ends their wait for a lost host."""
+        return 2 if self.short_timeouts else 30
 
     @property
     def has_ipv6(self) -> bool:
@@ -42,9 +46,10 @@ class Destination(NamedTuple):
 
 
 def _libpq(to: Destination) -> str:
-    return _uri(
-        to, _as_libpq(to) | {"tcp_user_timeout": 5000, "keepalives_idle": 2, "keepalives_interval": 1, "keepalives_count": 3}
-    )
+    """libpq takes no connect_timeout below 2, but tcp_user_timeout also ends the attempt to connect."""
+    silence, idle = (1000, 1) if to.short_timeouts else (5000, 2)
+    keepalives = {"tcp_user_timeout": silence, "keepalives_idle": idle, "keepalives_interval": 1, "keepalives_count": 3}
+    return _uri(to, _as_libpq(to) | {"connect_timeout": max(2, to.connect_timeout)} | keepalives)
 
 
 def _pgx(to: Destination) -> str:
@@ -70,7 +75,7 @@ def _node(to: Destination) -> str:
         )
     sslmode = "no-verify" if to.sslmode == "require" else to.sslmode
     host = to.places[0][0] if to.has_ipv6 else ""  # some versions keep the brackets of a URL's host
-    return _uri(to, {"host": host, "sslmode": sslmode, "sslrootcert": to.ca_file, "query_timeout": _STATEMENT_WITHIN * 1000})
+    return _uri(to, {"host": host, "sslmode": sslmode, "sslrootcert": to.ca_file, "query_timeout": to.answer_timeout * 1000})
 
 
 def _jdbc(to: Destination) -> str:
@@ -83,7 +88,7 @@ def _jdbc(to: Destination) -> str:
         "sslmode": "verify-ca" if to.ca_file and to.has_ipv6 else to.sslmode,
         "sslrootcert": to.ca_file,
         "connectTimeout": to.connect_timeout,
-        "socketTimeout": _STATEMENT_WITHIN,
+        "socketTimeout": to.answer_timeout,
         "tcpKeepAlive": "true",
         "prepareThreshold": "0" if to.pooled else "",
     }
@@ -103,6 +108,8 @@ def _npgsql(to: Destination) -> str:
         "SSL Mode": {"require": "Require", "verify-full": "VerifyFull"}.get(to.sslmode),
         "Root Certificate": to.ca_file,
         "Timeout": to.connect_timeout,
+        "Command Timeout": to.short_timeouts and to.answer_timeout,
+        "Cancellation Timeout": to.short_timeouts and -1,  # a lost host answers no request to cancel either
         "Tcp Keepalive": "true",
         "Tcp Keepalive Time": 2,
         "Tcp Keepalive Interval": 1,
@@ -134,9 +141,24 @@ DRIVERS: Mapping[str, Callable[[Destination], str]] = {
 }
 """Each raises UsageError if the driver cannot reach the destination."""
 
-REMARKS = {
-    "jdbc": f"socketTimeout={_STATEMENT_WITHIN} ends the wait for a lost host, but also a longer statement.",
-    "node": f"query_timeout={_STATEMENT_WITHIN}000 ends the wait for a lost host, but also a longer statement. "
-    "Beside the string set connectionTimeoutMillis: 10000, keepAlive: true, keepAliveInitialDelayMillis: 2000.",
+_SHORT_COSTS = {
+    "libpq": "tcp_user_timeout=1000 also ends a session whose server takes no data for 1 s, as when a COPY waits for a "
+    "lock. Use the usual string for bulk loads and restores.",
+    "pgx": "connect_timeout=1 also fails a login that takes longer. No option of pgx ends a statement to a lost host "
+    "that soon: give each a context with a deadline.",
+    "npgsql": "Command Timeout=2 ends the wait for a lost host, but also a longer statement.",
 }
-"""What a string cannot say, or what its user has to weigh."""
+_BESIDE_NODE = "Beside the string set connectionTimeoutMillis: 10000, keepAlive: true, keepAliveInitialDelayMillis: 2000."
+
+
+def remarks(driver: str, to: Destination) -> Iterator[str]:
+    """What a string cannot say, or what its user has to weigh."""
+    limit = {"jdbc": f"socketTimeout={to.answer_timeout}", "node": f"query_timeout={to.answer_timeout}000"}.get(driver)
+    if limit:
+        yield f"{limit} ends the wait for a lost host, but also a longer statement."
+    if driver == "node":
+        yield _BESIDE_NODE
+    if to.short_timeouts and driver in _SHORT_COSTS:
+        yield _SHORT_COSTS[driver]
+    if to.short_timeouts:
+        yield "A network that stalls for a second or two then ends sessions too, so the application must reconnect."

@@ -48,7 +48,28 @@ ALL = "192.0.2.1:5432,192.0.2.2:5432,[2001:db8::3]:5432"
 def test_without_proxies_the_driver_chooses_among_all_servers(prod, driver, string):
     configure(prod)
     found, remarks = printed(prod, driver, *SHOP)
-    assert found == string and "Print it again" in remarks
+    assert found == string and "Print it again" in remarks and "--short-timeouts keeps up" in remarks
+
+
+@pytest.mark.parametrize(
+    ("driver", "has", "cost"),
+    [
+        ("libpq", "&connect_timeout=2&tcp_user_timeout=1000&keepalives_idle=1&", "a COPY waits for a lock"),
+        ("pgx", "&connect_timeout=1", "a context with a deadline"),
+        ("jdbc", "&connectTimeout=1&socketTimeout=2&", "socketTimeout=2 ends"),
+        ("npgsql", ";Timeout=1;Command Timeout=2;Cancellation Timeout=-1;", "also a longer statement"),
+    ],
+)
+def test_short_timeouts_come_with_their_cost(prod, driver, has, cost):
+    configure(prod)
+    found, remarks = printed(prod, driver, "--short-timeouts")
+    assert has in found and cost in remarks and "keeps up" not in remarks
+
+
+def test_short_timeouts_leave_a_single_proxy_time_to_find_the_primary(prod):
+    configure(prod, virtual_address="192.0.2.50")
+    assert "&connect_timeout=10&tcp_user_timeout=1000&" in printed(prod, "libpq", "--short-timeouts")[0]
+    assert printed(prod, "libpq")[1] == ""
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,10 @@ from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT
 from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}
+_OFFER = (
+    "With these timeouts a client needs 5 s or more to leave a lost host. --short-timeouts keeps up with fast failover, "
+    "but also ends some healthy sessions, and says which."
+)
 
 
 class _Client(NamedTuple):
@@ -28,6 +32,7 @@ class _Client(NamedTuple):
     host: str | None
     sslrootcert: str | None
     no_pooler: bool
+    short_timeouts: bool
 
 
 @options.command("dsn", formatted=False)
@@ -52,6 +57,9 @@ class _Client(NamedTuple):
 @click.option("--host", metavar="NAME", help="With --for: a name or a load balancer that leads to the proxies.")
 @click.option("--sslrootcert", metavar="PATH", help="With --for: where the client has ca.crt, to verify the server.")
 @click.option("--no-pooler", is_flag=True, help="With --for: bypass the pooler, as migrations and LISTEN need.")
+@click.option(
+    "--short-timeouts", is_flag=True, help="With --for: keep up with fast failover. A stall of 1 to 2 s then ends a session."
+)
 def dsn(
     context: CommandContext,
     cluster: str | None,
@@ -85,8 +93,12 @@ def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bo
     """Remarks go to stderr, so that stdout is only the string."""
     to = destination(cluster, reads, client.host, pooler=not client.no_pooler)
     to = to._replace(database=client.database or "", username=client.username or "", ca_file=client.sslrootcert or "")
+    to = to._replace(short_timeouts=client.short_timeouts)
     context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
-    for remark in filter(None, (connection_strings.REMARKS.get(driver), None if client.host else expiry(cluster, to))):
+    offer = None if to.proxied or to.short_timeouts else _OFFER
+    for remark in filter(
+        None, (*connection_strings.remarks(driver, to), offer, None if client.host else expiry(cluster, to))
+    ):
         messages.write_lines(sys.stderr, remark)
 
 
