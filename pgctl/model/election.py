@@ -120,9 +120,8 @@ def worth_waiting_for(election: Election, member: PeerStatus) -> bool:
 
 
 def only_a_source(election: Election, member: PeerStatus) -> bool:
-    """Whether that member may not be promoted, and nothing speaks against streaming its WAL."""
-    sound = not member.tags.nostream and blocker(election, member, Assume.STAYS_STANDBY) is None
-    return sound and not worth_waiting_for(election, member)
+    """Whether that member may not be promoted, though its WAL is sound."""
+    return blocker(election, member, Assume.STAYS_STANDBY) is None and not worth_waiting_for(election, member)
 
 
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:

@@ -181,7 +181,7 @@ def _sources(held: Election, others: Collection[PeerStatus]) -> tuple[PeerStatus
     unbound = held._replace(promises_over=True)
     if cluster.synchronous and not cluster.sync.quorum and any(not election.blocker(unbound, each) for each in standbys):
         return ()
-    return tuple(each for each in standbys if election.only_a_source(held, each))
+    return tuple(each for each in standbys if election.only_a_source(held, each) and not each.tags.nostream)
 
 
 def _source_for(held: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:
