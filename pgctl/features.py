@@ -1,20 +1,24 @@
 """The features that are built around the core, and the one place where they are registered.
 
-A feature is a package. Each of its parts is imported only by the program that needs it:
+A feature is a package with some of these parts. Each is imported only by the program that needs it:
 
 * `rules.table` has `EXTENSION`, its rules and what they remember (`ha.rules.tables.Extension`).
 * `agent.extension` has `EXTENSION`, its jobs, routes, commands, probes and cleanups (`agent.extension.Extension`).
 * `verdict` has `EXTENSION`, its checks and lines in the verdict on a cluster (`verdict.checks.Extension`).
 * `cli.table` has `COMMANDS`, its rows for `cli.command_table`, and `cli.doctor` has `CHECKS`, its checks for `pgctl doctor`.
 
+`load_setup` returns what the core's commands use of the hosts that `pgctl setup` made (`cli.own_hosts`).
+
 `ORIGIN` is the module by which `pgctl setup` restores a cluster. It has `options`, and `take`, which returns a
-`cli.setup.origin.Origin`.
+`setup.cli.origin.Origin`.
 """
 
 import importlib
 from typing import Any
 
-PACKAGES = ("pgctl.upgrade", "pgctl.backup")
+_ALL = ("rules.table", "agent.extension", "verdict", "cli.table", "cli.doctor")
+_PARTS = {"pgctl.upgrade": _ALL, "pgctl.backup": _ALL, "pgctl.setup": ("agent.extension", "cli.table")}
+PACKAGES = tuple(_PARTS)
 ORIGIN = "pgctl.backup.cli.from_backup"
 
 
@@ -22,6 +26,11 @@ def load_origin() -> Any:
     return importlib.import_module(ORIGIN)
 
 
+def load_setup(module: str) -> Any:
+    return importlib.import_module(f"pgctl.setup.cli.{module}")
+
+
 def load(part: str, name: str) -> tuple[Any, ...]:
-    """The value `name` in the module `part` of each feature."""
-    return tuple(getattr(importlib.import_module(f"{package}.{part}"), name) for package in PACKAGES)
+    """The value `name` in the module `part` of each feature that has it."""
+    modules = (importlib.import_module(f"{package}.{part}") for package, parts in _PARTS.items() if part in parts)
+    return tuple(getattr(module, name) for module in modules)

@@ -25,20 +25,19 @@ from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.loop import Loop
 from pgctl.agent.notifier import Notifier
 from pgctl.agent.services import Services
-from pgctl.agent.shared.command_queue import Command, CommandQueue
+from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import PromiseFile, SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
 from pgctl.agent.workers import stop_server
-from pgctl.agent.workers.host_care import HostCare
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
-from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.agent.workers.long_commands import LongCommands, OwnConfiguration
 from pgctl.agent.workers.poolers import BALANCERS_WITHIN, PoolerWorker
 from pgctl.agent.workers.prober import Prober
 from pgctl.agent.workers.store_watcher import StoreWatcher
@@ -66,8 +65,6 @@ from pgctl.primitives.errors import (
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
-from pgctl.setup import etcd_program, renewal
-from pgctl.setup.admission import Admission
 
 log = logging.getLogger(__name__)
 
@@ -95,13 +92,13 @@ class Agent:
         self._environment = environment
         settings, host = first_settings(configuration), host_of(configuration)
         self.services = services = self._make_services(settings, host)
-        server, store, clock = services.server, services.store, services.clock
+        server, store = services.server, services.store
         self._driver = Driver(services, settings)
-        self._admission = Admission(store, clock)
         self._notifier = Notifier(services)
-        set_up = dict.fromkeys((schema.JOIN, schema.RESTART_ETCD), self._set_up)
         self._long_commands = LongCommands(
-            services, {**set_up, schema.NOTIFY: self._notifier.test, schema.STOP: stop_server.stop, **FEATURES.long_commands}
+            services,
+            {schema.NOTIFY: self._notifier.test, schema.STOP: stop_server.stop, **FEATURES.long_commands},
+            OwnConfiguration(lambda: self._configuration, lambda: self.loop.ask_reload()),
         )
         self._executor = CommandExecutor(
             services,
@@ -183,11 +180,6 @@ class Agent:
             start(self._long_commands, lambda: self.services.lease.read().held)
         self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
         self._long_commands.repeat(inspector.EVERY, inspector.Inspector(self.services).poll)
-        if renewal.has_ca(self._configuration):
-            care = HostCare(
-                lambda: self._configuration, self.services.published_state, self.services.clock, self.loop.ask_reload
-            )
-            care.start(self._long_commands)
         systemd.notify(self._environment, systemd.READY)
         reason = self.loop.run()
         systemd.notify(self._environment, systemd.STOPPING)
@@ -248,13 +240,6 @@ class Agent:
         finally:
             server.reload()
         return ()
-
-    def _set_up(self, _runner: LongCommands, command: Command) -> Mapping[str, object]:
-        """Admits a host, or restarts the local etcd. Runs in its own thread. Raises PgctlError."""
-        own, body = self._configuration, command.body
-        if command.path == schema.JOIN:
-            return self._admission.admit(body, own)._asdict()
-        return etcd_program.restart(own, self.services.clock, dry_run=bool(body["dry_run"]))._asdict()
 
     def _log_in_again(self, fresh: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
         """Tries the new credentials, then switches to them. Returns the DCS section in use, and why it is the old one."""

@@ -30,6 +30,7 @@ INSPECT = {
 CONTROL = {
     "switchover": ("control.switchover:switchover", "Make another member the leader, without losing data."),
     "failover": ("control.switchover:failover", "Promote a member even if data may be lost."),
+    "edit-config": ("control.edit_config:edit_config", "Change the cluster-wide settings."),
     "restart": ("control.restart:restart", "Restart the servers, the leader's last."),
     "reload": ("control.reload:reload", "Make members read their configuration files again."),
     "reinit": ("control.reinit:reinit", "Delete a member's data and clone it again."),
@@ -45,26 +46,21 @@ RARE_CONTROL = {
     "forget": ("control.forget:forget", "Forget a permanently lost member, and drop its replication slot."),
     "demote-cluster": ("control.standby_cluster:demote_cluster", "Make a whole cluster follow a primary elsewhere."),
     "promote-cluster": ("control.standby_cluster:promote_cluster", "Make a standby cluster accept writes."),
+    "remove": ("control.remove:remove", "Delete a cluster's keys from the DCS."),
 }
-SET_UP = {
-    "setup": ("set_up.setup:setup", "Make this host the first one of a cluster."),
-    "join": ("set_up.join:join", "Make this host a member of a cluster that `setup` has made."),
-    "leave": ("set_up.leave:leave", "Take this host out of its cluster."),
-    "token": ("set_up.token:token", "Create, list and revoke the tokens by which hosts join."),
-    "reset-votes": ("set_up.reset_votes:reset_votes", "Rebuild etcd from this host after a permanent loss of quorum."),
-    "edit-config": ("set_up.edit_config:edit_config", "Change the cluster-wide settings."),
-    "haproxy": ("set_up.haproxy:haproxy", "Print a configuration for HAProxy, by which clients follow the primary."),
-    "proxy": ("set_up.proxy:proxy", "Remove this host's proxies, or keep them configured."),
-    "completion": ("set_up.completion:completion", "Print the completion script of a shell."),
-    "demo": ("set_up.demo:demo", "Start a cluster of three on this host, to try pgctl."),
-    "remove": ("set_up.remove:remove", "Delete a cluster's keys from the DCS."),
+TOOLS = {
+    "demo": ("tools.demo:demo", "Start a cluster of three on this host, to try pgctl."),
+    "haproxy": ("tools.haproxy:haproxy", "Print a configuration for HAProxy, by which clients follow the primary."),
+    "completion": ("tools.completion:completion", "Print the completion script of a shell."),
 }
-CORE: Commands = {**INSPECT, **CONTROL, **RARE_CONTROL, **SET_UP}
+CORE: Commands = {**INSPECT, **CONTROL, **RARE_CONTROL, **TOOLS}
 
 
 def sections() -> dict[str, Commands]:
     """Returns the sections of --help, with the commands of the features."""
-    return {"Inspect": INSPECT, "Control": {**CONTROL, **_of_features(), **RARE_CONTROL}, "Set up": SET_UP}
+    set_up: Commands = features.load_setup("table").SET_UP
+    more = {name: row for name, row in _of_features().items() if name not in set_up}
+    return {"Inspect": INSPECT, "Control": {**CONTROL, **more, **RARE_CONTROL}, "Set up": set_up, "Tools": TOOLS}
 
 
 def all_commands() -> Commands:

@@ -16,6 +16,7 @@ from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.cli.output.prompt import Declined
 from pgctl.config import load, privileges
+from pgctl.config.layout import Layout
 from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory
 from pgctl.dcs.cluster_store import ClusterStore
@@ -25,7 +26,6 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.setup.layout import Layout
 
 if TYPE_CHECKING:
     from pgctl.rest.client import MemberClient

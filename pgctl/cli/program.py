@@ -159,6 +159,18 @@ _SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": _WIDEST
 def cli(ctx: click.Context, /, **parameters: object) -> None:
     """Show and control highly available PostgreSQL clusters.
 
+    \b
+    Most people need these:
+      pgctl setup        make a cluster, beginning with this host
+      pgctl status       is it healthy, and what to do if not
+      pgctl list         its members, their roles and their lag
+      pgctl switchover   move the primary to another host
+      pgctl edit-config  change a setting on all members
+
+    \b
+    For example:
+      pgctl edit-config --pg work_mem=64MB
+
     CLUSTER can be left out when the configuration names one. `pgctl COMMAND --help` shows a command's options.
 
     Exit codes: 0 done or already so, 1 refused or failed, 2 wrong usage, 3 outcome unknown, 4 the DCS does not answer.

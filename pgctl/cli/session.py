@@ -12,11 +12,11 @@ import psycopg2.extensions
 
 from pgctl.cli.context import CommandContext
 from pgctl.config import load, privileges
+from pgctl.config.layout import Layout
 from pgctl.model import own_sessions
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant
-from pgctl.setup.layout import Layout
 
 _CONNECT_TIMEOUT = 5
 _NO_ANSWER = "no answer in time"

@@ -10,6 +10,13 @@ import binascii
 import re
 from datetime import UTC, datetime
 
+NOT_YET_VALID = "not yet valid"
+"""Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
+BEGIN_AGAIN = (
+    "If the clock of the first host was ahead during `pgctl setup`, start again there: "
+    "systemctl stop pgctl-agent pgctl-etcd; rm /etc/pgctl/ca.* /etc/pgctl/host.*; pgctl setup"
+)
+"""The hint for a cluster of one member. Its server keeps its data."""
 _PEM = re.compile(r"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----", re.DOTALL)
 _VERSION = 0xA0
 _FORMATS = {0x17: "%y%m%d%H%M%SZ", 0x18: "%Y%m%d%H%M%SZ"}

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.config.layout import Layout
 from pgctl.config.sections import Configuration
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied
@@ -22,7 +23,6 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall, show_seconds
 from pgctl.setup import ca, configuration, host
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File
 
 _STORE_WITHIN = Seconds(5.0)

@@ -10,19 +10,12 @@ import re
 import ssl
 from collections.abc import Sequence
 
+from pgctl.config.layout import Layout
 from pgctl.primitives.units import Wall
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Generate, Step
 
 _CA_DAYS, _HOST_DAYS = 36500, 800
 """Days of validity. The CA outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
-NOT_YET_VALID = "not yet valid"
-"""Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
-BEGIN_AGAIN = (
-    "If the clock of the first host was ahead during `pgctl setup`, start again there: "
-    "systemctl stop pgctl-agent pgctl-etcd; rm /etc/pgctl/ca.* /etc/pgctl/host.*; pgctl setup"
-)
-"""The hint for a cluster of one member. Its server keeps its data."""
 
 
 def name_error(name: str) -> str | None:

@@ -3,11 +3,11 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from pgctl.config.layout import Layout
 from pgctl.config.sections import StoreSection
 from pgctl.model import addresses, settings
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import defaults, yaml_edit
-from pgctl.setup.layout import Layout
 from pgctl.setup.yaml_edit import inline
 
 Section = Mapping[str, Any]

@@ -10,7 +10,7 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, PeerError, PgctlError, RequestRefused, explained
 from pgctl.primitives.net import Http, Tls, json_body
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
+from pgctl.rest import certificates, schema
 from pgctl.setup import admission, ca
 from pgctl.setup.admission import Answer, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
@@ -18,7 +18,7 @@ from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 _CONNECT_WITHIN = 5.0
 _ANSWER_WITHIN = Seconds(40.0)
 PORTS = f"{CLIENT_PORT}, {PEER_PORT}, {REST_PORT}"
-_CLOCK = (ca.NOT_YET_VALID, "has expired")
+_CLOCK = (certificates.NOT_YET_VALID, "has expired")
 
 
 def place_of(member: str) -> tuple[str, int]:
@@ -108,7 +108,7 @@ def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
                 f"the certificate of {member} is not valid by the clock of this host",
                 detail=error.detail,
                 hint="Compare `date` on both hosts. Set the clock that is wrong, for example by `timedatectl set-ntp true`, "
-                f"and run the same command again. {ca.BEGIN_AGAIN}",
+                f"and run the same command again. {certificates.BEGIN_AGAIN}",
             ) from error
         raise
     except NoReply as error:

@@ -11,11 +11,11 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 
 from pgctl.config import distribution, machine, privileges
+from pgctl.config.layout import Layout
 from pgctl.model.values import json_values
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
 from pgctl.setup.facts import DEBIAN, LOGS, DebianServer, Host
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Call, File, Generate, Step, psql
 
 _UNITS = ("/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")

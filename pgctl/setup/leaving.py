@@ -5,8 +5,8 @@ The agent's configuration goes last, so that an interrupted run is continued.
 
 from collections.abc import Mapping
 
+from pgctl.config.layout import Layout
 from pgctl.setup.facts import ENTRY_FILES, RETIRED, DebianServer
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step, systemctl
 
 STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from typing import Any, NamedTuple
 
+from pgctl.config.layout import Layout
 from pgctl.model import addresses, join_tokens
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
@@ -13,7 +14,6 @@ from pgctl.setup.admission import Request, write_etcd_hosts
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
 from pgctl.setup.facts import Host
 from pgctl.setup.host import Worker
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step
 
 _OTHERS_JOIN = Seconds(60.0)

@@ -4,12 +4,12 @@ import re
 from collections.abc import Mapping
 
 from pgctl.config import distribution
+from pgctl.config.layout import Layout
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import show_bytes
 from pgctl.setup import ca, configuration, defaults
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File, Step, psql, systemctl
 
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")

@@ -7,9 +7,9 @@ agent, and a witness has none.
 import logging
 from pathlib import Path
 
+from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import configuration, debian_entry, host, yaml_edit
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File
 
 log = logging.getLogger(__name__)

@@ -8,11 +8,11 @@ from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
 
+from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
 from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
-from pgctl.setup import ca
-from pgctl.setup.layout import Layout
+from pgctl.rest import certificates
 from pgctl.verdict import cluster, members, parameters, promotion, proxies, serving
 from pgctl.verdict.reading import Fact, Reading, Severity
 
@@ -66,8 +66,8 @@ def _store(reading: Reading) -> Iterator[Fact]:
             each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known
         )
         remedy = _START_ETCD if own_etcd else error.hint or "check the servers of the DCS"
-        if own_etcd and ca.NOT_YET_VALID in (error.detail or ""):
-            remedy = f"set the clock of this host if it is behind. {ca.BEGIN_AGAIN}"
+        if own_etcd and certificates.NOT_YET_VALID in (error.detail or ""):
+            remedy = f"set the clock of this host if it is behind. {certificates.BEGIN_AGAIN}"
         yield Fact(error.message, error.detail or "no answer in time", remedy)
 
 

@@ -48,7 +48,7 @@ RESTRICTED = (
             "postgresql/run.py",
             "agent/fencing/fence.py",
             "agent/system/init.py",
-            "cli/commands/set_up/demo.py",
+            "cli/commands/tools/demo.py",
             "cli/commands/inspect/psql.py",
             "cli/demo/*",
             "dcs/kubernetes/exec_plugin.py",
@@ -75,7 +75,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("secrets", "uuid.uuid1", "uuid.uuid4"),
-        ("cli/demo/*", "cli/setup/*", "cli/commands/set_up/setup.py", "agent/main.py", "backup/cli/*"),
+        ("cli/demo/*", "setup/cli/*", "agent/main.py", "backup/cli/*"),
         "what is set up gets passwords and tokens of its own; nothing that decides is random",
     ),
     Restricted(

@@ -26,7 +26,7 @@ def test_wheel_and_sdist_hold_every_file_that_is_installed(tmp_path: Path) -> No
     assert done.returncode == 0, done.stderr
     (wheel,), (sdist,) = (list((tmp_path / "dist").glob(each)) for each in ("*.whl", "*.tar.gz"))
     names = zipfile.ZipFile(wheel).namelist()
-    read = ("pgctl/agent/api/ui/*", "pgctl/cli/commands/set_up/shells/*", "pgctl/config/*.yaml")
+    read = ("pgctl/agent/api/ui/*", "pgctl/cli/commands/tools/shells/*", "pgctl/config/*.yaml")
     assert {str(path.relative_to(ROOT)) for files in read for path in ROOT.glob(files)} <= set(names)
     installed = [Path(name) for name in names if ".data/data/" in name]
     assert sorted(path.name for path in installed) == sorted(path.name for path in INSTALLED)

@@ -8,12 +8,12 @@ from contextlib import closing, suppress
 
 import pytest
 
+from pgctl.config.layout import Layout
 from pgctl.config.machine import ThisMachine
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable
 from pgctl.setup import ca, configuration, etcd_members, host, next_host, plan
 from pgctl.setup.etcd_members import EtcdMembers
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File
 from tests.contract import services
 from tests.unit.setup.test_setup_plan import MEMBER

@@ -17,7 +17,7 @@ from pgctl.agent.api.routes import HttpRequest, parse_request
 from pgctl.agent.api.waits import Steps, Turns
 from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.cli.commands.set_up import edit_config
+from pgctl.cli.commands.control import edit_config
 from pgctl.cli.output import formats, times
 from pgctl.config import dcs_url
 from pgctl.model import addresses, settings, sync

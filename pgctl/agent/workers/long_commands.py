@@ -3,9 +3,11 @@
 import logging
 import threading
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from pgctl.agent.shared.command_queue import JSON, Command, Reply
 from pgctl.agent.shared.services import SharedServices
+from pgctl.config.sections import Configuration
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
@@ -20,12 +22,20 @@ _MOST = 5
 """How many commands of one kind may run or wait. It is more than one so that a command repeated after Ctrl-C is accepted."""
 
 
+class OwnConfiguration(NamedTuple):
+    """`read` returns the configuration that the agent runs with. `ask_reload` has the loop read its file again."""
+
+    read: Callable[[], Configuration]
+    ask_reload: Callable[[], None]
+
+
 class LongCommands:
     """Used by the loop's thread. Each command has a thread; those of one kind run one after the other."""
 
-    def __init__(self, services: SharedServices, answers: Mapping[str, Answer]) -> None:
+    def __init__(self, services: SharedServices, answers: Mapping[str, Answer], own: OwnConfiguration) -> None:
         """`answers` has the function for each path."""
         self.services = services
+        self.own = own
         self.server = services.server
         self.clock = services.clock
         self._answers = answers

@@ -20,8 +20,6 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import times
-from pgctl.cli.setup import hosts
-from pgctl.cli.setup.origin import Origin
 from pgctl.config import distribution
 from pgctl.model import health
 from pgctl.model.backup import INCREMENTAL
@@ -31,6 +29,8 @@ from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, U
 from pgctl.primitives.units import Seconds, Wall, show_bytes
 from pgctl.rest import schema
 from pgctl.setup import configuration, defaults, host, yaml_edit
+from pgctl.setup.cli import hosts
+from pgctl.setup.cli.origin import Origin
 from pgctl.setup.configuration import Member
 from pgctl.setup.steps import Command, File, Step, systemctl
 

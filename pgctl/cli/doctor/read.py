@@ -9,9 +9,9 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from pgctl.cli import session
+from pgctl.cli import own_hosts, session
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.doctor import proxy, survey
+from pgctl.cli.doctor import survey
 from pgctl.cli.session import Session, SqlError
 from pgctl.config import build, check, load, table
 from pgctl.config.machine import ThisMachine
@@ -48,7 +48,7 @@ def tried(host: Host, cluster: Cluster) -> Host:
         server_certificate=_shown(*here),
         logins=tuple(_to_servers(host.postgres, cluster, here, other)),
         pooler_logins=tuple(_to_poolers(host.postgres, cluster)),
-        proxy_faults=tuple(proxy.faults(host.postgres, cluster, host.name)),
+        proxy_faults=tuple(own_hosts.proxy_faults(host.postgres, cluster, host.name)),
         server_parameters=dict(_server_parameters(host.postgres, cluster, running)),
     )
 

@@ -2,8 +2,8 @@
 
 from datetime import UTC, datetime
 
+from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
-from pgctl.cli.setup import votes
 from pgctl.cli.views import without_store
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
@@ -35,7 +35,8 @@ def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0)
     hidden = leader is not None and bool(answered) and leader.name not in answered
     listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)
     etcd = context.own_etcd
-    return Reading(cluster.scope, now, cluster, None, answers, None, votes.read(context, etcd) if etcd else (), listening)
+    votes = own_hosts.votes().read(context, etcd) if etcd else ()
+    return Reading(cluster.scope, now, cluster, None, answers, None, votes, listening)
 
 
 def verdict(context: CommandContext, cluster: Cluster, *, quick: bool = False) -> Verdict:

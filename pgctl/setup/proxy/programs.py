@@ -11,10 +11,10 @@ certificates that they belong to the cluster. pgctl-haproxy.service has the rout
 import ipaddress
 from typing import NamedTuple
 
+from pgctl.config.layout import Layout
 from pgctl.model import addresses
 from pgctl.model.values.proxy import HEALTH_PORT, MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
 from pgctl.setup.configuration import REST_PORT
-from pgctl.setup.layout import Layout
 from pgctl.setup.proxy import access
 from pgctl.setup.steps import File
 

@@ -12,11 +12,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from pgctl.config import distribution, machine, privileges
+from pgctl.config.layout import Layout
 from pgctl.model.values.proxy import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
 from pgctl.setup import ca, host
-from pgctl.setup.layout import Layout
 from pgctl.setup.proxy import programs
 from pgctl.setup.proxy.programs import DIRECTORY, KEEPALIVED, PGBOUNCER, Program, Site
 from pgctl.setup.steps import Command, File, Step, systemctl

@@ -20,6 +20,7 @@ from pgctl.agent.api import handler, routes
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.connection import SLOWEST
 from pgctl.agent.api.server import RestServer
+from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
 from pgctl.config.sections import Credentials, CtlSection, RestSection
 from pgctl.ha.types.view import Host, View
@@ -35,6 +36,7 @@ from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import ConfigError, PeerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import ApiCall, MemberClient
+from pgctl.setup.agent.extension import EXTENSION as setup
 from tests.contract.certificates import Authority
 from tests.unit.agent import snapshots
 from tests.unit.agent.fakes import PATIENCE, FakeClock, no_thread, refuse_positions, rest_services
@@ -52,7 +54,7 @@ class Site:
         self.wakeup, self.command_queue = services.wakeup, services.command_queue
         self.published_state, self.lease, self.members = services.published_state, services.lease, services.client
         self.lead()
-        self.server = RestServer(section, services, slowest)
+        self.server = RestServer(section, services, slowest, routes={**ROUTES, **setup.routes})
         self.server.start()
 
     def lead(self, reading: Cluster | None = None, me: Host | None = None) -> None:

@@ -22,7 +22,9 @@ class Asked:
     def __init__(self, answers):
         self.clock = FakeClock()
         published = SimpleNamespace(last_view=SimpleNamespace(settings=Settings()))
-        self.commands = LongCommands(SimpleNamespace(server=None, clock=self.clock, published_state=published), answers)
+        self.commands = LongCommands(
+            SimpleNamespace(server=None, clock=self.clock, published_state=published), answers, None
+        )
         self.replies: queue.Queue[Reply] = queue.Queue()
 
     def begin(self, path, body=None, method="POST", within=1e9):

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pgctl.cli.commands.set_up import edit_config
+from pgctl.cli.commands.control import edit_config
 from pgctl.model.member import RejectedParameter
 from pgctl.primitives.errors import ConfigError
 from pgctl.rest import schema

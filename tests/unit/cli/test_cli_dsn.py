@@ -5,11 +5,11 @@ from psycopg2.extensions import parse_dsn
 
 from pgctl.cli import connection_strings
 from pgctl.cli.connection_strings import Destination
-from pgctl.cli.doctor import proxy as doctor
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.values.proxy import Proxy
+from pgctl.setup.cli import proxy_faults as doctor
 from pgctl.setup.proxy import access
 
 HOSTS = {"a": "192.0.2.1", "b": "192.0.2.2"}

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgctl.cli.commands.set_up.edit_config import apply_edits
+from pgctl.cli.commands.control.edit_config import apply_edits
 from pgctl.cli.output import times
 from pgctl.config import load
 from pgctl.primitives.errors import ConfigError

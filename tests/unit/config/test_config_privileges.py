@@ -163,7 +163,8 @@ def test_setup_is_root_only_for_the_steps_that_need_it(place):
     (place / "theirs/way").symlink_to(place / "private")
     code = f"""
 from pgctl.config import privileges
-from pgctl.setup import host, layout, steps
+from pgctl.config import layout
+from pgctl.setup import host, steps
 privileges.guard()
 privileges.act_as("nobody", "{place}/etc", keep_root=True)
 def uid(name, root):

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.config import build
+from pgctl.config.layout import Layout
 from pgctl.config.reader import Reader
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model import join_tokens
@@ -16,7 +17,6 @@ from pgctl.primitives.units import Seconds, Wall
 from pgctl.rest import certificates
 from pgctl.setup import admission, ca, configuration, host, renewal
 from pgctl.setup.admission import Admission
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File
 from tests.inproc import InprocStore, SharedStore
 from tests.unit.setup.test_setup_plan import MEMBER

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.config.layout import Layout
 from pgctl.setup import ca, host
-from pgctl.setup.layout import Layout
 
 P256 = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
 EXTENSIONS = """\

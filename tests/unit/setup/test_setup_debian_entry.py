@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.config.layout import Layout
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
 from pgctl.primitives.errors import ServerError
 from pgctl.setup import debian_entry, repair
-from pgctl.setup.layout import Layout
 
 RELEASED = Path(__file__).with_name("released") / "fec7ac6"
 

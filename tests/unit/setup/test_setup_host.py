@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup.host import Worker
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import File, Generate
 
 STEPS = {

@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
+from pgctl.config.layout import Layout
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.config import text as config_text
 from pgctl.setup import facts, host, leaving
 from pgctl.setup.facts import DebianServer
-from pgctl.setup.layout import Layout
 
 
 def test_it_keeps_its_settings_and_certificate_and_waits_for_no_standby(tmp_path, monkeypatch):

@@ -6,11 +6,11 @@ import pytest
 import yaml
 
 from pgctl.config import check, dcs_url
+from pgctl.config.layout import Layout
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, plan, steps
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Command, File
 
 LAYOUT = Layout()

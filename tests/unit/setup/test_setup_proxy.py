@@ -5,12 +5,12 @@ import subprocess
 
 import pytest
 
+from pgctl.config.layout import Layout
 from pgctl.model import settings
 from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.units import Wall
 from pgctl.setup import ca, defaults, host
-from pgctl.setup.layout import Layout
 from pgctl.setup.proxy import access, programs, services
 from pgctl.setup.proxy.programs import Site
 from tests.balancer import HAPROXY, needs_haproxy

@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pgctl.cli.setup import first_host
 from pgctl.config import check, load
+from pgctl.config.layout import Layout
 from pgctl.setup import configuration, plan
+from pgctl.setup.cli import first_host
 from pgctl.setup.configuration import Member
-from pgctl.setup.layout import Layout
 
 RELEASES = pytest.mark.parametrize("files", [Path(__file__).with_name("released") / "fec7ac6"], ids=lambda path: path.name)
 

@@ -22,10 +22,6 @@ from pgctl.model.values import json_values
 
 STOP_WITHIN = 300.0
 """Seconds, after which a server that is still shutting down is stopped at once."""
-JOIN_WITHIN = 30.0
-"""Seconds: the DCS is asked, and a certificate is signed."""
-ETCD_WITHIN = 90.0
-"""Seconds: etcd reads all its data when it starts."""
 
 _NOTIFY_WITHIN = 15.0
 
@@ -92,11 +88,6 @@ def notify(change: ChangeRequest) -> AcceptedCommand:
     return accepted(change, {}, _NOTIFY_WITHIN)
 
 
-def join(change: ChangeRequest) -> AcceptedCommand:
-    """A host wants to become a member. Its token is checked later, against the DCS."""
-    return accepted(change, body_of(change, required=True), JOIN_WITHIN)
-
-
 def stop(change: ChangeRequest) -> Reply | AcceptedCommand:
     """Outside maintenance mode the agent would start the server again, or another member would take over."""
     view = change.snapshot.view
@@ -107,10 +98,6 @@ def stop(change: ChangeRequest) -> Reply | AcceptedCommand:
     if view.running is not None:
         raise Refused(503, f"{view.running.job.name} already in progress")
     return accepted(change, None, STOP_WITHIN)
-
-
-def restart_etcd(change: ChangeRequest) -> AcceptedCommand:
-    return accepted(change, {"dry_run": flag(body_of(change, required=False), "dry_run")}, ETCD_WITHIN)
 
 
 def promise(change: ChangeRequest) -> Reply | Ping:

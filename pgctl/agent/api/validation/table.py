@@ -25,8 +25,6 @@ ROUTES: Routes = {
     ("POST", schema.FAILSAFE): Route(_OPERATE, checks.promise),
     ("POST", schema.FORGET): Route(_OPERATE, checks.forget, "forget"),
     ("POST", schema.NOTIFY): Route(_OPERATE, checks.notify, "begin_long"),
-    ("POST", schema.JOIN): Route(Level.NOTHING, checks.join, "begin_long"),
-    ("POST", schema.RESTART_ETCD): Route(_OPERATE, checks.restart_etcd, "begin_long"),
     ("POST", schema.CITUS): Route(_OPERATE, checks.citus),
     ("POST", schema.MPP): Route(_OPERATE, checks.citus),
     ("POST", schema.SIGTERM): Route(_OPERATE, lambda change: Reply(501, "Server does not support this operation")),

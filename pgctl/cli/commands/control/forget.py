@@ -2,13 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 
-from pgctl.cli import options, target
+from pgctl.cli import options, own_hosts, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, RequestOutcome
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import proxies, votes
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
@@ -32,7 +31,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     Otherwise the other servers keep the WAL that the member lacks for another `member_slots_ttl`. Stop its agent and its
     server first: the command refuses a member that still runs.
     """
-    etcd = context.own_etcd
+    etcd, votes = context.own_etcd, own_hosts.votes()
     witnesses = votes.names(context, etcd) & set(words[-1:]) if etcd else set()
     cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | witnesses)
     if etcd and names and witnesses.issuperset(names) and witnesses.isdisjoint(known_names(cluster, words)):
@@ -50,7 +49,9 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
         forecast.confirm(context, cluster, f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?")
     results = run(context, cluster, names)
     code = context.print_output(member_operations.render(results))
-    proxies.forget(context, cluster, [result.member for result in results if result.outcome is RequestOutcome.DONE])
+    own_hosts.forget_proxies(
+        context, cluster, [result.member for result in results if result.outcome is RequestOutcome.DONE]
+    )
     for result in results:
         if etcd and result.outcome is RequestOutcome.DONE and (line := votes.remove(context, etcd, result.member)):
             context.print_message(line)
@@ -77,7 +78,7 @@ def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name:
     """Removes a host that is only an etcd member: a witness, or a member that was forgotten while its etcd ran."""
     if not force:
         prompt.confirm(f"Remove {name} from etcd?")
-    context.print_message(votes.remove(context, etcd, name) or "")
+    context.print_message(own_hosts.votes().remove(context, etcd, name) or "")
     return ExitCode.DONE
 
 

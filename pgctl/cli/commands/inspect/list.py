@@ -75,7 +75,7 @@ def show(
         return load_module("views.without_store").show(context, scope, render, error), None
     context.print_output(render(clusters))
     if context.output_format is Format.PRETTY and (etcd := context.own_etcd):
-        context.print_text(load_module("setup.votes").line(context, etcd))
+        context.print_text(load_module("own_hosts").votes().line(context, etcd))
     # Only now are the members asked: the table needs the DCS alone, and so does a script that reads it.
     judged = for_people or check
     quick = interval is not None

@@ -19,7 +19,7 @@ def runner(monkeypatch):
     instance = Instance(PostgresSection("/nowhere"), "prod", "b", clock, {})
     monkeypatch.setattr(dry_run, "_checks", {})
     monkeypatch.setattr(dry_run, "_ANSWER_WITHIN", 0.01)
-    found = LongCommands(SimpleNamespace(server=SimpleNamespace(configured=lambda: instance), clock=clock), {})
+    found = LongCommands(SimpleNamespace(server=SimpleNamespace(configured=lambda: instance), clock=clock), {}, None)
     yield found
     found.stop(PATIENCE)
 

@@ -11,10 +11,10 @@ from pgctl import features
 from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
-from pgctl.cli.setup import applications, first_host, hosts, proxies
-from pgctl.cli.setup.origin import Origin
 from pgctl.config import distribution
 from pgctl.setup import configuration, defaults, host, plan
+from pgctl.setup.cli import applications, first_host, hosts, proxies
+from pgctl.setup.cli.origin import Origin
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""

@@ -19,6 +19,11 @@ _EVERY = 30.0
 _VOTES_WITHIN = Seconds(2.0)
 
 
+def start(runner: LongCommands, _leads: Callable[[], bool]) -> None:
+    if renewal.has_ca(runner.own.read()):
+        HostCare(runner.own.read, runner.services.published_state, runner.clock, runner.own.ask_reload).start(runner)
+
+
 class HostCare:
     """`own` returns the agent's present configuration."""
 

@@ -9,7 +9,6 @@ import click
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
-from pgctl.cli.setup import hosts
 from pgctl.config import distribution
 from pgctl.dcs.store import Applied
 from pgctl.model import addresses
@@ -20,6 +19,7 @@ from pgctl.model.values.proxy import HEALTH_PORT, POOLER_PORT, READ_PORT, WRITE_
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, next_host
+from pgctl.setup.cli import hosts
 from pgctl.setup.proxy import access, programs, services
 from pgctl.setup.proxy.programs import Site
 from pgctl.setup.steps import Step, systemctl

@@ -10,13 +10,13 @@ import click
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.config import privileges
+from pgctl.config.layout import Layout
 from pgctl.model import addresses
 from pgctl.model.member import State
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, ca, configuration, etcd_members, host
 from pgctl.setup.facts import Host
-from pgctl.setup.layout import Layout
 from pgctl.setup.steps import Call, Step, show
 
 LAYOUT = Layout()

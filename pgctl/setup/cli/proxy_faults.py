@@ -4,12 +4,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from pgctl.cli.session import Login, Session, SqlError
+from pgctl.config.layout import Layout
 from pgctl.config.sections import PostgresSection
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
-from pgctl.setup.layout import Layout
 from pgctl.setup.proxy import access
 from pgctl.verdict.proxies import STATUS
 from pgctl.verdict.reading import Fact, Severity

@@ -7,13 +7,13 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import hosts
 from pgctl.model import failover_outcome, health
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.values.etcd_status import EtcdStatus, verdict
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, plan
+from pgctl.setup.cli import hosts
 from pgctl.setup.etcd_members import EtcdMembers
 
 _PRIMARY_WITHIN = 180.0

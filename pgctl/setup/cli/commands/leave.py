@@ -11,13 +11,13 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import first_host, hosts, proxies
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, etcd_members, host, leaving, plan
+from pgctl.setup.cli import first_host, hosts, proxies
 from pgctl.setup.configuration import Member
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.facts import DebianServer, Host

@@ -6,7 +6,6 @@ from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import hosts
 from pgctl.config import dcs_url, distribution, load, machine, table
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
@@ -15,6 +14,7 @@ from pgctl.model import addresses
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.setup import ca, configuration, defaults, host, plan
+from pgctl.setup.cli import hosts
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import DebianServer, Host
 

@@ -6,10 +6,10 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.cli.setup import hosts
 from pgctl.dcs.store import Applied
 from pgctl.model.join_tokens import JoinToken
 from pgctl.primitives.errors import RequestRefused, UsageError
+from pgctl.setup.cli import hosts
 
 
 @options.command("token")

@@ -5,10 +5,10 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import hosts, proxies
 from pgctl.config import privileges
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, host
+from pgctl.setup.cli import hosts, proxies
 from pgctl.setup.proxy import services
 
 

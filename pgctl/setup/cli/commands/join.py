@@ -5,11 +5,11 @@ import click
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.cli.setup import first_host, hosts, proxies
 from pgctl.model import memory_limits
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, plan
+from pgctl.setup.cli import first_host, hosts, proxies
 from pgctl.setup.next_host import Newcomer
 from pgctl.setup.steps import File
 

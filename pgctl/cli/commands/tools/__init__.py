@@ -1,0 +1,1 @@
+"""Commands for what surrounds a cluster: a demo, a load balancer, the shell."""

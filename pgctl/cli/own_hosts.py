@@ -1,0 +1,34 @@
+"""What the core's commands use of the hosts that `pgctl setup` made. That feature is imported only when it is asked for."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Protocol, cast
+
+from pgctl import features
+from pgctl.cli.context import CommandContext
+from pgctl.config.sections import PostgresSection
+from pgctl.model.cluster import Cluster
+from pgctl.model.values.etcd_status import EtcdStatus
+from pgctl.verdict.reading import Fact
+
+
+class Votes(Protocol):
+    """The members of etcd on the cluster's hosts. `options` is the section `etcd3`."""
+
+    def read(self, context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdStatus, ...]: ...
+    def line(self, context: CommandContext, options: Mapping[str, object]) -> str: ...
+    def names(self, context: CommandContext, options: Mapping[str, object]) -> set[str]: ...
+    def remove(self, context: CommandContext, options: Mapping[str, object], name: str) -> str | None: ...
+
+
+def votes() -> Votes:
+    return cast(Votes, features.load_setup("votes"))
+
+
+def forget_proxies(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
+    """Takes these hosts out of the proxies of all others. Raises PgctlError."""
+    features.load_setup("proxies").forget(context, cluster, names)
+
+
+def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Fact]:
+    """Connects through the proxies as a client would. `name` is this host's member."""
+    yield from features.load_setup("proxy_faults").faults(postgres, cluster, name)

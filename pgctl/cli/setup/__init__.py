@@ -1,1 +1,0 @@
-"""The code that `setup`, `join`, `token` and `reset-votes` share."""

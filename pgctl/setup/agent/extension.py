@@ -1,0 +1,45 @@
+"""What this feature adds to the agent: it admits hosts, restarts the local etcd, and looks after its host."""
+
+from collections.abc import Mapping
+
+from pgctl.agent.api.access import Level
+from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Route, accepted, body_of, flag
+from pgctl.agent.extension import Extension
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.rest import schema
+from pgctl.setup import etcd_program
+from pgctl.setup.admission import Admission
+from pgctl.setup.agent import host_care
+
+JOIN_WITHIN = 30.0
+"""Seconds: the DCS is asked, and a certificate is signed."""
+ETCD_WITHIN = 90.0
+"""Seconds: etcd reads all its data when it starts."""
+
+
+def _check_join(change: ChangeRequest) -> AcceptedCommand:
+    """A host wants to become a member. Its token is checked later, against the DCS."""
+    return accepted(change, body_of(change, required=True), JOIN_WITHIN)
+
+
+def _check_restart_etcd(change: ChangeRequest) -> AcceptedCommand:
+    return accepted(change, {"dry_run": flag(body_of(change, required=False), "dry_run")}, ETCD_WITHIN)
+
+
+def _answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
+    """Admits a host, or restarts the local etcd; never both at once. Raises PgctlError."""
+    own, body = runner.own.read(), command.body
+    if command.path == schema.JOIN:
+        return Admission(runner.services.store, runner.clock).admit(body, own)._asdict()
+    return etcd_program.restart(own, runner.clock, dry_run=bool(body["dry_run"]))._asdict()
+
+
+EXTENSION = Extension(
+    routes={
+        ("POST", schema.JOIN): Route(Level.NOTHING, _check_join, "begin_long"),
+        ("POST", schema.RESTART_ETCD): Route(Level.OPERATE, _check_restart_etcd, "begin_long"),
+    },
+    long_commands={schema.JOIN: _answer, schema.RESTART_ETCD: _answer},
+    periodic=(host_care.start,),
+)

@@ -1,0 +1,1 @@
+"""The commands that run on a host to set it up, and the code that they share."""

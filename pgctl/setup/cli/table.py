@@ -1,0 +1,16 @@
+"""The commands that this feature adds to `pgctl`. It imports nothing, because --help reads it."""
+
+_IN = "pgctl.setup.cli.commands"
+
+SET_UP = {
+    "setup": (f"{_IN}.setup:setup", "Make this host the first one of a cluster."),
+    "join": (f"{_IN}.join:join", "Make this host a member of a cluster that `setup` has made."),
+    "leave": (f"{_IN}.leave:leave", "Take this host out of its cluster."),
+    "token": (f"{_IN}.token:token", "Create, list and revoke the tokens by which hosts join."),
+    "proxy": (f"{_IN}.proxy:proxy", "Remove this host's proxies, or keep them configured."),
+}
+"""The section "Set up" of --help. The other commands are listed under "Control"."""
+COMMANDS = {
+    **SET_UP,
+    "reset-votes": (f"{_IN}.reset_votes:reset_votes", "Rebuild etcd from this host after a permanent loss of quorum."),
+}
