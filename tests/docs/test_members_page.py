@@ -1,4 +1,4 @@
-"""The command on the page about members makes the configuration of a new one."""
+"""The command on the page about an own DCS makes the configuration of a new member."""
 
 import re
 import subprocess
@@ -8,7 +8,7 @@ import yaml
 
 from pgctl.config import sample
 
-PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "members.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "own-dcs.md").read_text()
 
 
 def test_the_new_member_has_a_name_and_addresses_of_its_own_and_no_bootstrap_and_all_else_alike(tmp_path: Path) -> None:
