@@ -13,7 +13,7 @@ python=$(interpreter /usr/bin/python3) && "$python" -c 'import sys; sys.exit(sys
     fail "/usr/bin/python3 is not there, or older than 3.11" "Install python3, or make the package on a newer release."
 "$python" -c 'import ensurepip, venv' 2>/dev/null || install_packages python3-venv
 # With "~" the package for a later system is the newer one. Debian's testing and unstable have no number.
-version=$(scripts/version.sh)
+version=$(scripts/version.sh --apt)
 version=$version~$(. /etc/os-release && echo "$ID${VERSION_ID:-$VERSION_CODENAME}")
 
 place=$(mktemp -d)
@@ -46,16 +46,19 @@ mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
 sed -i 's|/usr/local/|/usr/|g' "$root"/usr/lib/systemd/system/pgctl-*.service
 ln -s /opt/pgctl/bin/pgctl /opt/pgctl/bin/pgctl-agent "$root/usr/bin"
 
-mkdir -p "$root/usr/share/doc/pgctl"
+scripts/licenses.sh "$home"/lib/python*/site-packages "$root/usr/share/doc/pgctl/licenses"
 cat LICENSE - >"$root/usr/share/doc/pgctl/copyright" <<END
 
-The package bundles these libraries. The folder *.dist-info of each holds or names its licence, below /opt/pgctl/lib.
+The package bundles these libraries, unchanged from PyPI, where their sources are. Their licences are in the folder licenses.
 
 $bundled
 
-psycopg2-binary holds libpq (PostgreSQL License), OpenSSL (Apache-2.0, in /usr/share/common-licenses), and what they link to:
+psycopg2-binary holds libpq, OpenSSL, and what they link to:
 
 $(ls "$home"/lib/python*/site-packages/psycopg2_binary.libs)
+
+cryptography holds OpenSSL and Rust crates. Each crate without a file licenses/rust-* is used under Apache-2.0. The folders
+*.dist-info/sboms below /opt/pgctl/lib name versions and origins. The LGPL is in /usr/share/common-licenses.
 END
 
 # Any server will do. "postgresql" alone would add the newest one where the repository of postgresql.org is in use.
@@ -79,6 +82,8 @@ cat >"$root/DEBIAN/postinst" <<'END'
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
 # A host that `pgctl setup` or `pgctl join` made gets this release's repairs at once.
 [ "$1" != configure ] || [ ! -e /etc/pgctl/host.csr ] || (cd / && runuser -u postgres -- /opt/pgctl/bin/python -m pgctl.setup.repair)
+# It only configures the proxies, which run on with their connections.
+[ "$1" != configure ] || [ ! -d /run/systemd/system ] || systemctl try-restart --no-block pgctl-proxy
 END
 mkdir -p "$root/etc/needrestart/conf.d"
 cat >"$root/etc/needrestart/conf.d/pgctl.conf" <<'END'

@@ -1,8 +1,9 @@
 #!/bin/sh
-# version.sh: prints the version of a build of this tree, which pip and apt order alike.
+# version.sh [--apt]: prints the version of a build of this tree, which comes after those of its ancestors.
 #
-# The commit with the tag vVERSION, and a tree without git, have that of pgctl/__init__.py. Any other commit has
-# VERSION+COMMITS.gHASH, which comes after VERSION and after each of its ancestors. Uncommitted changes add ".dirty".
+# The commit with the tag vVERSION, and a tree without git, have that of pgctl/__init__.py. A later commit has
+# VERSION+COMMITS.gHASH, and one before the tag VERSION.devCOMMITS+gHASH. Uncommitted changes add ".dirty".
+# --apt spells ".dev" as apt needs it, "~".
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -13,7 +14,12 @@ if [ -e .git ]; then
     if [ -n "$changes" ] || ! git tag --points-at HEAD | grep -qxF "v$version"; then
         [ "$(git rev-parse --is-shallow-repository)" = false ] ||
             fail "the commits of a shallow clone cannot be counted" "Run: git fetch --unshallow"
-        version=$version+$(git rev-list --count HEAD).g$(git rev-parse --short=8 HEAD)${changes:+.dirty}
+        count=$(git rev-list --count HEAD) commit=g$(git rev-parse --short=8 HEAD)${changes:+.dirty}
+        if [ -n "$(git tag --merged HEAD --list "v$version")" ]; then
+            version=$version+$count.$commit
+        else
+            version=$version.dev$count+$commit
+        fi
     fi
 fi
-echo "$version"
+if [ "${1:-}" = --apt ]; then echo "$version" | sed 's/\.dev/~/'; else echo "$version"; fi

@@ -56,10 +56,12 @@ def test_apt_takes_each_later_build_for_newer(tmp_path) -> None:
     (tmp_path / "pgctl").mkdir()
     script = """
         commit() { git add -A; git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m a; }
-        release() { echo "__version__ = \\"$1\\"" >pgctl/__init__.py; commit; git tag "v$1"; scripts/version.sh; }
+        begin() { echo "__version__ = \\"$1\\"" >pgctl/__init__.py; commit; }
+        release() { begin "$1"; git tag "v$1"; scripts/version.sh --apt; }
         git init -q; release 0.9.0
-        for _ in 1 2 3 4 5 6 7 8 9 10; do commit; scripts/version.sh; done
-        release 0.10.0; touch new; scripts/version.sh
+        for _ in 1 2 3 4 5 6 7 8 9 10; do commit; scripts/version.sh --apt; done
+        for _ in 1 2; do begin 0.10.0; scripts/version.sh --apt; done
+        release 0.10.0; touch new; scripts/version.sh --apt
     """
     versions = subprocess.run(
         ["sh", "-euc", script], cwd=tmp_path, capture_output=True, text=True, check=True

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+import pgctl
 from pgctl.agent.api import routes
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
@@ -118,7 +119,7 @@ def test_status_of_a_primary() -> None:
         "database_system_identifier": "7000000000000000001",
         "patroni": {"version": "4.1.0", "scope": "prod", "name": "a"},
         "pgctl": {
-            "version": "0.1.0",
+            "version": pgctl.__version__,
             "looked_age_s": 0.0,
             "rule": "follow.90",
             "can_rewind": False,
