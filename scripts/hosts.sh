@@ -8,18 +8,20 @@
 #   hosts.sh cut N, mend N   pulls its network cable, and puts it back
 #   hosts.sh crash N         its power goes; `power N` boots it again
 #   hosts.sh wipe N          the same, and its disk is a new one
+#   hosts.sh root            prints where their Debian is, and makes it if need be
 #   hosts.sh stop            all of them go, with their disks
 #
 # Needs root, network namespaces, overlay mounts and cgroup v2. Nothing outside can be reached from these hosts, nor they from
 # there. What they share, a Debian, is made once, in some minutes, and kept in the cache; STATE=DIR names another place for it.
 # HOSTS=NAME gives another three, apart from these. All three mount the same /srv, which outlives a wipe.
+# SUITE=trixie, given to every command, makes them of another Debian than this machine's.
 # NET=192.0.2 boots them in that network instead, without IPv6.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
 [ "$(id -u)" = 0 ] || fail "only root can start a systemd" "Run it by sudo."
-suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
+suite=${SUITE:-$(. /etc/os-release && echo "$VERSION_CODENAME")}
 state=${STATE:-$(cache_directory)}
 tag=pgctl-${HOSTS:-host}
 base=$state/hosts-$suite disks=/var/tmp/${tag}s
@@ -129,6 +131,7 @@ boot)
     network
     for n in ${2:-1 2 3}; do power "$n"; done
     ;;
+root) make_base && echo "$base/root" ;;
 on) shift && on "$@" ;;
 beside) shift && exec nsenter --net=/run/netns/$tag-switch --root="$base/root" --wd="$base/root" -- sh -c "$*" ;;
 serve)

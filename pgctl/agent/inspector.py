@@ -4,6 +4,7 @@ import socket
 from contextlib import suppress
 
 from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.system import updates
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
 from pgctl.model import health
@@ -37,14 +38,21 @@ class Inspector:
         published = self._services.published_state
         self._read_catalogs(published.last_view, _UNASKED)
         self._proxy = self._probe(published.read().cluster)
-        published.inspection = self._catalogs._replace(proxy=self._proxy)
+        self._publish()
+
+    def _publish(self) -> None:
+        published = self._services.published_state
+        postmaster = published.last_view.server.postmaster
+        replaced = postmaster is not None and updates.is_replaced(postmaster.pid)
+        installed = updates.installed_version()
+        published.inspection = self._catalogs._replace(proxy=self._proxy, installed=installed, new_binaries=replaced)
 
     def _renew(self) -> None:
         """Runs in a thread of the REST API, so that `pgctl status` shows a subscription as it is now."""
         published = self._services.published_state
         if published.last_view.server.phase is Phase.PRIMARY:
             self._read_catalogs(published.last_view, _ASKED)
-            published.inspection = self._catalogs._replace(proxy=self._proxy)
+        self._publish()
 
     def _read_catalogs(self, view: View, good_for: float) -> None:
         """Keeps the last findings while the server cannot be asked, or should not be: a failure is no good news."""

@@ -1,4 +1,6 @@
-"""What an agent finds out besides its cycles: what would not survive a promotion, and whether clients get through. Pure."""
+"""What an agent finds out besides its cycles: what would not survive a promotion, whether clients get through, and what
+an update has replaced. Pure.
+"""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -31,6 +33,10 @@ class Inspection(NamedTuple):
     collations: Mapping[str, str] = MappingProxyType({})
     """The locale of each database → the version of the library that sorts by it on this host."""
     proxy: ProxyProbe | None = None
+    installed: str = ""
+    """The release of pgctl that a new agent would run on this host."""
+    new_binaries: bool = False
+    """An update has replaced the program that its server runs."""
 
     def sorts_unlike(self, other: "Inspection") -> tuple[str, ...]:
         """The locales of which both know a version, and not the same."""
@@ -43,6 +49,8 @@ def to_mapping(found: Inspection) -> dict[str, object]:
         "async_subscriptions": [each._asdict() for each in found.subscriptions],
         "collations": dict(found.collations),
         "proxy": found.proxy and found.proxy._asdict(),
+        "installed": found.installed,
+        "new_binaries": found.new_binaries,
     }
     return {name: value for name, value in fields.items() if value}
 
@@ -56,4 +64,6 @@ def of(answer: PeerStatus) -> Inspection:
         tuple(json_values.record(Subscription, each) for each in json_values.rows(own.get("async_subscriptions"))),
         {name: str(version) for name, version in json_values.fields(own.get("collations")).items()},
         ProxyProbe(json_values.text(proxy.get("leader")) or "", dead, unreached) if proxy else None,
+        json_values.text(own.get("installed")) or "",
+        json_values.flag(own.get("new_binaries")),
     )

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import election, forecast, health, restarts, settings, upgrade_status
+from pgctl.model import election, forecast, health, inspection, restarts, settings, upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
@@ -60,6 +60,8 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         return f"on its host, `{logs}` and the server's log have the details"
     if member.state == State.RUNNING and not any(map(_serves, reading.statuses.values())):
         return "nothing here: it follows the next leader by itself"
+    if not health.is_streaming(member) and name in reading.by_name and inspection.of(reading.by_name[name]).new_binaries:
+        return f"an update has replaced the binaries that its server runs: `{reading.command('restart', name)}`"
     if not health.is_streaming(member):
         again = reading.command("reinit", name)
         return f"on its host, `{logs}` and the server's log say why. If it cannot catch up: `{again}`"

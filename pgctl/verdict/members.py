@@ -201,5 +201,5 @@ def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str])
             found.setdefault(text, []).append(answer.name)
     if len(found) > 1:
         evidence = "; ".join(f"{text} on {', '.join(names)}" for text, names in sorted(found.items()))
-        again = "on its host: systemctl restart pgctl-agent" if what == "agents" else reading.command("upgrade")
-        yield Fact(f"the {what} have different versions", evidence, f"install the newest everywhere, then {again}")
+        remedy = f"install the newest everywhere, then {reading.command('upgrade')}"
+        yield Fact(f"the {what} have different versions", evidence, remedy)

@@ -1,50 +1,48 @@
-# A cluster that an earlier release has made gets this package while an application writes. Its settings stay, and it is repaired.
-[ "$ip" = 4 ] || { say "no host could join that release over IPv6" && exit; }
-earlier=${EARLIER_PACKAGE:-}
-if [ -z "$earlier" ]; then
-    mkdir "$place/earlier"
-    git archive fec7ac6 | tar -x -C "$place/earlier"
-    earlier=$place/earlier/$("$place/earlier/scripts/deb.sh")
-fi
+# Three hosts get this package over the last one before 1.0, and then over itself as a later release, while an application
+# writes. Each time `status` names the agents, and one `pgctl upgrade` restarts them all with one switchover.
+[ "$ip" = 4 ] || { say "once is enough" && exit; }
+earlier=$(scripts/hosts-deb.sh 4c53d842)
 boot "$earlier"
-sql 1 'create table kept as select 42 n'
-on 1 "echo 'host all all samenet scram-sha-256' >>/etc/postgresql/15/main/pg_hba.conf
-    pgctl setup --yes --adopt --address $(address 1)"
-on 1 systemctl stop postgresql@15-main # its agent starts it again. After `pgctl restart` this unit may stop the new server too
-healthy 1 "1 [a-z]*, none"
-for n in 2 3; do join $n "$(on 1 pgctl token new)"; done
-healthy 1
+set_up
 write
 settings=$(on 1 pgctl show-config)
 
-say "the package restarts nothing, and no entry of Debian names the data any more"
-processes() { on 1 'systemctl show -P MainPID pgctl-agent pgctl-etcd; head -n 1 /var/lib/postgresql/15/main/postmaster.pid'; }
-before=$(processes)
-for n in 1 2 3; do install $n; done
-is "the processes" "$(processes)" "$before"
-on 1 "pg_lsclusters; ! pg_lsclusters | grep ' /var/lib/postgresql/15/main' && grep 'pre-vote: true' /etc/pgctl/etcd.conf"
-on 1 "perl -e 'do \"/etc/needrestart/conf.d/pgctl.conf\"; exit !grep { \"pgctl-agent.service\" =~ \$_ } keys %{\$nrconf{override_rc}}'"
+processes() { for n in 1 2 3; do on $n 'systemctl show -P MainPID pgctl-agent pgctl-etcd; pgrep -xo postgres'; done; }
+timeline() { sql "$(with_role 1 Leader)" "select substr(pg_walfile_name(pg_current_wal_lsn()), 8, 1)"; }
+named() { on 1 pgctl status | tr -s ' \n' ' ' | grep -o "Update: $1"; } # WORDS
 
-say "the earlier agent still configures its server"
-on 1 pgctl edit-config --force -q -p work_mem=7MB
-applied() { [ "$(sql 1 'show work_mem')" = 7MB ]; }
-await applied
-on 1 pgctl edit-config --force -q -p work_mem=null
-
-say "what apt purge does to that entry leaves the data alone"
-on 1 'DEBIAN_FRONTEND=noninteractive DPKG_MAINTSCRIPT_PACKAGE=postgresql-15 /var/lib/dpkg/info/postgresql-15.postrm purge' || true
-is "the row" "$(sql 1 'table kept')" 42
-
-for n in 3 2 1; do
-    say "the agent of host $n restarts"
-    on $n systemctl restart pgctl-agent
-    healthy $n
+upgrade() { # N: run on that host
+    before=$(timeline)
+    on "$1" 'pgctl status && pgctl upgrade --check && pgctl upgrade --force'
+    is "the timeline" "$(timeline)" $((before + 1))
+    is "the number of agents of the installed release" "$(on 1 'pgctl version prod | grep -cF "pgctl $(pgctl --version | cut -d " " -f 2) "')" 3
+    healthy 1
+    on 1 'pgctl status >status && ! grep Update: status && pgctl upgrade | grep "Nothing to do"'
+    is "the cluster's settings" "$(on 1 pgctl show-config)" "$settings"
     writes_continue
+    all_there
+}
+
+say "an agent is restarted only where the package is installed"
+before=$(processes)
+install 1
+on 1 pgctl upgrade --check | tr -s ' \n' ' ' | grep -o 'db2: the agent runs.*no later release'
+
+say "the package restarts no agent, no server and no etcd"
+for n in 2 3; do install $n; done
+is "the processes" "$(processes)" "$before"
+named "the agent of db1, db2, db3 still runs pgctl 0.1.0"
+upgrade 1
+
+say "a later release, and PostgreSQL's program replaced as apt does it"
+dpkg-deb -R "$package" "$place/later"
+sed -i 's/^__version__ = .*/__version__ = "99.0.0"/' "$place"/later/opt/pgctl/lib/python*/site-packages/pgctl/__init__.py
+sed -i 's/^Version: .*/Version: 99.0.0/' "$place/later/DEBIAN/control"
+dpkg-deb -Znone --build "$place/later" "$place/later.deb" >/dev/null
+for n in 1 2 3; do
+    install $n "$place/later.deb"
+    on $n 'cd /usr/lib/postgresql/*/bin && cp -p postgres new && mv new postgres'
 done
-on 1 pgctl upgrade --force
-for n in 1 2 3; do on $n '! ls /etc/pgctl/etcd.changed 2>/dev/null'; done
-on 1 '! ls /etc/postgresql/15/*/postgresql.conf 2>/dev/null'
-healthy 1
-is "the cluster's settings" "$(on 1 pgctl show-config)" "$settings"
-writes_continue
-all_there
+await named "the agent of db1, db2, db3 still runs pgctl [^ ]* and 99.0.0 is installed"
+await named "the server of db1, db2, db3 still runs binaries"
+upgrade 3

@@ -106,7 +106,13 @@ RESTRICTED = (
     ),
     Restricted(
         ("sys.exit", "os._exit", "builtins.SystemExit", "builtins.exit", "builtins.quit"),
-        ("cli/program.py", "agent/main.py", "agent/fencing/process.py", "cli/demo/supervisor.py"),
+        (
+            "cli/program.py",
+            "agent/main.py",
+            "agent/fencing/process.py",
+            "cli/demo/supervisor.py",
+            "upgrade/agent/own_restart.py",
+        ),
         "only a program's main file exits; all others raise or return",
     ),
     Restricted(

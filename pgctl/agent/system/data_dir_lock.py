@@ -92,10 +92,19 @@ def _refusal(data_dir: str, detail: str) -> ConfigError:
     )
 
 
+def agent_of(data_dir: str) -> int:
+    """The process of the agent that looks after this directory; 0 if there is none."""
+    return _holder(_name(data_dir))[0]
+
+
+def _name(data_dir: str) -> str:
+    digest = hashlib.sha256(os.fsencode(os.path.realpath(data_dir))).hexdigest()
+    return f"\0pgctl-agent/{digest[:32]}"
+
+
 def _bind(data_dir: str) -> socket.socket:
     """Binds the abstract name. Raises ConfigError if another agent has it."""
-    digest = hashlib.sha256(os.fsencode(os.path.realpath(data_dir))).hexdigest()
-    name = f"\0pgctl-agent/{digest[:32]}"
+    name = _name(data_dir)
     lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
         lock.bind(name)

@@ -9,7 +9,7 @@ from pgctl.agent.api.validation.request import Route
 from pgctl.agent.extension import Extension
 from pgctl.model.server import ServerState
 from pgctl.rest import schema
-from pgctl.upgrade.agent import commands, jobs, validation
+from pgctl.upgrade.agent import commands, jobs, own_restart, validation
 from pgctl.upgrade.postgresql import place
 from pgctl.upgrade.rules import jobs as kinds
 
@@ -39,11 +39,16 @@ EXTENSION = Extension(
     },
     routes={
         ("POST", schema.UPGRADE_CHECK): Route(Level.OPERATE, validation.check, "begin_long"),
+        ("POST", schema.RESTART_AGENT): Route(Level.OPERATE, validation.restart_agent, "begin_long"),
         ("POST", schema.UPGRADE): Route(Level.ADMINISTER, validation.begin, "upgrade"),
         ("DELETE", schema.UPGRADE): Route(Level.ADMINISTER, validation.finish, "finish_upgrade"),
     },
     commands={"upgrade": commands.upgrade, "finish_upgrade": commands.finish},
-    long_commands={schema.UPGRADE_CHECK: commands.ask_host, schema.UPGRADE: commands.ask_host},
+    long_commands={
+        schema.UPGRADE_CHECK: commands.ask_host,
+        schema.UPGRADE: commands.ask_host,
+        schema.RESTART_AGENT: own_restart.answer,
+    },
     probes=(_with_marks,),
     cleanups=(partial(place.settle, keep_copy=True),),
 )

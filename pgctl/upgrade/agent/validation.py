@@ -6,6 +6,7 @@ from pgctl.model.values import json_values
 
 UPGRADE_CHECK_WITHIN = 300.0
 """Seconds: `pg_upgrade --check` looks into every database."""
+_RESTART_AGENT_WITHIN = 25.0
 
 
 def check(change: ChangeRequest) -> AcceptedCommand:
@@ -14,6 +15,10 @@ def check(change: ChangeRequest) -> AcceptedCommand:
     if to is not None and (not isinstance(to, int) or isinstance(to, bool) or not 0 < to < 100):
         raise Refused(400, "to should be the number of a major version, such as 17")
     return accepted(change, {"to": to}, UPGRADE_CHECK_WITHIN)
+
+
+def restart_agent(change: ChangeRequest) -> AcceptedCommand:
+    return accepted(change, {"dry_run": flag(body_of(change, required=False), "dry_run")}, _RESTART_AGENT_WITHIN)
 
 
 def begin(change: ChangeRequest) -> AcceptedCommand:

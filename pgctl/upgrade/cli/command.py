@@ -67,11 +67,11 @@ def upgrade(
     ask_password: bool,
     as_json: bool,
 ) -> ExitCode:
-    """Upgrade PostgreSQL to the installed minor version, or to a major one.
+    """Restart onto installed updates, or upgrade PostgreSQL to a major version.
 
     The standbys restart one by one, each once all others stream. Then a switchover restarts the leader's server as a
-    standby. If `pgctl setup` made the cluster, etcd on these hosts restarts in the same way. If a run is interrupted, the
-    next one continues it.
+    standby. An agent that runs another release of pgctl than is installed restarts with its server. If `pgctl setup` made
+    the cluster, etcd on these hosts restarts in the same way. If a run is interrupted, the next one continues it.
 
     With --to the cluster gets a later major version. --check lists the blockers, and exits with status 1 if there are any.
     """
@@ -92,7 +92,7 @@ def upgrade(
     if back:
         return _roll_back(context, found, read_only, force)
     if to is None and not finish:
-        return _minor(context, found, read_only, force)
+        return _minor(context, found, login, read_only, force)
     if to is None:
         return _finish(context, found, login, dry_run=read_only, force=force)
     if not check and found.upgrade.open and found.upgrade.to == to:
@@ -209,19 +209,19 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
     return context.print_output(member_operations.render(results))
 
 
-def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) -> ExitCode:
-    hosts = read.read_hosts(context, cluster)
-    plan = minor.make_plan(cluster, hosts)
-    for fact in host_checks.plugins(cluster.scope, hosts):
+def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool, force: bool) -> ExitCode:
+    installed = minor.read_installed(context, cluster, login)
+    plan = minor.make_plan(cluster, installed)
+    for fact in host_checks.plugins(cluster.scope, installed.hosts):
         plan = plan._replace(blockers=(*plan.blockers, f"{fact.problem}, and {fact.evidence}: `{fact.remedy}`"))
-    etcd_hosts, done = etcd.read(context, cluster), minor.is_done(hosts)
+    etcd_hosts, done = etcd.read(context, cluster), minor.is_done(installed)
     plan = minor.Plan((), ()) if done else plan
     plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
-    context.print_message(*minor.describe(cluster, hosts), *etcd.describe(etcd_hosts))
+    context.print_message(*minor.describe(cluster, installed), *etcd.describe(etcd_hosts))
     if done and not etcd.waiting(etcd_hosts):
         context.print_message("Nothing to do: every server runs what is installed.")
         return context.print_output(member_operations.render((), already_printed=True))
-    expected = minor.of_plan(cluster, plan)
+    expected = minor.of_plan(cluster, plan, installed)
     expected = expected._replace(steps=(*expected.steps, *etcd.steps(etcd_hosts)))
     if check:
         return context.print_output(forecast.render(cluster.scope, expected))
@@ -232,7 +232,7 @@ def _minor(context: CommandContext, cluster: Cluster, check: bool, force: bool) 
     if not force:
         context.print_message(*expected.steps)
         prompt.confirm(f"Upgrade {cluster.scope}?")
-    results = minor.run(context, cluster, plan)
+    results = minor.run(context, cluster, installed, login)
     if member_operations.exit_code(results) is ExitCode.DONE:
         results += etcd.run(context, cluster)
     return context.print_output(member_operations.render(results, already_printed=True))

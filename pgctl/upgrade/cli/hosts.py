@@ -26,7 +26,7 @@ def unreachable(reading: Reading) -> Iterator[Fact]:
 def earlier_agents(reading: Reading) -> Iterator[Fact]:
     for name, host in reading.equipped.items():
         if host.format < FORMAT:
-            remedy = "install this release on its host, and restart its agent"
+            remedy = f"install this release on its host, then {reading.command('upgrade')}"
             yield Fact(f"{name} runs an earlier release of pgctl", "it does a live upgrade in another way", remedy, name)
 
 

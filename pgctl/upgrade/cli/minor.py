@@ -1,6 +1,6 @@
-"""Plans and carries out a minor upgrade, after which every server runs the binaries that are installed on its host.
+"""Plans and carries out a minor upgrade, after which every server and agent runs what is installed on its host.
 
-Each server restarts once all others are healthy, and the leader's by a switchover.
+Each member restarts once all others are healthy. The leader is the last, and first becomes a standby by a switchover.
 The plan follows from the servers' current state, so the next run continues an interrupted one.
 """
 
@@ -11,16 +11,38 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import leader_restart
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.session import Login
 from pgctl.model import forecast, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.forecast import Forecast
 from pgctl.model.member import Member
 from pgctl.primitives.units import Instant, show_version
 from pgctl.rest import schema
-from pgctl.upgrade.cli import read
+from pgctl.upgrade import outdated
+from pgctl.upgrade.cli import agents, read
+from pgctl.upgrade.cli.agents import Agents
 from pgctl.upgrade.host_report import HostReport
 
 Hosts = Mapping[str, HostReport | str]
+
+
+class Installed(NamedTuple):
+    """What the hosts have. `hosts` lacks those with an agent from before 1.0 that will restart, and its server with it."""
+
+    hosts: Hosts
+    agents: Agents
+
+    @property
+    def servers(self) -> tuple[str, ...]:
+        """The members whose server is known to run other binaries."""
+        return tuple(name for name, host in self.hosts.items() if isinstance(host, HostReport) and host.restart_changes)
+
+
+def read_installed(context: CommandContext, cluster: Cluster, login: Login) -> Installed:
+    """An agent from before 1.0 would import the code for its report from the later release, and fail."""
+    found = agents.read(context, cluster, login)
+    unasked = [name for name in agents.restartable(found) if found[name].before_1]
+    return Installed(read.read_hosts(context, cluster, but=unasked), found)
 
 
 class Plan(NamedTuple):
@@ -34,14 +56,14 @@ class Plan(NamedTuple):
         return tuple(member.name for member in self.members)
 
 
-def make_plan(cluster: Cluster, hosts: Hosts) -> Plan:
-    changes = {name for name, host in hosts.items() if isinstance(host, HostReport) and host.restart_changes}
+def make_plan(cluster: Cluster, installed: Installed) -> Plan:
+    changes = {*installed.servers, *agents.restartable(installed.agents)}
     waiting = [member for member in cluster.members if member.name in changes]
     ordered = tuple(sorted(waiting, key=lambda member: (member.name == cluster.leader_name, member.name)))
-    return Plan(ordered, (*_blockers(cluster, hosts), *_only_synchronous(cluster, ordered)))
+    return Plan(ordered, (*_blockers(cluster, installed), *_only_synchronous(cluster, ordered)))
 
 
-def _blockers(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
+def _blockers(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
     """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
     found = list(health.problems(cluster))
     if cluster.upgrade.keeper:
@@ -51,8 +73,9 @@ def _blockers(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
     if cluster.settings.pause:
         found.append("the cluster is in maintenance mode: `pgctl resume` ends it")
     if len(cluster.members) < 2:
-        found.append("there is no standby that could take over: `pgctl restart` stops the server for some seconds")
-    for name, host in hosts.items():
+        restart = "systemctl restart pgctl-agent" if installed.agents else "pgctl restart"
+        found.append(f"there is no standby that could take over: `{restart}` stops the server for some seconds")
+    for name, host in installed.hosts.items():
         if isinstance(host, str):
             found.append(f"{name} does not say which binaries it has: {host}")
         elif not host.bin_dir:
@@ -74,26 +97,29 @@ def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str,
     )
 
 
-def is_done(hosts: Hosts) -> bool:
-    """Whether every server is known to run what is installed."""
-    return all(isinstance(host, HostReport) and host.bin_dir and not host.restart_changes for host in hosts.values())
+def is_done(installed: Installed) -> bool:
+    """Whether every server is known to run what is installed, and no agent is left that pgctl could restart."""
+    known = all(isinstance(host, HostReport) and host.bin_dir for host in installed.hosts.values())
+    return known and not installed.servers and not agents.restartable(installed.agents)
 
 
-def describe(cluster: Cluster, hosts: Hosts) -> tuple[str, ...]:
-    """A line for each member: what its host has, and whether its server runs that."""
+def describe(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
+    """A line for each member: what its host has, and whether its server runs that. Then one for each outdated agent."""
     lines = []
     for member in sorted(cluster.members, key=lambda member: member.name):
-        host = hosts.get(member.name)
+        host = installed.hosts.get(member.name)
         if isinstance(host, HostReport) and host.bin_dir:
             state = "installed, and not running yet" if host.restart_changes else "running"
             lines.append(f"  {member.name}: PostgreSQL {show_version(host.version)} of {host.bin_dir} {state}")
-    return tuple(lines)
+    return (*lines, *agents.describe(installed.agents))
 
 
-def of_plan(cluster: Cluster, wanted: Plan) -> Forecast:
+def of_plan(cluster: Cluster, wanted: Plan, installed: Installed) -> Forecast:
     """Returns the forecast for --check."""
     found = forecast.of_restart(cluster, wanted.members, {}, moves=True)
-    return found._replace(action="upgrade", problems=wanted.blockers)
+    names = [name for name in wanted.names if name in agents.restartable(installed.agents)]
+    more = (f"The agent of {', '.join(names)} restarts with its server, while that is a standby.",) if names else ()
+    return found._replace(action="upgrade", steps=(*found.steps, *more), problems=wanted.blockers)
 
 
 # --- carrying out the plan --------------------------------------------------------------------------------------------
@@ -103,13 +129,13 @@ _STREAMS_WITHIN = 120.0
 _POLL_INTERVAL = 1.0
 
 
-def run(context: CommandContext, cluster: Cluster, plan: Plan) -> list[MemberResult]:
-    """Restarts each server in turn and prints the result. Stops at the first failure.
+def run(context: CommandContext, cluster: Cluster, installed: Installed, login: Login) -> list[MemberResult]:
+    """Restarts each member in turn and prints the result. Stops at the first failure.
 
     It plans again after each restart, because another command may restart servers, or the leader may change.
     """
     results: list[MemberResult] = []
-    while plan.members:
+    while (plan := make_plan(cluster, installed)).members:
         member = plan.members[0]
         if plan.blockers:
             result = MemberResult(member.name, RequestOutcome.SKIPPED, "; ".join(plan.blockers))
@@ -117,17 +143,35 @@ def run(context: CommandContext, cluster: Cluster, plan: Plan) -> list[MemberRes
             result = MemberResult(member.name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries")
         else:
             member_operations.announce_restart(context, member.name, plan.names[1:])
-            result = _restart(context, cluster, member)
+            result = _restart(context, cluster, member, installed, login)
         results.append(result)
         context.print_message(member_operations.describe(result))
         if result.outcome not in SUCCESSFUL:
             break
         cluster = context.read_cluster(cluster.scope)
-        plan = make_plan(cluster, read.read_hosts(context, cluster))
+        installed = read_installed(context, cluster, login)
+    if results:
+        context.print_message(*agents.describe(installed.agents))
     return results
 
 
-def _restart(context: CommandContext, cluster: Cluster, member: Member) -> MemberResult:
+def _restart(context: CommandContext, cluster: Cluster, member: Member, installed: Installed, login: Login) -> MemberResult:
+    """Other binaries get a restart of their own before the agent's, for that one checks whether they can start."""
+    done = []
+    if member.name in (cluster.leader_name, *installed.servers):
+        result = _restart_server(context, cluster, member)
+        if result.outcome not in SUCCESSFUL or member.name not in agents.restartable(installed.agents):
+            return result
+        done.append(result.text)
+    agent = installed.agents[member.name]
+    if (refused := agents.request_restart(context, cluster, member, agent, login)) is not None:
+        return refused
+    if (missing := _await_all(context, cluster.scope, member, former=agent.running)) is not None:
+        return MemberResult(member.name, RequestOutcome.FAILED, f"{missing}. On its host: journalctl -u pgctl-agent")
+    return MemberResult(member.name, RequestOutcome.DONE, "; ".join((*done, "its agent runs the installed release")))
+
+
+def _restart_server(context: CommandContext, cluster: Cluster, member: Member) -> MemberResult:
     longest = member_operations.longest_restart(cluster.settings, cluster.settings.primary_start_timeout)
     if member.name == cluster.leader_name:
         until = Instant(context.clock.now() + longest)
@@ -141,14 +185,19 @@ def _restart(context: CommandContext, cluster: Cluster, member: Member) -> Membe
     return MemberResult(member.name, RequestOutcome.DONE, "restarted, and streams again")
 
 
-def _await_all(context: CommandContext, scope: str, member: Member) -> str | None:
-    """Waits until the member's agent reports streaming and the DCS shows no problem. Returns None, or why it timed out."""
+def _await_all(context: CommandContext, scope: str, member: Member, former: str | None = None) -> str | None:
+    """Waits until the member's agent reports streaming and the DCS shows no problem. Returns None, or why it timed out.
+
+    The answer must not come from an agent of the release `former`.
+    """
     deadline = context.deadline(_STREAMS_WITHIN)
     while True:
         cluster = context.read_cluster(scope)
         (status,) = member_operations.ask_status(context, [member])
         streams = member.tags.nostream or status.body.get("replication_state") == "streaming"
-        problems = health.problems(cluster)
+        problems = list(health.problems(cluster))
+        if former and outdated.agent(status).running in (former, ""):
+            problems.append(f"its agent still runs pgctl {former}" if status.body else "its agent has not come back")
         if streams and not problems:
             return None
         if context.clock.now() >= deadline:

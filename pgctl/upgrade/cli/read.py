@@ -1,6 +1,6 @@
 """Reads all that the checks need: the leader's databases, and what every member's host has. Changes nothing."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
@@ -97,9 +97,11 @@ def _read_database(connect: Callable[[str], Session], name: str, major: int) -> 
     return Database(name, found)
 
 
-def read_hosts(context: CommandContext, cluster: Cluster, to: int | None = None) -> Mapping[str, HostReport | str]:
+def read_hosts(
+    context: CommandContext, cluster: Cluster, to: int | None = None, but: Collection[str] = ()
+) -> Mapping[str, HostReport | str]:
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
-    members = sorted(health.with_silent(cluster), key=lambda member: member.name)
+    members = sorted((each for each in health.with_silent(cluster) if each.name not in but), key=lambda member: member.name)
     body: Mapping[str, object] = {} if to is None else {"to": to}
     results = member_operations.send(context, members, "POST", schema.UPGRADE_CHECK, body, _AGENT_TIMEOUT)
     return {result.member: _report(result) for result in results}
@@ -109,6 +111,6 @@ def _report(result: member_operations.MemberResult) -> HostReport | str:
     if result.status == 501:
         return "it runs Patroni, or an older pgctl"
     if result.status == 500:  # agents of earlier releases import this code late, from the package that has replaced theirs
-        return f"{result.text}. If it still runs an earlier release than is installed: systemctl restart pgctl-agent"
+        return f"{result.text}. If it still runs an earlier release than is installed, restart it: pgctl upgrade"
     report = read_host_report(result.body) if result.status == 200 else None
     return report or result.text or str(result.outcome)

@@ -3,6 +3,6 @@
 COMMANDS = {
     "upgrade": (
         "pgctl.upgrade.cli.command:upgrade",
-        "Upgrade PostgreSQL to the installed minor version, or to a major one.",
+        "Restart onto installed updates, or upgrade PostgreSQL to a major version.",
     ),
 }

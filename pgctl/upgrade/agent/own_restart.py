@@ -1,0 +1,54 @@
+"""Restarts an agent, so that it runs the installed release.
+
+An agent may not control systemd. So it ends as at `systemctl stop`, by that signal, and systemd starts the next.
+
+An agent from before 1.0 knows no such request. Its server runs this module of the later release instead, in the data
+directory: `python -m pgctl.upgrade.agent.own_restart [--dry-run]`.
+"""
+
+import os
+import signal
+import sys
+
+import pgctl
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.system import data_dir_lock, updates
+from pgctl.agent.workers.long_commands import Document, LongCommands
+from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.setup import host
+from pgctl.upgrade.outdated import AgentRelease
+
+
+def why_not(pid: int) -> str | None:
+    """Why no agent would follow if this process ended; None if one would."""
+    try:
+        unit = host.run(("systemctl", "show", "--property", "MainPID,Restart", "pgctl-agent"), timeout=5.0).split()
+    except PgctlError:
+        unit = []
+    if not pid or f"MainPID={pid}" not in unit:
+        return "it does not run as systemd's unit pgctl-agent"
+    return None if "Restart=always" in unit else "its unit lacks Restart=always"
+
+
+def answer(_runner: LongCommands, command: Command) -> Document:
+    """Reports the releases. Unless it is a dry run, an outdated agent then ends, perhaps before its answer has left."""
+    release = AgentRelease(pgctl.__version__, updates.installed_version())
+    if release.outdated:
+        release = release._replace(problem=why_not(os.getpid()) or "")
+        if not release.problem and not command.body["dry_run"]:
+            os.kill(os.getpid(), signal.SIGTERM)
+    return release._asdict()
+
+
+def main(words: list[str]) -> int:
+    pid = data_dir_lock.agent_of(os.getcwd())
+    if (problem := why_not(pid)) is not None:
+        sys.stderr.write(f"pgctl: the agent of this server cannot be restarted: {problem}\n")
+        return ExitCode.FAILED
+    if not words:
+        os.kill(pid, signal.SIGTERM)
+    return ExitCode.DONE
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,45 @@
+#!/bin/sh
+# hosts-deb.sh [COMMIT]: makes the package of this tree, or of COMMIT, for the Debian of hosts.sh, and prints its path.
+#
+# That of a commit is kept in the cache. For another Debian than this machine's (SUITE) it is made in a throwaway copy of the
+# hosts' own, with this machine's network and certificates; that needs root.
+set -eu
+cd "$(dirname "$0")/.."
+. scripts/lib.sh
+
+own=$(. /etc/os-release && echo "$VERSION_CODENAME")
+suite=${SUITE:-$own} out=dist
+if [ $# = 0 ]; then
+    [ "$suite" != "$own" ] || exec scripts/deb.sh
+else
+    out=$(cache_directory)/packages/$1-$suite
+    ! ls "$out"/*.deb 2>/dev/null || exit 0
+fi
+
+place=$(mktemp -d)
+trap 'rm -rf "$place"' EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM HUP
+source=$place/over/source
+mkdir -p "$source" "$place/over/etc" "$place/work" "$place/root" "$out"
+if [ $# = 0 ]; then
+    scripts/source.sh "$source"
+    cp -R scripts "$source"
+else
+    git archive "$1" | tar -x -C "$source"
+fi
+
+if [ "$suite" = "$own" ]; then
+    "$source/scripts/deb.sh" >&2
+else
+    base=$(scripts/hosts.sh root)
+    cp /etc/hosts /etc/resolv.conf "$place/over/etc"
+    cp "${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}" "$place/over/trusted.crt"
+    unshare --mount sh -euc 'mount -t overlay -o "lowerdir=$1,upperdir=$2/over,workdir=$2/work" overlay "$2/root"
+        mount -t proc proc "$2/root/proc"
+        mount --rbind /dev "$2/root/dev"
+        chroot "$2/root" env -i HOME=/root PATH=/usr/sbin:/usr/bin PIP_CERT=/trusted.crt /source/scripts/deb.sh' sh "$base" "$place" >&2
+fi
+name=$(ls "$source/dist")
+mv "$source/dist/$name" "$out"
+echo "$out/$name"

@@ -1,0 +1,117 @@
+"""After a package update: status names what still runs the former release, and upgrade restarts it."""
+
+import shutil
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import pgctl
+from pgctl.agent.system import updates
+from pgctl.rest import schema
+from pgctl.upgrade.agent import own_restart
+from pgctl.upgrade.outdated import AgentRelease
+from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.upgrade.cli.test_cli_upgrade import installed, restarts
+
+
+def reports(cluster: FakeCluster, name: str, **own: object) -> None:
+    answers = cluster.agent(name).answers
+    answers["GET", "/patroni"] = (200, {**answers["GET", "/patroni"][1], "pgctl": own})
+
+
+def updated(cluster: FakeCluster, *names: str, problem: str = "") -> list[str]:
+    """These agents run 1.0.0 beside an installed 1.1.0; the list fills with those that restart."""
+    done: list[str] = []
+    for name in names:
+
+        def answer(body: Mapping[str, Any], name: str = name) -> tuple[int, object]:
+            running = "1.1.0" if name in done else "1.0.0"
+            if not body["dry_run"]:
+                done.append(name)
+                reports(cluster, name, version="1.1.0", installed="1.1.0")
+            return 200, AgentRelease(running, "1.1.0", problem)._asdict()
+
+        reports(cluster, name, version="1.0.0", installed="1.1.0")
+        cluster.agent(name).answers["POST", schema.RESTART_AGENT] = answer
+    return done
+
+
+def test_status_names_outdated_agents_and_servers_and_stays_healthy(prod: FakeCluster) -> None:
+    reports(prod, "a", version="1.1.0", installed="1.1.0")
+    assert "Update:" not in prod.run("status").stdout
+    reports(prod, "a", version="1.1.0", installed="1.1.0", new_binaries=True)
+    reports(prod, "b", version="1.0.0", installed="1.1.0")
+    reports(prod, "c", version="0.1.0")
+    shown = prod.run("status")
+    said = " ".join(shown.stdout.split())
+    assert shown.exit_code == 0, said
+    assert "the agent of b still runs pgctl 1.0.0, and 1.1.0 is installed: pgctl upgrade prod" in said
+    assert f"the agent of c still runs pgctl 0.1.0, and this is {pgctl.__version__}" in said
+    assert "the server of a still runs binaries that an update has replaced" in said
+
+
+@pytest.mark.parametrize("replaced", [True, False])
+def test_a_standby_that_cannot_reconnect_after_an_update_is_restarted_and_not_cloned(prod: FakeCluster, replaced) -> None:
+    prod.member("b", replication_state="in archive recovery")
+    reports(prod, "b", version="1.0.0", new_binaries=replaced)
+    said = " ".join(prod.run("status").stdout.split())
+    assert ("pgctl restart prod b" in said, "reinit" in said) == (replaced, not replaced), said
+
+
+def test_an_agent_restarts_after_its_server_has_shown_that_the_binaries_start(prod: FakeCluster) -> None:
+    installed(prod, "c")
+    done = updated(prod, "b", "c")
+    assert "The agent of b, c restarts" in prod.run("upgrade", "--check").stdout and not done
+    result = prod.run("upgrade", "--force")
+    assert result.exit_code == 0 and done == ["b", "c"] and restarts(prod) == ["c"], result.output
+    assert "c: done (restarted, and streams again; its agent runs the installed release)" in result.stdout
+    assert "Nothing to do" in prod.run("upgrade").stdout
+
+
+def test_the_leaders_agent_is_the_last_after_one_switchover(prod: FakeCluster) -> None:
+    installed(prod)
+    updated(prod, "a", "b", "c")
+    steps = [line.split()[:2] for line in prod.run("upgrade", "--check").stdout.splitlines()]
+    assert [step for step in steps if step[1:] in (["is"], ["hands"])][:3] == [["b", "is"], ["c", "is"], ["a", "hands"]]
+
+
+def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod: FakeCluster) -> None:
+    installed(prod)
+    done = updated(prod, "b", problem="its unit lacks Restart=always")
+    result = prod.run("upgrade", "--force")
+    assert not done and "b: the agent runs pgctl 1.0.0" in result.stdout and "lacks Restart=always" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("unit", "why"),
+    [
+        ("echo Restart=always; echo MainPID=7", None),
+        ("echo Restart=on-failure; echo MainPID=7", "its unit lacks Restart=always"),
+        ("echo Restart=always; echo MainPID=77", "it does not run as systemd's unit pgctl-agent"),
+        ("exit 1", "it does not run as systemd's unit pgctl-agent"),
+    ],
+)
+def test_an_agent_ends_only_if_systemd_starts_the_next(tmp_path: Path, monkeypatch, unit: str, why: str | None) -> None:
+    (tmp_path / "systemctl").write_text(f"#!/bin/sh\n{unit}\n")
+    (tmp_path / "systemctl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert own_restart.why_not(7) == why
+
+
+def test_what_is_installed_is_read_from_the_disk(tmp_path: Path) -> None:
+    assert updates.installed_version() == pgctl.__version__
+    package = tmp_path / "__init__.py"
+    assert updates.installed_version(str(package)) == ""
+    package.write_text('"""A later one."""\n\n__version__ = "7.0.0+3.gabc"\n')
+    assert updates.installed_version(str(package)) == "7.0.0+3.gabc"
+
+
+def test_a_replaced_program_is_noticed(tmp_path: Path) -> None:
+    program, new = (Path(shutil.copy("/bin/sh", tmp_path / name)) for name in ("postgres", "new"))
+    with subprocess.Popen([program], stdin=subprocess.PIPE) as running:
+        assert not updates.is_replaced(running.pid)
+        new.replace(program)
+        assert updates.is_replaced(running.pid)
