@@ -30,7 +30,7 @@ from tests.e2e.witness import Witness
 from tests.e2e.writer import Writer
 
 SETTINGS: Mapping[str, Mapping[str, object]] = {
-    PGCTL: NEW_CLUSTER,
+    PGCTL: {**NEW_CLUSTER, "synchronous_mode": False},  # as the other is
     PATRONI: {"ttl": 30, "loop_wait": 10, "retry_timeout": 10, "failsafe_mode": False},
 }
 PATIENCE = 180.0

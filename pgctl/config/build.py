@@ -316,7 +316,8 @@ def _watchdog(reader: Reader) -> WatchdogSection:
     word = reader.text("watchdog.mode").lower()
     if word not in _WATCHDOG:
         reader.report("watchdog.mode", f'must be automatic, off or required, not "{word}": off is used', error=False)
-    margin = reader.number("watchdog.safety_margin", 5, -1, parse_seconds)
+    place = "watchdog.safety_margin"
+    margin = None if reader.raw(place) in (None, "") else reader.number(place, 5, -1, parse_seconds)
     return _written(reader, "watchdog", WatchdogSection)(mode=_WATCHDOG.get(word, "off"), safety_margin=margin)
 
 

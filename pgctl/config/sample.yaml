@@ -158,8 +158,8 @@ bootstrap:
         - host all all 127.0.0.1/32 scram-sha-256
         - host all all samenet scram-sha-256
         - host replication replicator samenet scram-sha-256
-    ttl: 10  # how long a leader's lease lasts without renewal
-    loop_wait: 4  # the longest time between two cycles of an agent
+    ttl: 9  # how long a leader's lease lasts without renewal
+    loop_wait: 3  # the longest time between two cycles of an agent
     retry_timeout: 3  # how long one operation on the DCS or the server may be retried
     # maximum_lag_on_failover: 1048576  # WAL that a standby may miss and still be promoted unasked
     # maximum_lag_on_syncnode: -1  # WAL a synchronous standby may miss and stay one; 0, -1: any
@@ -168,7 +168,7 @@ bootstrap:
     # primary_start_timeout: 300  # time a primary has to come up after a crash, or to be promoted, then others take over; 0: none after a crash
     # primary_stop_timeout: 0  # time to stop, after a checkpoint, before it is forced; 0: 30 s, and 60 s when the agent ends
     # primary_race_backoff: 0  # wait before a race while WAL still arrives
-    # synchronous_mode: off  # keep synchronous standbys, and promote only them
+    synchronous_mode: true  # keep synchronous standbys, and promote only them
     # synchronous_mode_strict: false  # block commits when there is no synchronous standby
     # synchronous_node_count: 1  # how many synchronous standbys to keep
     failsafe_mode: true  # stay primary without the DCS while all members agree

@@ -169,7 +169,7 @@ class WatchdogSection(NamedTuple):
     mode: str = "automatic"
     device: str = "/dev/watchdog"
     driver: str = "default"
-    safety_margin: int = 5
+    safety_margin: int | None = None
 
 
 class AgentSection(NamedTuple):

@@ -80,7 +80,7 @@ def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
 
     A new leader does not wait as long as a follower would.
     """
-    lock_acquired, least = pulse.leading and not last.leading, pulse.duration * (1 / 4 if pulse.leading else 3 / 8)
+    lock_acquired, least = pulse.leading and not last.leading, pulse.duration * (1 / 4 if pulse.leading else 3 / 10)
     return pulse.after_readings and (lock_acquired or pulse.now - last.now >= least)
 
 

@@ -92,10 +92,17 @@ class Setting(NamedTuple):
 
 
 _DEFAULTS = Settings()
-NEW_CLUSTER: Mapping[str, object] = {"ttl": 10, "loop_wait": 4, "retry_timeout": 3, "failsafe_mode": True}
-"""The settings of a new cluster whose configuration gives none. With them a lost host is replaced in about ten seconds, and
-an outage of the DCS does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and
-for members that run Patroni.
+NEW_CLUSTER: Mapping[str, object] = {
+    "ttl": 9,
+    "loop_wait": 3,
+    "retry_timeout": 3,
+    "failsafe_mode": True,
+    "synchronous_mode": True,
+}
+"""The settings of a new cluster, however it begins, unless its `bootstrap.dcs` has others. With them a lost host costs no
+commit and at most ten seconds: the lease, half a second until etcd notices its end, and the promotion. An outage of the DCS
+does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and for members that run
+Patroni.
 """
 
 TABLE: tuple[Setting, ...] = (

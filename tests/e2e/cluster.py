@@ -70,7 +70,8 @@ class Cluster:
         bin_dir: str = "",
     ) -> None:
         self.clock = SystemClock()
-        self.plan = replace(_reserved(plans.new(directory, nodes, dcs)), dcs_settings={"failsafe_mode": False, **settings})
+        plain = {"failsafe_mode": False, "synchronous_mode": False}
+        self.plan = replace(_reserved(plans.new(directory, nodes, dcs)), dcs_settings={**plain, **settings})
         if bin_dir:
             self.plan = replace(self.plan, bin_dir=bin_dir)
         if beside is not None:

@@ -171,7 +171,9 @@ def slack(timeout: int) -> int:
 
 
 def wanted(section: WatchdogSection, ttl: float) -> int:
-    """The time-out in whole seconds."""
+    """The time-out in whole seconds. The default margin is 5 s, but 4 s where a new cluster's ttl has no room for more."""
+    if section.safety_margin is None:
+        return int(ttl - (5 if ttl - 5 >= SHORTEST else 4))
     return int(ttl // 2 if section.safety_margin == -1 else ttl - section.safety_margin)
 
 

@@ -44,7 +44,7 @@ def test_it_renews_every_quarter_of_the_ttl() -> None:
     assert renewals(30, 40, lambda _: APPLIED) == [0, 7.5, 15, 22.5, 30, 37.5]
 
 
-@pytest.mark.parametrize(("leading", "least", "latest"), [(True, 7.5, 13.5), (False, 11.25, 15)])
+@pytest.mark.parametrize(("leading", "least", "latest"), [(True, 7.5, 13.5), (False, 9, 15)])
 def test_where_readings_help_it_waits_for_the_end_of_a_cycle(leading: bool, least: float, latest: float) -> None:
     status = LeaseStatus(Instant(100), 30, leading, after_readings=True)
     assert lease_renewal.pause(status) == latest

@@ -5,9 +5,10 @@ from pathlib import Path
 import pytest
 
 from pgctl.agent.fencing import watchdog as watchdogs
-from pgctl.agent.fencing.watchdog import Watchdog
+from pgctl.agent.fencing.watchdog import Watchdog, wanted
 from pgctl.agent.fencing.watchdog_devices import FileDevice, LinuxDevice
 from pgctl.config.sections import WatchdogSection
+from pgctl.model.settings import NEW_CLUSTER
 from pgctl.primitives.units import Instant
 from tests.unit.agent.fakes import FakeClock, FakeWatchdog, FakeWatchdogDevice, fake_watchdog
 
@@ -150,3 +151,8 @@ def test_what_is_no_device_is_not_used(tmp_path: Path) -> None:
     assert str(path) in own.arm(TTL) and own.missing
     assert isinstance(watchdogs.device_of(WatchdogSection()), LinuxDevice)
     assert isinstance(watchdogs.device_of(WatchdogSection(driver="testing")), FileDevice)
+
+
+@pytest.mark.parametrize(("ttl", "timeout"), [(30, 25), (10, 5), (NEW_CLUSTER["ttl"], 5)])
+def test_the_default_margin_leaves_a_new_cluster_its_watchdog(ttl: int, timeout: int) -> None:
+    assert wanted(WatchdogSection(), ttl) == timeout

@@ -67,7 +67,7 @@ def test_the_sample_loads_and_has_no_problem(tmp_path: Path) -> None:
     found = local.read(str(path), {})
     assert check.problems(GOOD, machine=Told()) == ()
     assert (found.agent.scope, found.agent.name, found.rest.connect_address) == ("prod", "node1", "192.0.2.1:8008")
-    assert "\n    ttl: 10  # how long a leader's lease lasts without renewal" in SAMPLE
+    assert "\n    ttl: 9  # how long a leader's lease lasts without renewal" in SAMPLE
     assert found.postgres.bin_dir == ""
 
 

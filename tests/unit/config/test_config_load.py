@@ -176,7 +176,8 @@ def test_nulls_inside_one_file_are_kept(tmp_path: Path) -> None:
 def test_a_new_cluster_without_settings_of_its_own_begins_with_quick_ones(tmp_path):
     assert loaded(tmp_path, {"bootstrap": {"initdb": ["data-checksums"]}}).bootstrap.dcs == settings.NEW_CLUSTER
     assert loaded(tmp_path, {"bootstrap": {"dcs": None}}).bootstrap.dcs == {}
-    assert settings.read(settings.NEW_CLUSTER) == (settings.Settings(**settings.NEW_CLUSTER), ())
+    meant = settings.Settings(**settings.NEW_CLUSTER)._replace(synchronous_mode=settings.SyncMode.ON)
+    assert settings.read(settings.NEW_CLUSTER) == (meant, ())
 
 
 def test_a_whole_document_in_a_variable_stands_alone(tmp_path: Path) -> None:
