@@ -2,19 +2,36 @@
 
 The loop keeps running and does the switchover; this module only says when the agent may end. It may end at once if no other
 member could take over or the cluster is paused, and always after `LONGEST`. `shutdown` then does the rest.
+
+The request serves only the agent that made it. If that one is killed first, the next agent of the member withdraws it, or
+the server that has just started again would stop a second time.
 """
 
 import logging
+from contextlib import suppress
 
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Reply
-from pgctl.primitives.units import Instant
+from pgctl.model.cluster import Cluster
+from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 
 log = logging.getLogger(__name__)
 
 LONGEST = 20.0
 """Seconds. Service managers wait at least 30 s before they kill a process."""
+REQUESTED_BY = "the end of its agent"
+_WITHDRAW_WITHIN = Seconds(3.0)
+
+
+def withdraw(services: Services, cluster: Cluster) -> None:
+    """Removes the request that an earlier agent of this member left. If that fails, it is carried out."""
+    request = cluster.failover_request
+    if request is not None and (request.leader, request.by) == (services.name, REQUESTED_BY):
+        log.info("withdrawing the switchover that the previous agent requested as it ended")
+        with suppress(PgctlError):
+            services.store.write_failover_request(None, expect=cluster.revision("failover"), budget=_WITHDRAW_WITHIN)
 
 
 class ExitSwitchover:
@@ -49,7 +66,7 @@ class ExitSwitchover:
                 "switchover",
                 self._on_reply,
                 until,
-                requested_by="the end of its agent",
+                requested_by=REQUESTED_BY,
             )
         )
         return until

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import extension, inspector, notifier, reload, shutdown
+from pgctl.agent import exit_switchover, extension, inspector, notifier, reload, shutdown
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands.execute import CommandExecutor
@@ -31,7 +31,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
-from pgctl.agent.workers import stop_server
+from pgctl.agent.workers import removed_members, stop_server
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
@@ -48,6 +48,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import Host
 from pgctl.model import addresses, sync
 from pgctl.model import settings as settings_table
+from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 from pgctl.model.settings import Settings
 from pgctl.postgresql.config import settings_copy
@@ -173,13 +174,17 @@ class Agent:
         for clean_up in FEATURES.cleanups:
             clean_up(self.services.server.instance)
         self._lease_renewer.start()
-        self._refuse_duplicate_name()
+        if (cluster := self._read_at_start()) is not None:
+            self._refuse_duplicate_name(cluster)
+            exit_switchover.withdraw(self.services, cluster)
         self._rest.start()
         self._watcher.start()
         for start in FEATURES.periodic:
             start(self._long_commands, lambda: self.services.lease.read().held)
         self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
         self._long_commands.repeat(inspector.EVERY, inspector.Inspector(self.services).poll)
+        if self._configuration.store.kind == "kubernetes":
+            self._long_commands.repeat(removed_members.EVERY, removed_members.RemovedMembers(self.services).poll)
         systemd.notify(self._environment, systemd.READY)
         reason = self.loop.run()
         systemd.notify(self._environment, systemd.STOPPING)
@@ -256,29 +261,35 @@ class Agent:
             return last, (f"{kind}: the DCS cannot be read with it ({error}); correct that, and reload again",)
         return last, (f"{kind}: {reload.RESTART_AGENT}",)
 
-    def _refuse_duplicate_name(self) -> None:
-        """Raises ConfigError if an agent of this name runs already, or if PostgreSQL would confuse the name with another
-        member's. An unreadable DCS is no error.
+    def _read_at_start(self) -> Cluster | None:
+        """Reads the cluster; None if the DCS does not answer.
 
-        The check is skipped while the previous agent's promise stands. The name then belongs to this host, and a leader that
+        It is not asked while the previous agent's promise stands. The name then belongs to this host, and a leader that
         cannot reach the DCS needs this member's answer before its lease ends.
         """
-        name, promise = self._configuration.agent.name, self.services.promise.read()
+        promise = self.services.promise.read()
         if promise is not None and promise.ping is not None and self.services.clock.now() < promise.until:
+            return None
+        try:
+            return self.services.store.read(budget=_NAME_CHECK)
+        except StoreUnreachable:
+            return None
+
+    def _refuse_duplicate_name(self, cluster: Cluster) -> None:
+        """Raises ConfigError if an agent of this name runs already, or if PostgreSQL would take it for another member's."""
+        name = self._configuration.agent.name
+        if other := sync.namesake(name, [each.name for each in cluster.members]):
+            raise ConfigError(
+                f'PostgreSQL cannot tell the member "{name}" from "{other}"',
+                detail=f"It keeps {sync.LONGEST_NAME} bytes of a name.",
+                hint="Give this member another name.",
+            )
+        member = cluster.member(name)
+        if member is None or not member.api_url:
             return
         try:
-            cluster = self.services.store.read(budget=_NAME_CHECK)
-            if other := sync.namesake(name, [each.name for each in cluster.members]):
-                raise ConfigError(
-                    f'PostgreSQL cannot tell the member "{name}" from "{other}"',
-                    detail=f"It keeps {sync.LONGEST_NAME} bytes of a name.",
-                    hint="Give this member another name.",
-                )
-            member = cluster.member(name)
-            if member is None or not member.api_url:
-                return
             self.services.client.get(member.api_url, schema.LIVENESS, budget=_NAME_CHECK)
-        except (StoreUnreachable, OutcomeUnknown, PeerError):
+        except (OutcomeUnknown, PeerError):
             return
         raise ConfigError(
             f'an agent for a member called "{name}" runs already',

@@ -4,7 +4,7 @@ A write returns or raises as `store` describes, and is never repeated here. A wr
 the revision that was read.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import TypeVar
 
@@ -63,7 +63,9 @@ class ClusterStore:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes, self.revision = (*notes, *malformed_documents(snapshot)), snapshot.revision
         cluster = build_cluster(self._scope, snapshot, self._settings, config, journal=journal)
-        cluster = cluster._replace(kept=settings_table.kept(config or {}, self._settings))
+        cluster = cluster._replace(
+            kept=settings_table.kept(config or {}, self._settings), pod_namespace=self._store.pod_namespace
+        )
         return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
@@ -71,6 +73,14 @@ class ClusterStore:
         with suppress(StoreUnreachable):
             return cluster._replace(alarms=self._store.alarms(budget=budget))
         return cluster
+
+    def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
+        """See `Store.services`."""
+        return self._store.services(budget=budget)
+
+    def removed(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
+        """See `Store.removed`."""
+        return self._store.removed(names, budget=budget)
 
     def log_in_with(self, section: StoreSection) -> bool:
         """See `Store.log_in_with`."""

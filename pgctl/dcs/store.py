@@ -13,7 +13,7 @@ boot-time clock, so a late answer shortens it.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -99,6 +99,8 @@ class Store(ABC):
     """The most bytes in one value. ZooKeeper allows one MB for the whole request."""
     renewed_after_readings = False
     """Whether a renewal takes one request right after a reading, and two at any other time."""
+    pod_namespace = ""
+    """The Kubernetes namespace, if the members are pods."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -166,6 +168,14 @@ class Store(ABC):
     def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
         """Why the DCS refuses all writes although it can be read, if it says so. Raises StoreUnreachable."""
         return ()
+
+    def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
+        """`primary` and `replica` → the host and port that the platform keeps pointed at that role, if it does."""
+        return {}
+
+    def removed(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
+        """Those of these members that the platform has removed on purpose."""
+        return frozenset()
 
     def log_in_with(self, section: StoreSection) -> bool:
         """Uses the credentials and certificates of `section`, for the same DCS, from the next request on.

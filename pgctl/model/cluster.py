@@ -71,6 +71,8 @@ class Cluster(NamedTuple):
     alarms: tuple[Alarm, ...] = ()
     """Empty also if the DCS was not asked for them."""
     backup: BackupState = BackupState()
+    pod_namespace: str = ""
+    """The Kubernetes namespace, if the members are pods."""
 
     def member(self, name: str) -> Member | None:
         """The member called `name`, or None."""

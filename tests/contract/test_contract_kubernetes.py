@@ -224,6 +224,21 @@ def test_who_lost_the_race_for_the_lead_is_not_labelled_as_the_primary(
     assert isinstance(b.renew(ttl=TTL, budget=SOON), Applied)
 
 
+def test_a_new_leader_takes_the_label_off_a_former_one_that_cannot(namespace: Namespace) -> None:
+    for name in "abc":
+        namespace.pod(name)
+    for name, role in (("a", "primary"), ("c", "replica")):
+        namespace.server.patch(f"{namespace.path}/pods/{name}", {"metadata": {"labels": {"role": role}}})
+    store = namespace.open("b")
+    applied(store.put("members/b", RUNNING, ttl=TTL, budget=SOON))
+    store.snapshot(budget=SOON)
+    applied(store.renew(ttl=TTL, budget=SOON))
+    assert namespace.labels("a") == {"role": "primary"}
+    applied(store.hold("b", ttl=TTL, budget=SOON))
+    applied(store.renew(ttl=TTL, budget=SOON))
+    assert [namespace.labels(name) for name in "abc"] == [{}, {"role": "primary"}, {"role": "replica"}]
+
+
 # --- answers that are none ---
 
 

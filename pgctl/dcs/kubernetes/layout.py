@@ -29,8 +29,9 @@ _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
 }
 """Keys whose fields are annotations of their own."""
 _BY = "by"
-"""The requester of a switchover is not stored. Patroni would not remove that annotation with the others, and it would then
-apply to the next request too.
+_REQUESTER = "pgctl/failover.by"
+"""The requester of a switchover, after a digest of the request. Patroni and earlier releases leave the annotation when they
+replace the request, and the digest keeps it from applying to theirs.
 """
 _JSON = frozenset({"optime", "quorum", "slots", "retain_slots", "lost_slots"})
 """Annotations that hold JSON instead of a plain string."""
@@ -187,7 +188,16 @@ def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | 
     fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
     document = _spread(value, _SPREAD_KEYS[key])
     text = value if document is None else None  # any other text is stored whole
-    return {**stamped, f"{_PREFIX}{key}.text": text, **fields, **(document or {})}
+    annotations = {**stamped, f"{_PREFIX}{key}.text": text, **fields, **(document or {})}
+    if key == keys.FAILOVER:
+        by = json.loads(value).get(_BY) if value and document else None
+        annotations[_REQUESTER] = f"{_request_digest(annotations)}{by}" if by else None
+    return annotations
+
+
+def _request_digest(annotations: Mapping[str, str | None]) -> str:
+    request = [annotations.get(name) for name in (f"{_PREFIX}{keys.FAILOVER}", *_SPREAD_KEYS[keys.FAILOVER])]
+    return f"{hashlib.blake2b(json.dumps(request).encode(), digest_size=6).hexdigest()} "
 
 
 def lead_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | None) -> dict[str, str | None]:
@@ -250,6 +260,8 @@ def _read(annotations: Texts, key: str) -> StoredKey | None:
         text = annotations.get(f"{_PREFIX}{key}.text")
         if fields or text is None:
             document = {name: _field(name, value) for name, value in fields.items()}
+            if key == keys.FAILOVER and (by := annotations.get(_REQUESTER, "")).startswith(_request_digest(annotations)):
+                document[_BY] = by.partition(" ")[2]
             text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
         return _stored_key(annotations, key, text) if fields or f"{_PREFIX}{key}" in annotations else None
     value = annotations.get(_annotation_name(key))

@@ -49,6 +49,13 @@ def pod_labels(names: LabelNames, document: str, *, leads: bool) -> Labels:
     return {**labels, names.role_label: value}
 
 
+def leaders_labels(names: LabelNames, labels: Mapping[str, str]) -> Labels:
+    """The change that takes the labels of a leader off a pod that has `labels`; empty if it has none of them."""
+    values = {names.leader_label_value, names.standby_leader_label_value} - {names.follower_label_value}
+    of_leader = {names.role_label: values, names.tmp_role_label: {"primary"}}
+    return {name: None for name, value in labels.items() if value in of_leader.get(name, ())}
+
+
 def differ(labels: Mapping[str, str], wanted: Labels) -> bool:
     return any(labels.get(name) != value for name, value in wanted.items())
 

@@ -6,19 +6,20 @@ write; `configmap_lead` says why that is safe. Nothing expires by itself: `lease
 `observed` has the proof.
 
 This member's pod has labels such as `role=primary`, by which a Service finds it. They are written with its document, and
-corrected at each renewal of the lease.
+corrected at each renewal of the lease. The leader also takes its label off other pods: a former leader that has lost the API
+server cannot.
 """
 
 import contextlib
 import logging
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
 from pgctl.dcs.kubernetes import layout as layouts
-from pgctl.dcs.kubernetes import objects, service
+from pgctl.dcs.kubernetes import objects, pods, service
 from pgctl.dcs.kubernetes import options as kubernetes_options
-from pgctl.dcs.kubernetes.client import KubernetesClient
+from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal
 from pgctl.dcs.kubernetes.configmap_lead import ConfigMapLead
 from pgctl.dcs.kubernetes.layout import ObjectMetadata, ObjectRef
 from pgctl.dcs.kubernetes.lease import KubernetesLease
@@ -28,7 +29,7 @@ from pgctl.dcs.kubernetes.service import EndpointsServices, LeaderSlice
 from pgctl.dcs.kubernetes.watch import KubernetesWatch
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
 from pgctl.model.cluster import Revision
-from pgctl.model.values.json_values import fields
+from pgctl.model.values.json_values import fields, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -50,6 +51,7 @@ class KubernetesStore(Store):
         self._options = options = kubernetes_options.read_options(section)
         self._client = client = client or KubernetesClient(section.options, clock)
         self._layout = options.layout
+        self.pod_namespace = client.namespace
         self._member = member = section.member
         """The name of this process's own pod."""
         self._told = ""
@@ -97,6 +99,7 @@ class KubernetesStore(Store):
         outcome = self._lease.take(name, ttl, guard, expect, budget)
         if isinstance(outcome, Applied):
             self._lead_service_to(self._own_address(end), end)
+            self._unlabel_former_leaders(self._soon(end))
         return outcome
 
     def _remove(self, key: str, expect: Revision | None, end: Instant) -> WriteResult:
@@ -118,6 +121,7 @@ class KubernetesStore(Store):
             return outcome
         soon = self._soon(end)
         self._correct_labels(soon)
+        self._unlabel_former_leaders(soon)
         if (leader := self._lease.leader()) and self._layout.endpoints:
             self._services.keep(self._objects.observed.objects("endpoints"), soon)
         if leader and self._claims:
@@ -137,6 +141,20 @@ class KubernetesStore(Store):
         finally:
             self._watches.discard(watch)
             watch.close()
+
+    def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
+        try:
+            found = self._client.call("GET", f"/api/v1/namespaces/{self.pod_namespace}/services", self._end(budget))
+        except KubernetesRefusal:  # the right to list them is optional
+            return {}
+        return pods.services(rows(found.get("items")), self._options)
+
+    def removed(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
+        own = self._objects.observed.metadata(ObjectRef("pods", self._member))
+        if own is None or not (owner := pods.stateful_set(own.pod)):
+            return frozenset()
+        path = f"/apis/apps/v1/namespaces/{self.pod_namespace}/statefulsets/{owner}"
+        return pods.scaled_away(self._client.call("GET", path, self._end(budget)), names)
 
     def close(self) -> None:
         self._closed = True
@@ -214,6 +232,17 @@ class KubernetesStore(Store):
         if kubernetes_options.differ(pod.labels, wanted):
             with contextlib.suppress(PgctlError):
                 self._objects.write(ref, ObjectChange({}, wanted), end)
+
+    def _unlabel_former_leaders(self, end: Instant) -> None:
+        """Takes other pods out of the Service for writes. A failure is retried at the next renewal.
+
+        The write compares a version that was read before the lease was checked, so it spares a later leader.
+        """
+        for pod in self._objects.observed.objects("pods"):
+            labels = kubernetes_options.leaders_labels(self._options.label_names, pod.labels)
+            if labels and self._lease.leader() == self._member != pod.ref.name and self._clock.now() < end:
+                with contextlib.suppress(PgctlError):
+                    self._objects.write(pod.ref, ObjectChange({}, labels), end, version=pod.version)
 
     def _soon(self, end: Instant) -> Instant:
         return Instant(min(end, self._clock.now() + _AROUND_WITHIN))

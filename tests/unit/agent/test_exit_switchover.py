@@ -5,11 +5,13 @@ from typing import Any
 
 import pytest
 
+from pgctl.agent import exit_switchover
 from pgctl.agent.exit_switchover import LONGEST, ExitSwitchover
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.types.effects import ReadCluster
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import Instant, Seconds
 from tests.unit.agent.fakes import FakeAgent
 
 
@@ -36,6 +38,15 @@ def test_a_switchover_to_whoever_is_fit_is_ordered_once() -> None:
     command = leader.command()
     assert (command.method, command.path, command.body) == ("POST", "/switchover", {"leader": "a"})
     assert not leader.exit_switchover.done() and leader.command_queue.empty
+
+
+@pytest.mark.parametrize(("leader", "by", "stays"), [("a", None, False), ("b", None, True), ("a", "alice", True)])
+def test_the_next_agent_withdraws_only_what_its_predecessor_requested(leader: str, by: str | None, stays: bool) -> None:
+    agent, soon = EndingLeader("b"), Seconds(5)
+    store, request = agent.services.store, FailoverRequest(leader, by=by or agent.command().requested_by)
+    store.write_failover_request(request, expect=store.read(budget=soon).revision("failover"), budget=soon)
+    exit_switchover.withdraw(agent.services, store.read(budget=soon))
+    assert store.read(budget=soon).failover_request == (request if stays else None)
 
 
 def test_it_ends_as_soon_as_the_lead_is_given_up() -> None:

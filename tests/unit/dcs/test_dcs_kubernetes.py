@@ -132,16 +132,19 @@ def test_what_is_written_is_what_patroni_reads() -> None:
         "scheduled_at": None,
         "pgctl/failover": "S",
         "pgctl/failover.text": None,
-    }
-    signed = cluster_documents.write_failover_request(FailoverRequest("a", "b", by="alice"))
-    assert layouts.annotations_for("failover", signed, "S") == {
-        "leader": "a",
-        "member": "b",
-        "scheduled_at": None,
-        "pgctl/failover": "S",
-        "pgctl/failover.text": None,
+        "pgctl/failover.by": None,
     }
     assert layouts.annotations_for("members/a", "{}", "S") == {"status": "{}", "pgctl/member": "S"}
+
+
+@pytest.mark.parametrize(
+    ("since", "by"), [({}, "alice at home"), ({"member": "c"}, None), ({"pgctl/failover": "of an earlier release"}, None)]
+)
+def test_the_requester_belongs_to_one_request(since: dict[str, str], by: str | None) -> None:
+    signed = cluster_documents.write_failover_request(FailoverRequest("a", "b", by="alice at home"))
+    notes = {name: text for name, text in layouts.annotations_for("failover", signed, "S").items() if text}
+    assert (notes["leader"], notes["member"]) == ("a", "b")
+    assert json.loads(values(MAPS, thing("prod-failover", 1, notes | since))["failover"]).get("by") == by
 
 
 @pytest.mark.parametrize("key", ["leader", "status", "sync", "failover", "config", "events", "failsafe"])
