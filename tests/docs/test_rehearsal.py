@@ -1,0 +1,64 @@
+"""The rehearsal (scripts/hosts-test/rehearsal.sh) can read every command that the manual has for a host."""
+
+import pytest
+
+from tests.rehearsal import pages
+
+PAGE = """\
+<!-- rehearse: move gap=3 alerts=failover,degraded? -->
+
+```console
+db1# apt install this       # on db2 and db3 too
+db2# pgctl status           # until "healthy"
+stale
+db1# pgctl list
+...
+$ psql
+its own
+```
+
+<!-- not rehearsed: needs Kubernetes -->
+
+```console
+db1# kubectl apply
+```
+"""
+
+
+def written(tmp_path, text):
+    (page := tmp_path / "page.md").write_text(text)
+    return page
+
+
+def test_marks_and_comments_are_read(tmp_path) -> None:
+    (section,) = pages.read(written(tmp_path, PAGE))
+    assert (section.name, section.gap, section.alerts) == ("move", 3, ("failover", "degraded?"))
+    assert [(each.hosts, each.text, each.until) for each in section.commands] == [
+        (("db1", "db2", "db3"), "apt install this", ""),
+        (("db2",), "pgctl status", "healthy"),
+        (("db1",), "pgctl list", ""),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("```console\ndb1# pgctl list\n```", "page.md:2: this command needs"),
+        ("<!-- rehearse: a -->\n    db1# pgctl list", "page.md:2: this command needs"),
+        ("<!-- rehearse: a gap=soon -->", "page.md:1: this is no mark"),
+        ("<!-- rehearse: a -->\n```console\ndb4# pgctl list\n```", "no host db4"),
+        ("<!-- rehearse: a -->", "a has no command"),
+    ],
+)
+def test_what_could_not_be_played_is_refused(tmp_path, text, words) -> None:
+    with pytest.raises(ValueError, match=words):
+        pages.read(written(tmp_path, text))
+
+
+def test_recording_replaces_only_whole_output(tmp_path) -> None:
+    page = written(tmp_path, PAGE)
+    (section,) = pages.read(page)
+    for command in section.commands:
+        command.printed = "first\n\nsecond"
+    pages.record(page, [section])
+    assert page.read_text() == PAGE.replace("stale", "first\n\nsecond")

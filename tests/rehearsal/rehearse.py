@@ -1,0 +1,87 @@
+"""Plays the manual on the hosts that scripts/hosts-test/rehearsal.sh has booted, and prints what the clients saw."""
+
+import argparse
+import sys
+import time
+from functools import partial
+from pathlib import Path
+
+from tabulate import tabulate
+
+from tests.rehearsal import pages, procedures
+from tests.rehearsal.hosts import Failed
+from tests.rehearsal.procedures import Procedure
+from tests.rehearsal.stage import Outcome, Stage
+
+_HEAD = ("procedure", "page", "took", "gap: pooler", "port 5000", "allowed", "rows lost", "alerts", "result")
+
+
+def perform(stage, procedure):
+    """Returns its row of the table."""
+    name, section, act = procedure
+    print(f"\n=== {name}, of {section.page.name}, at {time.strftime('%X')}")
+    outcome, result, begun = Outcome(), "ok", time.monotonic()
+    try:
+        if stage.writers:
+            stage.cast()
+        stage.begin()
+        act(stage, section)
+        stage.judge(section, outcome)
+    except Failed as error:
+        print(f"FAILED: {error}")
+        result = f"FAILED: {str(error).splitlines()[0]}"
+    gaps = [f"{each:.1f} s" for each in outcome.gaps] or ["", ""]
+    took, alerts = f"{time.monotonic() - begun:.0f} s", " ".join(outcome.alerts)
+    return name, section.page.name, took, *gaps, f"{section.gap:g} s", outcome.lost, alerts, result
+
+
+def make(sections, stage, _):
+    procedures.make_cluster(stage, sections)
+    stage.start_clients()
+
+
+def rehearse(stage, making, chosen, passed):
+    """Yields rows, and adds to `passed`. After a failure it continues if the cluster can."""
+    if stage.noted("ca.crt"):
+        stage.start_clients()
+    else:
+        alerts = tuple({alert for section in making for alert in section.alerts})
+        whole = pages.Section(making[0].page, "install", alerts=alerts)
+        yield (row := perform(stage, Procedure("install and production", whole, partial(make, making))))
+        if not stage.writers:
+            raise Failed("there is no cluster to continue on")
+        passed += making if row[-1] == "ok" else ()
+    for procedure in chosen:
+        yield (row := perform(stage, procedure))
+        if row[-1] == "ok":
+            passed.append(procedure.section)
+        else:
+            stage.recover_from_a_failure()
+
+
+def main():
+    making, every = procedures.plan()
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("outside", type=Path, help="the directory of the bucket and the alerts")
+    parser.add_argument("--record", action="store_true", help="write the output into the pages")
+    parser.add_argument("names", nargs="*", help="by default all")
+    options = parser.parse_args()
+    names = dict.fromkeys(("install", *(each.name for each in every)))
+    if unknown := [name for name in options.names if name not in names]:
+        parser.error(f'there is no procedure "{unknown[0]}"; there are: {" ".join(names)}')
+    chosen = [each for name in options.names for each in every if each.name == name] if options.names else every
+    rows, passed, begun = [], [], time.monotonic()
+    try:
+        rows.extend(rehearse(Stage(options.outside), making, chosen, passed))
+    except Failed as error:
+        print(f"FAILED: {error}")
+        rows.append(("the rest", *[""] * (len(_HEAD) - 2), "not played"))
+    finally:
+        print(f"\n{tabulate(rows, _HEAD)}\n\n{(time.monotonic() - begun) / 60:.1f} minutes")
+        for page in {section.page for section in passed} if options.record else ():
+            pages.record(page, [section for section in passed if section.page == page])
+    return int(any(row[-1] != "ok" for row in rows))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

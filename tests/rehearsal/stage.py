@@ -1,0 +1,189 @@
+"""The cluster on which the manual is played: it types a section's commands, and judges what they did to the clients."""
+
+import json
+import re
+import time
+from dataclasses import dataclass
+
+from tests.rehearsal import hosts
+from tests.rehearsal.clients import Writer
+from tests.rehearsal.hosts import Failed, wait_for
+from tests.rehearsal.pages import HOSTS
+
+_WEBHOOK = "https://hooks.example.org/prod"
+_URL = r"(notify\.\w+=)(https://[^\s'\"]+)"
+_TABLES = """SET ROLE shop; CREATE TABLE IF NOT EXISTS rows (id text PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY);
+INSERT INTO orders SELECT generate_series(1, 1000) ON CONFLICT DO NOTHING"""
+
+
+@dataclass
+class Outcome:
+    gaps: tuple[float, ...] = ()
+    """Through the pooler, and through port 5000."""
+    lost: int = 0
+    alerts: tuple[str, ...] = ()
+
+
+class Stage:
+    def __init__(self, outside):
+        self.outside = outside
+        """Holds what is not on the hosts: the bucket, the alerts, and what a person has noted."""
+        self.writers, self.tokens = [], []
+        self.alerts_read = len(self._all_alerts())
+        self.begin()
+
+    def begin(self):
+        self.begun = time.time()
+        self.target = None
+        """The recovery target, in the place of the page's."""
+        self.may_lose_since = float("inf")
+
+    def noted(self, name):
+        return (self.outside / name).read_text() if (self.outside / name).exists() else ""
+
+    def play(self, commands):
+        for command in commands:
+            outputs = [self._type(host, command) for host in command.hosts]
+            url = re.search(_URL, command.text)
+            command.printed = outputs[0].replace(_WEBHOOK, url[2]) if url else outputs[0]
+
+    def _type(self, host, command):
+        text = re.sub(r"\bTOKEN\b", lambda _: self.tokens.pop(0) if self.tokens else "TOKEN", command.text)
+        text = re.sub(_URL, rf"\1{_WEBHOOK}", text)
+        if self.target:
+            text = re.sub(r"--to (\"[^\"]*\"|'[^']*'|\S+)", f'--to "{self.target}"', text)
+        reboots = "systemctl reboot" in text
+
+        def once():
+            status, output = hosts.type_in(host, text, self._answers())
+            hung_up = reboots and not 0 <= status < 128
+            if (status != command.status and not hung_up) or command.until not in output:
+                raise Failed(f"{host}# {text}\n{output}\n... exits with {status}")
+            return (output,)
+
+        print(f"{host}# {text}")
+        (output,) = wait_for(f'"{command.until}"', once) if command.until else once()
+        print(output.rpartition("\n")[2] if text.startswith("apt") else output)
+        self._note(output)
+        if reboots:
+            wait_for(f"{host} to go down", lambda: "is off" in hosts.attempt(host, "true")[1])
+            hosts.control("crash", host)
+            hosts.control("power", host)
+        return output
+
+    def _answers(self):
+        return {
+            r"\[[yY]/[nN]\]:?": "y",
+            r"The S3 server.*:": "s3.example.org",
+            r"The bucket's region.*:": "",
+            r"The S3 access key:": "KEY",
+            r"The secret of the access key:": "SECRET",
+            r"passphrase.*:": self.noted("passphrase"),
+        }
+
+    def _note(self, output):
+        self.tokens = re.findall(r"pgctl join \S+\s+([\w.-]{16,})", output) or self.tokens
+        for name, pattern in ("passphrase", r"The passphrase of the backups:\s+(\S+)"), ("password", r"//shop:([^@\s]+)@"):
+            if found := re.search(pattern, output):
+                (self.outside / name).write_text(found[1])
+
+    def give_clients_the_ca(self, host="db1", path="/etc/pgctl/ca.crt"):
+        (self.outside / "ca.new").write_text(hosts.run(host, f"cat {path}"))
+        (self.outside / "ca.new").replace(self.outside / "ca.crt")
+
+    def make_tables(self):
+        hosts.sql(self.with_role("Leader"), _TABLES)
+
+    def start_clients(self):
+        if not self.noted("ca.crt"):
+            self.give_clients_the_ca()
+            self.make_tables()
+        dsn = f"pgctl dsn --database shop --username shop --sslrootcert {self.outside}/ca.crt"
+        for option, port in ("", "6432"), ("--no-pooler", "5000"):
+            text = hosts.run("db1", f"{dsn} {option} 2>/dev/null").strip()
+            if port not in text or "verify-full" not in text:
+                raise Failed(f"this string is not for port {port} and verify-full: {text}")
+            self.writers.append(Writer(text, self.noted("password")))
+        self.await_commits()
+
+    def await_commits(self):
+        for writer, count in [(each, len(each.commits)) for each in self.writers]:
+            writer.await_commits(count)
+
+    def with_role(self, role):
+        rows = (line.split("\t") for line in hosts.run("db1", "pgctl list -f tsv").splitlines())
+        return next((row[1] for row in rows if row[3:4] == [role]), None)
+
+    def await_healthy(self):
+        def healthy():
+            status = json.loads(hosts.run("db1", "pgctl status -f json 2>/dev/null"))
+            states = sorted(each["state"] for each in status["members"])
+            if status["level"] != "healthy" or states != ["running", "streaming", "streaming"]:
+                raise Failed(f"{status['summary']} {states}")
+            return True
+
+        wait_for('"healthy"', healthy)
+
+    def cast(self):
+        """The pages begin with db1 as the primary, and db2 as its synchronous standby."""
+        if self.with_role("Leader") != "db1":
+            self._make_synchronous("db1")
+            hosts.run("db1", "pgctl switchover --force --candidate db1")
+            self.await_healthy()
+        self._make_synchronous("db2")
+        self.await_commits()
+
+    def _make_synchronous(self, host):
+        if (other := wait_for("a synchronous standby", lambda: self.with_role("Sync Standby"))) != host:
+            hosts.run("db1", f"pgctl restart --force {other}")
+            wait_for(f"{host} to be synchronous", lambda: self.with_role("Sync Standby") == host, 30)
+            self.await_healthy()
+
+    def recover_from_a_failure(self):
+        for host in HOSTS:
+            hosts.control("power", host)
+        self.await_healthy()
+        self.await_commits()
+        for writer in self.writers:
+            writer.take_lost()
+        self.alerts_read = len(self._all_alerts())
+
+    def _all_alerts(self):
+        return [json.loads(line)["pgctl"] for line in self.noted("alerts").splitlines()]
+
+    def alerts(self):
+        """Since the last verdict. `healthy` follows a trouble by minutes, so it is left out wherever it follows one."""
+        alerts = self._all_alerts()
+        real = [(n, each) for n, each in enumerate(alerts) if each["event"] != "test"]
+        before = {n: earlier["event"] for (_, earlier), (n, _) in zip(real, real[1:], strict=False)}
+        due = {n for n, event in before.items() if event != "healthy" and alerts[n]["event"] == "healthy"}
+        return [each for n, each in enumerate(alerts) if n >= self.alerts_read and n not in due]
+
+    def await_alerts(self, section):
+        wanted = {each for each in section.alerts if not each.endswith("?")}
+        wait_for(f"the alerts {', '.join(wanted)}", lambda: wanted <= {each["event"] for each in self.alerts()}, 60)
+
+    def judge(self, section, outcome):
+        """Fills in the outcome. Raises Failed if it is not what the section has announced."""
+        self.await_healthy()
+        self.await_commits()
+        self.await_alerts(section)
+        alerts, lost = self.alerts(), [at for writer in self.writers for at in writer.take_lost()]
+        self.alerts_read = len(self._all_alerts())
+        outcome.gaps = tuple(writer.gap(self.begun) for writer in self.writers)
+        outcome.lost, outcome.alerts = len(lost), tuple(each["event"] for each in alerts)
+        for alert in alerts:
+            print(f"alert {alert['event']}: {alert['message']}")
+        for writer in self.writers:
+            for error in dict.fromkeys(text for at, text in writer.errors[:] if at > self.begun):
+                print(f"a client saw: {error}")
+        expected = [each.rstrip("?") for each in section.alerts]
+        if lost and min(lost) < self.may_lose_since:
+            raise Failed(f"{len(lost)} acknowledged rows are lost, the first from {time.ctime(min(lost))}")
+        if max(outcome.gaps, default=0) > section.gap:
+            raise Failed(f"{max(outcome.gaps):.1f} s without a commit, where the page says {section.gap:g}")
+        if surplus := [each for each in outcome.alerts if outcome.alerts.count(each) > expected.count(each)]:
+            raise Failed(f"these alerts were not expected: {', '.join(surplus)}")
+        if self.writers and hosts.sql("db1", "SELECT count(*) FROM orders") != "1000":
+            raise Failed("the table orders is not whole")
