@@ -71,7 +71,7 @@ Maintainer: The pgctl authors
 Section: database
 Priority: optional
 Depends: ${python##*/}, $servers
-Recommends: pgbackrest, etcd-server
+Recommends: pgbackrest, etcd-server, haproxy, pgbouncer, keepalived, iproute2
 Description: keeps a PostgreSQL cluster available
  A daemon beside each server, pgctl-agent, and a command line, pgctl, by which
  hosts become a cluster: pgctl setup on the first one, pgctl join on the next.
@@ -84,6 +84,13 @@ cat >"$root/DEBIAN/postinst" <<'END'
 [ "$1" != configure ] || [ ! -e /etc/pgctl/host.csr ] || (cd / && runuser -u postgres -- /opt/pgctl/bin/python -m pgctl.setup.repair)
 # It only configures the proxies, which run on with their connections.
 [ "$1" != configure ] || [ ! -d /run/systemd/system ] || systemctl try-restart --no-block pgctl-proxy
+END
+mkdir -p "$root/usr/lib/systemd/system-preset"
+cat >"$root/usr/lib/systemd/system-preset/80-pgctl.preset" <<'END'
+# pgctl runs these programs by units of its own, if asked to. A preset counts only when a package is first installed.
+disable haproxy.service
+disable pgbouncer.service
+disable keepalived.service
 END
 mkdir -p "$root/etc/needrestart/conf.d"
 cat >"$root/etc/needrestart/conf.d/pgctl.conf" <<'END'
@@ -98,7 +105,7 @@ END
 printf '%s\n' /etc/needrestart/conf.d/pgctl.conf /etc/apt/apt.conf.d/02autoremove-pgctl >"$root/DEBIAN/conffiles"
 cat >"$root/DEBIAN/prerm" <<'END'
 #!/bin/sh
-[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
+[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy.path pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
 [ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl stop pgctl-keepalived pgctl-pgbouncer pgctl-haproxy
 END
 chmod 755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"

@@ -4,18 +4,14 @@ virtual=$(address 50) clients=
 psql=$(find /usr/lib/postgresql -name pgbench | sort -V | tail -n 1) && psql=${psql%/*}/psql # without the slow start of a wrapper
 client() { nsenter --net="/run/netns/pgctl-${HOSTS:-host}-switch" "$@"; } # a program of this machine, in the hosts' network
 
-fetch() { # The hosts reach no archive, and the drivers need not be installed here.
+fetch() { # The drivers need not be installed here.
     command -v node >/dev/null || install_packages nodejs
     command -v javac >/dev/null || install_packages default-jdk-headless
-    mkdir -p "$place/debs/partial" "$place/drivers"
-    apt-get -qq -y --download-only --no-install-recommends -o Dir::Cache::archives="$place/debs" -o Dir::Cache::pkgcache= \
-        -o Dir::State::status="${STATE:-$(cache_directory)}/hosts-$(. /etc/os-release && echo "$VERSION_CODENAME")/root/var/lib/dpkg/status" \
-        -o APT::Sandbox::User=root install haproxy pgbouncer keepalived
+    mkdir -p "$place/drivers"
     (cd "$place/drivers" && apt-get -qq -o APT::Sandbox::User=root download libpostgresql-jdbc-java node-pg node-split2 node-xtend)
     for each in "$place"/drivers/*.deb; do dpkg -x "$each" "$place/drivers"; done
 }
 
-install_proxies() { (cd "$place/debs" && tar -cf - ./*.deb) | on "$1" 'mkdir debs && tar -C debs -xf - && dpkg -i debs/* >/dev/null 2>&1'; }
 string() { on 1 "pgctl dsn --database shop --username shop --sslrootcert $place/ca.crt --for $*" 2>/dev/null; } # DRIVER [OPTIONS]
 ask() { client "$psql" -XAt "host=$virtual port=$1 user=shop dbname=shop sslmode=verify-full sslrootcert=$place/ca.crt ${3:-}" -c "$2"; } # PORT SQL [OPTIONS]
 holder() { for n in 1 2 3; do on $n "ip -o address | grep -q ' $virtual/'" 2>/dev/null && echo $n; done || true; }
@@ -70,11 +66,9 @@ refused "has the address" on 1 "pgctl setup --yes --virtual-address $(address 2)
 if [ "$ip" = 4 ]; then
     set_up "--virtual-address $virtual --pooler --database shop"
 else
-    say "this cluster gets its proxies later, on a standby's host first"
+    say "this cluster gets its proxies later, by one command on a standby's host"
     set_up
     on 2 "pgctl setup --virtual-address $virtual --pooler --database shop" >"$place/setup"
-    refused "no proxy reaches the server of db1" on 2 pgctl doctor
-    for n in 1 3; do on $n pgctl setup --proxy; done
 fi
 PGPASSWORD=$(sed -n 's|.*postgresql://shop:\([^@]*\)@.*|\1|p' "$place/setup") && export PGPASSWORD
 on 1 cat /etc/pgctl/ca.crt >"$place/ca.crt"

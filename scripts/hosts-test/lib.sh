@@ -49,6 +49,15 @@ boot() { # [PACKAGE]
     for n in 1 2 3; do install $n "${1:-}"; done
 }
 
+install_proxies() { # N: the packages that pgctl recommends for them; the hosts reach no archive
+    if [ ! -d "$place/debs" ]; then
+        mkdir -p "$place/debs/partial" && on "$1" cat /var/lib/dpkg/status >"$place/status"
+        apt-get -qq -y --download-only --no-install-recommends -o Dir::Cache::archives="$place/debs" -o Dir::Cache::pkgcache= \
+            -o Dir::State::status="$place/status" -o APT::Sandbox::User=root install haproxy pgbouncer keepalived
+    fi
+    (cd "$place/debs" && tar -cf - ./*.deb) | on "$1" 'mkdir debs && tar -C debs -xf - && dpkg -i debs/* >/dev/null 2>&1'
+}
+
 set_up() { # [OPTIONS]: three commands make a cluster
     begun=$(date +%s)
     on 1 "pgctl setup --yes --address $(address 1) ${1:-}" >"$place/setup"

@@ -21,6 +21,8 @@ from pgctl.setup.steps import File
 DIRECTORY = "/etc/pgctl-proxy"
 """It belongs to root: HAProxy and keepalived have rights that the cluster's owner must not get by changing their files."""
 _SOCKETS = "/run/pgctl-haproxy"
+MASTER_SOCKET = f"{_SOCKETS}/master"
+"""As in pgctl-haproxy.service."""
 _HEAD = "# Written by pgctl-proxy.service from the cluster's setting `proxy`. Changes here are lost.\n"
 
 
@@ -111,7 +113,10 @@ acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     settled = """\
 tcp-request inspect-delay 1s
     tcp-request content accept if { nbsrv(primary) eq 1 } || WAIT_END"""
-    waiting = f"server _waiting {_SOCKETS}/none backup"  # no member has such a name
+    waiting = f"""\
+timeout connect 250ms
+    retries 120
+    server _waiting {_SOCKETS}/none backup"""  # no member has such a name
     return f"""\
 {_HEAD}global
     max-spread-checks 1ms
@@ -158,19 +163,18 @@ backend primary
     option httpchk OPTIONS /primary
     # One "no" keeps new clients away (L7OKC). Sessions end only after five seconds without any answer (fall), not when
     # an agent is slow. Agents wait for checks that are this frequent. No check watches sessions from before a reload:
-    # tcp-ut ends them.
+    # tcp-ut ends them. pgctl-proxy.service ends all of them sooner once another member is the primary.
     http-check expect error-status L7OKC status 200
     {hop} inter 250ms fall 10
     {checked}
-    # Without a primary a new client waits: this server does not exist, and is tried again each second.
-    retries 30
+    # Without a primary a new client waits: this server does not exist, and is tried again after each timeout, which is
+    # short so that no client waits long for a lost host.
     {waiting}
 
 backend pooled
     # PgBouncer does not see the network, so a silent primary is noticed here.
     {hop}
     {servers("track primary/{} tcp-ut 5s")}
-    retries 30
     {waiting}
 
 backend standbys

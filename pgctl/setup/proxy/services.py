@@ -17,7 +17,7 @@ from pgctl.model.values.proxy import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
 from pgctl.setup import ca, host
-from pgctl.setup.proxy import programs
+from pgctl.setup.proxy import programs, standing
 from pgctl.setup.proxy.programs import DIRECTORY, KEEPALIVED, PGBOUNCER, Program, Site
 from pgctl.setup.steps import Command, File, Step, systemctl
 
@@ -140,7 +140,13 @@ def apply(proxy: Proxy, site: Site, layout: Layout, now: Wall) -> tuple[str, ...
             steps.insert(0, systemctl("disable", "--now", program.name))
         read = "" if program is KEEPALIVED else certificate + host.required_text(layout.ca_certificate)
         changed += _load(program.unit, programs.files(program, proxy, site, layout), read, steps, layout)
+    _as_root([standing.applied_file(proxy)])
     return changed
+
+
+def enable_follower() -> None:
+    """From now on the proxies start at boot, with or without the DCS."""
+    _as_root([systemctl("enable", FOLLOWER)])
 
 
 def certify(proxy: Proxy, name: str, layout: Layout, now: Wall) -> str:
@@ -188,12 +194,14 @@ def stop(unwanted: Sequence[Program], layout: Layout) -> None:
             os.unlink(programs.users_file(layout))
 
 
-def removal(layout: Layout) -> tuple[Step, ...]:
-    """The steps that remove all that `apply` has made, except the names in the certificate."""
+def removal(layout: Layout, *, by_follower: bool = False) -> tuple[Step, ...]:
+    """The steps that remove all that `apply` has made, except the names in the certificate. The follower ends last."""
     steps = (
-        systemctl("disable", "--now", FOLLOWER),
+        *(() if by_follower else (systemctl("disable", "--now", FOLLOWER),)),
         systemctl("stop", *(program.unit for program in programs.ALL)),
         Command(("rm", "-f", programs.users_file(layout))),
-        Command(("rm", "-r", DIRECTORY), root=True),
+        Command(("rm", "-rf", DIRECTORY), root=True),
     )
-    return steps if os.path.isdir(DIRECTORY) else ()
+    if by_follower:
+        return *steps, systemctl("disable", "--now", "--no-block", FOLLOWER)
+    return steps if standing.has_follower() else ()

@@ -3,11 +3,11 @@
 import click
 
 from pgctl.cli import options
-from pgctl.cli.context import CommandContext
+from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import prompt
 from pgctl.model import memory_limits
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, UsageError
+from pgctl.primitives.errors import ConfigError, StoreUnreachable, UsageError
 from pgctl.setup import ca, configuration, contact, etcd_members, etcd_program, host, next_host, plan
 from pgctl.setup.cli import first_host, hosts, proxies
 from pgctl.setup.next_host import Newcomer
@@ -69,6 +69,9 @@ def join(
         if asked not in (None, own) or name not in (None, chosen):
             raise UsageError(f"this host is {chosen} at {own} already", hint="To change that, run `pgctl leave` first.")
     context.print_message(f"{chosen} ({own}) joins {scope}")
+    hosts.use_file_of_agent(context)
+    if configuration.section(text, "postgresql"):
+        _check_proxies(context)
     host.Worker(layout).run([plan.READ_UNITS, *plan.use_watchdog(here)])
     if configuration.has_own_etcd(text, layout):
         plan.check(here)
@@ -78,7 +81,6 @@ def join(
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
     if not configuration.section(text, "postgresql"):
         return
-    hosts.use_file_of_agent(context)
     cluster = context.read_cluster(journal=False)  # fails early with the cause, such as a missing file of the DCS
     sizes = {**json_values.fields(cluster.settings.postgresql.get("parameters"))}
     sizes |= json_values.fields(configuration.section(text, "postgresql").get("parameters"))
@@ -89,6 +91,19 @@ def join(
     host.Worker(layout).run([plan.START_AGENT])
     hosts.wait_until_up(context, chosen)
     context.print_message(f"{chosen} streams from the leader. `pgctl list` shows the cluster.")
+
+
+def _check_proxies(context: CommandContext) -> None:
+    """Names a missing package before this host's etcd counts for the quorum. Raises ConfigError."""
+    try:
+        proxies.check_for_cluster(context.read_cluster(journal=False))
+    except (StoreUnreachable, NoSuchCluster):
+        pass  # an interrupted run may have left etcd waiting for this host; `proxies.install` checks again
+    except ConfigError as error:
+        error.hint = f"{error.hint} {_CONTINUE}".strip()
+        raise
+    finally:
+        context.close()  # the hosts of etcd are about to change
 
 
 def _print_plan(context: CommandContext, new: Newcomer, member: str) -> None:

@@ -21,8 +21,8 @@ from pgctl.setup.cli import first_host, hosts, proxies
 from pgctl.setup.configuration import Member
 from pgctl.setup.etcd_members import EtcdMembers
 from pgctl.setup.facts import DebianServer, Host
-from pgctl.setup.proxy import services
-from pgctl.setup.steps import File, Step
+from pgctl.setup.proxy import services, standing
+from pgctl.setup.steps import Command, File, Step
 
 _LEAVE_ETCD_WITHIN = Seconds(30.0)
 _NO_ADDRESS = " Applications then need the address and port of the server itself."
@@ -74,9 +74,11 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
     context.if_interrupted = hosts.CONTINUE
     if cluster and leads:
         _switch_over(context, cluster)
+    removed = standing.removed_file(layout)  # or its agent would bring the proxies back
+    host.Worker(layout).run([File(removed, ""), *without_proxies])
     if cluster:
         proxies.forget(context, cluster, [name])
-    host.Worker(layout).run([*without_proxies, leaving.STOP_AGENT])
+    host.Worker(layout).run([leaving.STOP_AGENT, Command(("rm", "-f", removed))])
     if member and _debian_server(member, here) is None and _runs(member):
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
     if cluster and others and name in forget.known_names(cluster, [name]):

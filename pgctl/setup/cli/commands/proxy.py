@@ -8,8 +8,9 @@ from pgctl.cli.output import prompt
 from pgctl.config import privileges
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, host
-from pgctl.setup.cli import hosts, proxies
-from pgctl.setup.proxy import services
+from pgctl.setup.cli import hosts, proxies, proxy_host
+from pgctl.setup.proxy import services, standing
+from pgctl.setup.steps import File
 
 
 @options.command("proxy", formatted=False)
@@ -18,8 +19,9 @@ from pgctl.setup.proxy import services
 def proxy(context: CommandContext, what: str, yes: bool) -> None:
     """Remove this host's proxies, or keep them configured.
 
-    `pgctl setup --proxy` installs them, and `remove` undoes that. `follow` is what pgctl-proxy.service runs: it writes
-    their files again whenever hosts, pg_hba or the certificate change.
+    `pgctl setup --proxy` gives all hosts proxies, and `pgctl setup --no-proxy` takes that back. `remove` makes this host
+    an exception, until `pgctl setup --proxy` is run on it. `follow` is what pgctl-proxy.service runs: it writes their files
+    again whenever hosts, pg_hba or the certificate change.
     """
     if privileges.invoker() != 0:
         raise ConfigError("only root can change the proxies", hint="Run it by sudo.")
@@ -29,12 +31,12 @@ def proxy(context: CommandContext, what: str, yes: bool) -> None:
         raise ConfigError("this host belongs to no cluster", hint="`pgctl setup --proxy` makes one with proxies.")
     hosts.use_file_of_agent(context)
     if what == "follow":
-        proxies.follow(context)
+        proxy_host.follow(context)
         return
     name, cluster = configuration.names(text)[1], context.read_cluster(journal=False)
     if not yes:
         question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
         prompt.confirm(question, hint="Use --yes to skip the question.")
+    host.Worker(hosts.LAYOUT).run([File(standing.removed_file(hosts.LAYOUT), ""), *services.removal(hosts.LAYOUT)])
     proxies.forget(context, cluster, [name])
-    host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
     context.print_message(f"{name} runs no proxies")

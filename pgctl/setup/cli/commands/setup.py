@@ -11,10 +11,13 @@ from pgctl import features
 from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import settings as settings_operations
 from pgctl.config import distribution
+from pgctl.model import health
 from pgctl.setup import configuration, defaults, host, plan
 from pgctl.setup.cli import applications, first_host, hosts, proxies
 from pgctl.setup.cli.origin import Origin
+from pgctl.setup.steps import Call
 
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
@@ -45,9 +48,12 @@ _DATA = distribution.data_dir(red_hat=distribution.is_red_hat())
     metavar="ADDRESS/BITS",
     help="Admit the role of --database, else every application, from this network too, besides those of the hosts.",
 )
-@proxies.proxy_option
-@proxies.address_option
-@proxies.pooler_option
+@proxies.options
+@click.option(
+    "--fast-failover/--no-fast-failover",
+    default=None,
+    help="Replace a lost primary within two seconds. A network blackout of that length then is a failover too.",
+)
 @_origin_options
 @hosts.etcd
 @hosts.yes
@@ -56,9 +62,7 @@ def setup(
     context: CommandContext,
     database: str | None,
     networks: tuple[str, ...],
-    proxy: bool,
-    virtual_address: str | None,
-    pooler: bool | None,
+    fast_failover: bool | None,
     etcd: str | None,
     yes: bool,
     dry_run: bool,
@@ -68,15 +72,16 @@ def setup(
 
     It gets etcd, PostgreSQL with its agent, and certificates. The last lines printed are the commands to run on the next
     hosts. If a run is interrupted, the next one continues it. Run it again, on any member, for another --database or
-    --network.
+    --network, or to change the proxies or --fast-failover of all hosts.
     """
+    front = proxies.take(wanted)
     origin: Origin = _ORIGINS.take(context, wanted)
     hosts.act_as_owner()
     here = hosts.read_host(context, etcd)
     if not dry_run:
         plan.check(here, etcd=False)
     networks = applications.check(database, networks)
-    text, front = hosts.own_file("make a new one"), proxies.Wanted(proxy, virtual_address, pooler)
+    text = hosts.own_file("make a new one")
     if not dry_run:
         proxies.check(front, new_cluster=text is None)
     if text and (wanted["version"] or wanted["asynchronous"]):
@@ -94,7 +99,7 @@ def setup(
     text = origin.configure(member, text)
     steps = origin.steps(plan.first_host(member, here, hosts.LAYOUT, text), shown=dry_run)
     if dry_run:
-        hosts.print_steps(context, (*steps, *proxies.planned(front, text)))
+        hosts.print_steps(context, (*steps, *proxies.planned(front, text), *_fast_failover(context, fast_failover)))
         return
     plan.check(here, etcd=member.store is None)
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
@@ -105,7 +110,8 @@ def setup(
     hosts.use_file_of_agent(context)
     origin.finish()
     hosts.wait_until_up(context, member.name)
-    proxies.install(context, front)
+    proxies.install(context, front, ask=not yes)
+    host.Worker(hosts.LAYOUT).run(_fast_failover(context, fast_failover))
     hosts.act_as_owner(keep_root=False)
     cluster = context.read_cluster(journal=False)
     own = cluster.member(member.name)
@@ -124,7 +130,7 @@ def setup(
         lasts = dsn.expiry(cluster, to) or "It stays right when hosts come and go."
         context.print_message(f"\n{lasts} This prints it without the password, also for jdbc, npgsql, pgx or node:\n")
         context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
-    if len(cluster.members) > _MORE_HOSTS:
+    if len(health.with_silent(cluster)) > _MORE_HOSTS:
         return
     if cluster.settings.synchronous:
         context.print_message(
@@ -133,3 +139,16 @@ def setup(
     context.print_message("\nThe cluster accepts writes. On the next two hosts, a line on each, within an hour:\n")
     for _ in range(_MORE_HOSTS):
         context.print_text(f"    {hosts.new_token(context)}\n")
+
+
+def _fast_failover(context: CommandContext, wanted: bool | None) -> tuple[Call, ...]:
+    """The step that changes the cluster-wide setting, if an option asks for that."""
+
+    def change() -> None:
+        cluster = context.read_cluster(journal=False)
+        settings_operations.change(context, cluster, {"fast_failover": wanted or None}, "a change of fast_failover")
+        context.print_message(
+            "Fast failover is on. `pgctl status` says whether it is in effect." if wanted else "Fast failover is off."
+        )
+
+    return () if wanted is None else (Call(f"set fast_failover to {str(wanted).lower()}", change),)

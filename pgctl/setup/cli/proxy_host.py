@@ -1,0 +1,156 @@
+"""Keeps this host's proxies as the setting `proxy` says: what pgctl-proxy.service runs.
+
+The setting is the cluster's one choice, and there are proxies as long as it has hosts. Each member's host enters itself once
+it is able to run them, so one that was down, or lacked a package, needs no command.
+"""
+
+import os
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+from pgctl.cli import session
+from pgctl.cli.context import CommandContext
+from pgctl.dcs.store import Applied
+from pgctl.model import addresses
+from pgctl.model.cluster import Cluster
+from pgctl.model.values import json_values
+from pgctl.model.values import proxy as proxy_setting
+from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
+from pgctl.primitives.units import Seconds
+from pgctl.setup import configuration, host, next_host
+from pgctl.setup.cli import hosts
+from pgctl.setup.proxy import access, programs, services, standing
+from pgctl.setup.proxy.programs import Site
+from pgctl.setup.proxy.takeover import Takeover
+
+_POLL_INTERVAL = Seconds(5.0)
+"""Also how soon a renewed certificate is noticed, and a failure is tried again."""
+
+
+def stored(cluster: Cluster) -> Proxy:
+    """Raises ConfigError if the settings are missing or wrong, which must not count as a wish for no proxies."""
+    if cluster.config is None:
+        raise ConfigError("the DCS has no settings of the cluster", hint="The leader's agent writes them.")
+    try:
+        return proxy_setting.read(cluster.config.get("proxy") or {})
+    except ValueError as error:
+        raise ConfigError(f"the setting proxy {error}", hint="Correct it by `pgctl edit-config`.") from error
+
+
+def change(context: CommandContext, cluster: Cluster, changed: Callable[[Proxy], Proxy]) -> Cluster:
+    """Changes the setting, and returns the cluster with it. Hosts may do so at the same time, so the write compares."""
+    deadline = context.deadline()
+    while True:
+        before, config = stored(cluster), cluster.config or {}
+        document = access.with_proxy(config, before, proxy_setting.read(changed(before)._asdict()))
+        if document == config:
+            return cluster
+        store = context.store(cluster.scope)
+        written = store.write_config(document, expect=cluster.revision("config"), budget=context.budget())
+        cluster = context.read_cluster(cluster.scope, journal=False)
+        if isinstance(written, Applied):
+            return cluster
+        if context.clock.now() > deadline:
+            raise OutcomeUnknown("the setting proxy could not be changed", hint="Run the same command again.")
+
+
+def identity(text: str) -> tuple[str, str]:
+    """This member's name and address. Raises ConfigError."""
+    place = addresses.split(str(configuration.section(text, "postgresql").get("connect_address")), 5432)
+    try:
+        return configuration.names(text)[1], proxy_setting.address(place[0] if place else "")
+    except ValueError as error:
+        raise ConfigError(f"for the proxies, postgresql.connect_address {error}") from error
+
+
+def site(text: str, proxy: Proxy, for_all: Mapping[str, object]) -> Site:
+    """`text` is this host's configuration, and `for_all` the cluster's section `postgresql`."""
+    own, interfaces, (name, address) = configuration.section(text, "postgresql"), services.read_interfaces(), identity(text)
+    api = addresses.split(str(configuration.section(text, "restapi").get("connect_address")), configuration.REST_PORT)
+    return Site(
+        name,
+        services.interface_of(address, interfaces),
+        services.device_for(proxy.virtual_address, interfaces) if proxy.virtual_address else "",
+        os.path.exists("/proc/net/if_inet6"),
+        next_host.port_of(own),
+        _superuser(own),
+        access.primary_rules({**for_all, **own}),
+        api[1] if api else configuration.REST_PORT,
+    )
+
+
+def _superuser(own: Mapping[str, object]) -> tuple[str, str]:
+    """Name and password. While the password is being changed, that is the one which this host's server accepts."""
+    role = json_values.fields(json_values.fields(own.get("authentication")).get("superuser"))
+    name, previous = str(role.get("username") or "postgres"), role.get("previous_password")
+    if previous:
+        login = session.Login(name, str(previous), "postgres")
+        with suppress(session.SqlError), session.Session("localhost", next_host.port_of(own), login):
+            return name, str(previous)
+    return name, str(role.get("password") or "")
+
+
+def follow(context: CommandContext) -> None:
+    """Applies every change of the settings, until this host's configuration changes. The unit then starts it again.
+
+    After an error, also while the DCS is unavailable, the proxies continue as they are.
+    """
+    text, layout = host.required_text(hosts.LAYOUT.configuration), hosts.LAYOUT
+    own, problem = configuration.section(text, "postgresql"), ""
+    applied: object = None
+    may_be_root = threading.Lock()
+    threading.Thread(target=_watch_primary, args=(context, may_be_root), daemon=True).start()
+    while host.text_of(layout.configuration) == text:
+        try:
+            cluster = context.read_cluster(journal=False)
+            with may_be_root:
+                if not stored(cluster).hosts or standing.is_removed(layout):
+                    context.print_message("this host is to have no proxies, so they are removed")
+                    host.Worker(layout).run(services.removal(layout, by_follower=True))
+                    return
+                if not standing.has_follower():
+                    services.enable_follower()
+            cluster = _enter(context, cluster, text)
+            inputs = cluster.config, host.text_of(layout.certificate), host.text_of(layout.ca_certificate), _superuser(own)
+            if inputs != applied:
+                with may_be_root:
+                    _apply(context, cluster, text)
+            applied, problem = inputs, ""
+            context.wait_for_change(cluster, _POLL_INTERVAL)
+        except PgctlError as error:
+            if error.message != problem:
+                context.warn(error.with_hint)
+            problem = error.message
+            context.clock.sleep(_POLL_INTERVAL)
+
+
+def _watch_primary(context: CommandContext, may_be_root: threading.Lock) -> None:
+    """Has its own thread, because the DCS is slowest when a host is lost. Root must not open the owner's socket."""
+    takeover = Takeover(programs.MASTER_SOCKET)
+    while True:
+        with may_be_root:
+            pause, done = takeover.poll()
+        if done:
+            context.print_message(done)
+        context.clock.sleep(pause)
+
+
+def _enter(context: CommandContext, cluster: Cluster, text: str) -> Cluster:
+    """Adds this host to the setting while its agent runs: a forgotten one stays out. Raises ConfigError if it cannot."""
+    (name, address), proxy = identity(text), stored(cluster)
+    if proxy.hosts.get(name) == address or cluster.member(name) is None:
+        return cluster
+    services.check(proxy)
+    return change(context, cluster, lambda now: now._replace(hosts={**now.hosts, name: address}) if now.hosts else now)
+
+
+def _apply(context: CommandContext, cluster: Cluster, text: str) -> None:
+    proxy, name = stored(cluster), identity(text)[0]
+    if name not in proxy.hosts:
+        context.warn(f"{name} is not in the setting proxy, so its proxies are stopped until its agent runs")
+        services.stop(programs.ALL, hosts.LAYOUT)
+        return
+    for unit in services.apply(proxy, site(text, proxy, cluster.settings.postgresql), hosts.LAYOUT, context.clock.wall()):
+        context.print_message(f"{unit} has its new configuration")

@@ -1,0 +1,85 @@
+"""A real HAProxy gives up the former primary as soon as another member answers as the primary, and no sooner."""
+
+import select
+import signal
+import socket
+import subprocess
+import time
+from contextlib import ExitStack
+
+import pytest
+
+from pgctl.setup.proxy import takeover
+from pgctl.setup.proxy.takeover import Server, Takeover
+from tests.balancer import HAPROXY, needs_haproxy
+from tests.contract.services import free_ports
+from tests.unit.cli.fake_cluster import FakeAgent
+
+CONFIGURATION = """\
+resolvers default
+defaults
+    timeout connect 1m
+    timeout client 1h
+    timeout server 1h
+listen primary
+    bind 127.0.0.1:{ports[0]}
+    option httpchk GET /primary
+    http-check expect error-status L7OKC status 200
+    default-server check inter 20ms rise 1 fall 100000
+    server a 127.0.0.1:{server} port {a}
+    server b 127.0.0.1:{server} port {b}
+listen pooled
+    bind 127.0.0.1:{ports[1]}
+    server a 127.0.0.1:{server} track primary/a
+    server b 127.0.0.1:{server} track primary/b
+"""
+
+
+def until(condition):
+    deadline = time.monotonic() + 60
+    while not (found := condition()):
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+    return found
+
+
+@pytest.mark.parametrize(("claims", "primary"), [("", None), ("b", "b"), ("ab", None)])
+def test_only_an_undisputed_primary_displaces_the_others(claims, primary):
+    assert takeover.sole_primary([Server(name, True, name in claims) for name in "abc"]) == primary
+
+
+@needs_haproxy
+def test_sessions_to_a_lost_primary_end_with_the_takeover_also_those_from_before_a_reload(tmp_path):
+    with ExitStack() as stack:
+        agents, ports, master = {name: FakeAgent() for name in "ab"}, free_ports(2), str(tmp_path / "m")
+        server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        server.settimeout(60)
+        for name, agent in agents.items():
+            agent.answers["GET", "/primary"] = (200 if name == "a" else 503), ""
+            stack.callback(agent.close)
+        checks = {name: agent.url.rpartition(":")[2].partition("/")[0] for name, agent in agents.items()}
+        (tmp_path / "cfg").write_text(CONFIGURATION.format(ports=ports, server=server.getsockname()[1], **checks))
+        haproxy = stack.enter_context(subprocess.Popen([HAPROXY, "-W", "-q", "-f", tmp_path / "cfg", "-S", master]))
+        stack.callback(haproxy.terminate)
+        watch = Takeover(master)
+
+        def sessions():
+            until(lambda: watch.servers() == (Server("a", True, True), Server("b", False, False)))
+            made = [stack.enter_context(socket.create_connection(("127.0.0.1", port), 60)) for port in ports]
+            for _ in made:
+                stack.enter_context(server.accept()[0])
+            return made
+
+        clients = sessions()
+        haproxy.send_signal(signal.SIGUSR2)
+        until(lambda: len(watch.workers()) == 2)
+        clients += sessions()
+
+        agents["a"].close()
+        until(lambda: watch.servers() == (Server("a", True, False), Server("b", False, False)))
+        assert watch.poll()[1] is None and select.select(clients, [], [], 0)[0] == [], "a slow agent ends no session"
+
+        agents["b"].answers["GET", "/primary"] = 200, ""
+        assert until(lambda: watch.poll()[1]).startswith("b is the primary")
+        assert [each.recv(1) for each in clients] == [b""] * 4
+        assert watch.servers() == (Server("a", False, False), Server("b", True, True))
