@@ -69,7 +69,7 @@ def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
     job = ended.job
     if not job.backs_off:
         return found._replace(last_failure=ended.message)
-    if ended.not_begun and job.request_id and not isinstance(job, Clone | Rebuild | Rewind):
+    if ended.not_begun and (job.request_id or isinstance(job, Stop)) and not isinstance(job, Clone | Rebuild | Rewind):
         return found  # the request was refused with the reason, and nothing has changed here
     if ended.not_begun:  # it says nothing of this member's data
         again = Instant(view.now + min(LONGEST_WAIT, NOT_BEGUN_WAIT * 2 ** min(found.not_begun, 8)))

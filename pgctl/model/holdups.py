@@ -1,17 +1,37 @@
-"""The clients that a switchover disconnects because they would hold it up. Pure.
+"""The downtime budget of a planned stop: how long each step may take, and the clients that are disconnected for it. Pure.
 
-`postgresql.process.holdups` finds and ends them.
+What is slow comes first, while clients still write; if it does not end, nothing is stopped. What holds up the stop itself is
+cut short within seconds. `postgresql.process.holdups` finds and ends it.
 """
 
 from collections.abc import Sequence
 
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
+from pgctl.model.settings import Settings
 from pgctl.primitives.units import show_seconds
 
 CONFIRM_WITHIN = 1.0
 """Seconds that a stopping primary gives logical consumers to confirm the last changes."""
+CANDIDATE_WITHIN = 10.0
+"""Seconds that it gives the candidate of a switchover to take the last WAL. After that it starts again."""
+CHECKPOINT_WITHIN = 300.0
+"""Seconds for the checkpoints before a stop."""
+SESSIONS_END_WITHIN = 5.0
+"""Seconds for a terminated session to go."""
+_SHORT_STEPS = 30.0
+"""Seconds for open transactions and the poolers before a stop, and for forcing it."""
 _NAMED = 3
+
+
+def longest_stop(settings: Settings) -> float:
+    """Seconds from the request of a switchover until the primary is down."""
+    return CHECKPOINT_WITHIN + _SHORT_STEPS + settings.stop_timeout
+
+
+def longest_restart(settings: Settings, start_timeout: float) -> float:
+    """Seconds from the request of a restart until its result. A longer `start_timeout` also counts for the checkpoint."""
+    return longest_stop(settings) + max(0.0, start_timeout - CHECKPOINT_WITHIN) + max(start_timeout or 300, settings.ttl)
 
 
 def of_server(server: ServerState) -> tuple[str, ...]:

@@ -18,7 +18,7 @@ def test_an_archiver_that_hangs_is_ended_and_goes_on_after_the_start(tmp_path, p
     with member(tmp_path, "alpha", pg_bindir) as alpha:
         alpha.bootstrap(postgresql=settings)
         ((segment,),) = alpha.sql("SELECT pg_walfile_name(pg_switch_wal())")
-        watch, ended = alpha.server.watch_archiver(), []
+        watch, ended = alpha.server.watch_last_wal(), []
         control = alpha.server.stop(StopMode.FAST, deadline=soon(), meanwhile=lambda: ended.extend(watch()))
         assert control.cleanly_stopped and set(ended) == {"the archiver"} and "before the deadline" not in caplog.text
         assert Path(alpha.section.data_dir, "pg_wal/archive_status", f"{segment}.ready").exists()

@@ -126,6 +126,66 @@ def test_a_switchover_disconnects_a_consumer_and_a_report_that_hold_it_up(build:
     cluster.wait("the history names both", lambda: names_both(cluster.pgctl("history", "--events").stdout))
 
 
+def test_a_planned_operation_waits_while_clients_write_and_cuts_short_the_rest(build: Build) -> None:
+    hangs = {"archive_mode": "on", "archive_command": "sleep 600"}
+    cluster = build({**NEVER_FORCED, "postgresql": {"parameters": {**PATIENT, **hangs}}}, nodes=2).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_switch_wal())")
+    ((checkpointer,),) = cluster.query(leader, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    with Writer(cluster) as writer:
+        with receiver_frozen(cluster, standby), closing(cluster.connect(leader)) as session:
+            session.cursor().execute("BEGIN; SELECT 1")
+            send_all([checkpointer], signal.SIGSTOP)
+            with cluster.begin("restart", leader, "--force") as restart:
+                try:
+                    assert restart.stdout.readline() == f"{leader}: waiting for a checkpoint; clients continue\n"
+                    writer.wait_more(5)
+                finally:
+                    send_all([checkpointer], signal.SIGCONT)
+                said = restart.communicate(timeout=120)
+        assert restart.returncode == 0, said
+        for who in ("a transaction (pid", "the archiver", "a receiver of WAL (replicator"):
+            assert f"disconnected {who}" in cluster.log(leader)
+        cluster.wait_healthy()
+        switch_to(cluster, standby)
+        cluster.wait_healthy()
+        writer.wait_more(5)
+    assert writer.lost() == () and "did not stop before the deadline" not in cluster.log(leader)
+    assert Path(cluster.plan.data_dir(cluster.plan.node(leader)), f"pg_wal/archive_status/{segment}.ready").exists()
+
+
+@pytest.mark.slow
+def test_a_session_that_cannot_be_ended_calls_a_planned_operation_off(build: Build) -> None:
+    cluster = build(NEVER_FORCED, nodes=2).start()
+    leader = cluster.wait_leader()
+    before = cluster.server(leader).pid
+    with closing(cluster.connect(leader)) as session:
+        session.cursor().execute("BEGIN; SELECT 1")
+        pid = session.get_backend_pid()
+        send_all([pid], signal.SIGSTOP)
+        try:
+            refused = [cluster.pgctl(*words, "--force") for words in (("restart", leader), ("switchover",))]
+        finally:
+            send_all([pid], signal.SIGCONT)
+    for done in refused:
+        assert done.returncode == 1 and f"left running: a transaction (pid {pid}," in done.stdout + done.stderr, done
+    assert cluster.server(leader).pid == before and cluster.wait_leader() == leader
+    cluster.wait("there is no problem", lambda: cluster.pgctl("list", "--check").returncode == 0)
+
+
+@pytest.mark.slow
+def test_a_candidate_that_freezes_during_a_switchover_is_given_up(build: Build) -> None:
+    cluster = build({**NEVER_FORCED, "postgresql": {"parameters": PATIENT}}, nodes=2).start()
+    leader, (candidate,) = cluster.wait_leader(), cluster.replicas()
+    with Writer(cluster) as writer:
+        writer.wait_more(5)
+        with receiver_frozen(cluster, candidate):
+            done = cluster.pgctl("switchover", "--candidate", candidate, "--force")
+            assert done.returncode == 1 and "did not get the last of the WAL" in done.stdout + done.stderr, done
+            writer.wait_more(5)
+    assert writer.lost() == () and cluster.wait_leader() == leader
+
+
 @pytest.mark.slow
 def test_a_failover_ends_reports_on_the_candidate_and_where_strict_commits_wait(build: Build) -> None:
     strict = {"synchronous_mode": True, "synchronous_mode_strict": True, "synchronous_node_count": 2}

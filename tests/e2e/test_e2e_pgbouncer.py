@@ -4,7 +4,7 @@ import json
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from threading import Event
 
@@ -93,8 +93,11 @@ def test_a_pooler_with_the_previous_password_is_paused_too(cluster: Cluster, poo
 def test_no_pooler_stays_paused_when_the_agent_that_did_it_is_killed(cluster: Cluster, pooler: Pooler) -> None:
     """A transaction that goes on keeps the pause from being complete, and so the agent in the middle of it."""
     leader = cluster.wait_leader()
-    with unfinished_transaction(pooler):
-        assert cluster.pgctl("switchover", "--force", "--no-wait").returncode == 0
+    with ExitStack() as later:
+        with unfinished_transaction(pooler):  # one that is open now ends before the pause
+            assert cluster.pgctl("switchover", "--force", "--no-wait").returncode == 0
+            cluster.wait("it is waited for", lambda: "open transactions" in cluster.pgctl("explain", leader).stdout)
+            later.enter_context(unfinished_transaction(pooler))
         cluster.wait("the pooler is paused", pooler.paused)
         cluster.kill_agent(leader)
         assert pooler.paused()
@@ -106,7 +109,8 @@ def test_a_long_transaction_is_named_and_holds_nobody_up_for_ever(cluster: Clust
     with unfinished_transaction(pooler):
         moved = cluster.pgctl("switchover", "--force")
     assert moved.returncode == 0, moved.stderr
-    assert "not waited for longer than 5 s: a transaction of postgres in postgres, pid " in moved.stdout
+    assert "waiting for open transactions; clients continue" in moved.stdout and "a transaction (pid " in moved.stdout
+    assert "not waited for" not in moved.stdout, "the pause had no transaction to wait for"
     cluster.wait("clients go on", lambda: not pooler.paused())
 
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.model import holdups
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
@@ -64,8 +65,8 @@ def announce_restart(context: CommandContext, name: str, later: Sequence[str]) -
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
-    """Seconds that a member may take to stop its server, and to start it again."""
-    return max(start_timeout, settings.ttl) + max(settings.primary_stop_timeout, 60.0) + 10.0
+    """Seconds that a member may take to answer a request to restart."""
+    return holdups.longest_restart(settings, start_timeout) + 10.0
 
 
 def ask_status(context: CommandContext, members: Sequence[Member], path: str | None = None) -> tuple[PeerStatus, ...]:
@@ -118,6 +119,22 @@ def job(explanation: Mapping[str, object]) -> str | None:
     """Returns the name and progress of the job that a member is running, or None if there is none."""
     found = json_values.fields(explanation.get("job"))
     return f"{found.get('name')}: {found.get('progress') or 'under way'}" if found and not found.get("ended") else None
+
+
+def step(explanation: Mapping[str, object]) -> str | None:
+    """Returns what a member's restart or stop waits for, or None if it runs neither."""
+    found = json_values.fields(explanation.get("job"))
+    under_way = found.get("name") in ("restart", "stop") and not found.get("ended")
+    return str(found["progress"]) if under_way and found.get("progress") else None
+
+
+def restart(context: CommandContext, member: Member, body: Mapping[str, object], timeout: float) -> MemberResult:
+    """Restarts a member's server, and prints each step that takes a while."""
+    pending = context.client.begin(request(member, "POST", schema.RESTART, body), budget=context.budget(timeout))
+    while (answer := pending.answer(Seconds(_POLL_INTERVAL))) is None:
+        if not context.quiet and (waits := step(explain(context, member)[0])):
+            context.print_progress(member.name, waits)
+    return read_answer(answer)
 
 
 def call(

@@ -19,7 +19,7 @@ from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import times
 from pgctl.cli.views import explain as explain_view
 from pgctl.dcs.store import Rejected
-from pgctl.model import election, failover_checks, health
+from pgctl.model import election, failover_checks, health, holdups
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_request import FailoverRequest
@@ -90,6 +90,7 @@ _ARRIVAL_POLL_INTERVAL = 0.1
 """Seconds between two polls for whether a request has arrived."""
 _ANSWER_POLL_INTERVAL = 0.5
 """Seconds between two polls for the agent's answer."""
+_REASON_WITHIN = Seconds(3.0)
 _EXPLAIN_WAIT_AFTER = 1.0
 """Seconds without a new leader, after which the command asks the leader what it is waiting for."""
 _DCS_POLL_INTERVAL = 5.0
@@ -279,7 +280,7 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         context, cluster, sent.sent_at, partial(describe_phases, cluster), partial(waiting_for, cluster)
     )
     settings = cluster.settings
-    deadline = context.deadline(2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + settings.primary_stop_timeout + 30)
+    deadline = context.deadline(2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings))
     request_seen = sent.pending is None
     seconds: float | None = None
     while True:
@@ -296,8 +297,7 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
         # A request in the DCS may still be carried out after the agent's answer timed out: a checkpoint can be slow.
         closed = now.failover_request is None and (request_seen or sent.refusal is not None)
         if requested and now.leader is not None and closed:
-            detail = (answer and answer.text) or "the leader's agent gave it up; `pgctl explain` says why"
-            return SwitchoverResult(ExitCode.FAILED, "failed", detail, now.leader_name)
+            return SwitchoverResult(ExitCode.FAILED, "failed", _why_closed(cluster, following, sent), now.leader_name)
         if context.clock.now() >= deadline:
             if promoted:
                 return _promoted(request.candidate, now, seconds, f"; not yet streaming: {missing}")
@@ -305,15 +305,28 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
             return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
         if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER:
             _explain_wait(context, now, following)
-        context.wait_for_change(now, context.time_left(deadline, _DCS_POLL_INTERVAL if answer else _ANSWER_POLL_INTERVAL))
+        poll = _DCS_POLL_INTERVAL if answer and not requested else _ANSWER_POLL_INTERVAL
+        context.wait_for_change(now, context.time_left(deadline, poll))
+
+
+def _why_closed(before: Cluster, following: ClusterMonitor, sent: SentRequest) -> str:
+    """The leader's reason. It answers a cycle after the DCS shows the end; after a long step only its event has it."""
+    answer = sent.wait_for_result(_REASON_WITHIN)
+    if sent.refusal is not None and sent.refusal.text:
+        return sent.refusal.text
+    events = (each for each in _events(following.read()) if each.what == "unfulfilled" and each not in _events(before))
+    known = next((each.why for each in events), "") or (answer and answer.text)
+    return known or "the leader's agent gave it up; `pgctl explain` says why"
 
 
 def _explain_wait(context: CommandContext, now: Cluster, following: ClusterMonitor) -> None:
-    """Prints what the leader's agent waits for, once for each rule. Patroni gives no explanation."""
+    """Prints what the leader's agent waits for, once for each step or rule. Patroni gives no explanation."""
     if now.leader_member is None:
         return
     (explanation,) = member_operations.explain(context, now.leader_member)
-    if explanation.get("sentence"):
+    if waits := member_operations.step(explanation):
+        following.print(f"{now.leader_name}: {waits}")
+    elif explanation.get("sentence"):
         following.print(f"{now.leader_name}: {explain_view.reason(explanation)}", str(explanation.get("rule")))
 
 

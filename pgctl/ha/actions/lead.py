@@ -219,7 +219,7 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     request = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
     conf = upstreams.primary_conf(view) if primary else upstreams.standby_conf(view)
     timeout = request.timeout or view.settings.primary_start_timeout or 300
-    stop = (view.settings.primary_stop_timeout if primary else 0) or timeout
+    stop = view.settings.stop_timeout if primary else timeout
     job = Restart(conf=conf, timeout=timeout, stop_timeout=stop, at_once=at_once)
     return start(view, job, keep_fence=primary)
 

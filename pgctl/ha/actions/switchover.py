@@ -4,6 +4,8 @@ WAL.
 `failover.switchover` says who that is, and why.
 """
 
+from dataclasses import replace
+
 from pgctl.ha.actions import reconcile
 from pgctl.ha.failover import preferred, switchover, takeover
 from pgctl.ha.failover.request import Handover
@@ -32,6 +34,7 @@ def step_aside(view: ReadView) -> Plan:
     timeout, back = view.settings.stop_timeout, request.restored_to
     chosen = takeover.chosen(view)
     stop = Stop(mode=StopMode.FAST, checkpoint=True, handover=True, candidate=chosen, timeout=timeout, keep=bool(back))
+    stop = replace(stop, optional=request.switchover and not back)
     effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (f", recovered to {back}" if back else "")

@@ -20,6 +20,7 @@ from pgctl.ha.failover import candidates
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.replication import divergence, own_data
+from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import election, failover_outcome, sync_candidate
 from pgctl.model.election import Assume, Election
@@ -87,6 +88,8 @@ def refusal(view: ReadView) -> str | None:
         return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:
         return f"{view.me} is the leader already"
+    if view.ended is not None and view.ended.not_begun and isinstance(view.ended.job, Stop):
+        return view.ended.message
     at = request.scheduled_at
     if at is not None and view.wall - at.timestamp() > 1.5 * view.settings.loop_wait:
         return "its time has passed"

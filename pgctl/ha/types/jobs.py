@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, dataclass_transform
 
+from pgctl.model.holdups import CHECKPOINT_WITHIN
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
@@ -158,10 +159,12 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event="stop", state=State.STOPPIN
 
     mode: StopMode = StopMode.FAST
     checkpoint: bool = False
-    checkpoint_timeout: float = 300
+    checkpoint_timeout: float = CHECKPOINT_WITHIN
     handover: bool = False
+    optional: bool = False
+    """It is for a switchover, which is given up rather than keep clients waiting."""
     candidate: str = ""
-    """The member that is to get all WAL, however long that takes."""
+    """The member that is to get all WAL."""
     timeout: float = 0
 
     @property

@@ -8,27 +8,32 @@ The shutdown checkpoint begins when every walsender is ready for it. A logical o
 everything, a physical one once its socket accepts more. A consumer that is disconnected loses nothing: its slot stays at the
 last change that it confirmed. A stopping server opens no session, so the walsenders are listed before.
 
-After that checkpoint the postmaster waits until its archiver has tried every segment. Those that it has not archived keep
-their `.ready` marks, so a server that starts again loses nothing if the archiver is ended.
+After that checkpoint the postmaster waits until its archiver has tried every segment, and every standby has confirmed the
+last record. All WAL is on disk by then, and what is not archived keeps its `.ready` mark, so ending them loses nothing.
+
+The checkpoint also waits for every session to end. One that ignores SIGTERM can only be ended by a crash, which empties
+unlogged tables. So transactions are ended before the stop, when it can still be called off.
 
 Source: PostgreSQL 15, storage/ipc/standby.c; replication/walsender.c (WalSndWaitStopping, WalSndDone); postmaster/pgarch.c.
 """
 
+import math
 import os
+import re
 import signal
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from pgctl.model import sync
-from pgctl.model.holdups import CONFIRM_WITHIN
+from pgctl.model.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSIONS_END_WITHIN
 from pgctl.model.server import ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import Instant, Seconds
 
 _WHO = "concat_ws(', ', 'pid ' || a.pid, 'user ' || a.usename, 'application ' || nullif(a.application_name, ''))"
 """Names a client without its statement, which may hold secrets."""
@@ -53,6 +58,14 @@ SELECT a.pid, a.application_name, a.datid IS NOT NULL,
 FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) LEFT JOIN pg_replication_slots s ON s.active_pid = a.pid
 WHERE a.datid IS NOT NULL OR r.sent_lsn - coalesce(r.write_lsn, '0/0') > 65536"""
 """Logical walsenders, and physical ones with enough WAL on its way to fill a socket."""
+_TRANSACTIONS = f"""
+SELECT a.pid, a.xact_start::text, 'a transaction (' || {_WHO} || ')' FROM pg_stat_activity a
+WHERE a.backend_type = 'client backend' AND a.xact_start IS NOT NULL AND a.wait_event IS DISTINCT FROM 'SyncRep'
+  AND a.pid <> pg_backend_pid() AND a.application_name <> 'pgctl heartbeat'
+ORDER BY a.xact_start"""
+"""Not a commit that waits for a standby: ending it would show its rows to others, although they are not replicated."""
+_TERMINATE = f"SELECT pg_terminate_backend(pid) FROM ({_TRANSACTIONS}) t (pid, began) WHERE pid = %s AND began = %s"
+_ANSWER_WITHIN, _POLL = 5.0, Seconds(0.02)
 _BEFORE_CHECKPOINT = ("in production", "in archive recovery")
 _AGAIN = 0.25
 """Seconds between two signals. A walsender with a full socket needs a second one, as it tries to send its last words."""
@@ -78,47 +91,95 @@ def end_replay_blockers(conn: Connection, deadline: Instant) -> tuple[str, ...]:
     return tuple(who for who, ended in rows if ended)
 
 
-def slow_receivers(conn: Connection, spared: str, deadline: Instant) -> dict[int, str]:
-    """The walsenders that could hold up a shutdown, except that of the standby `spared`. Raises ServerError."""
-    rows = conn.rows(_RECEIVERS, None, deadline)
-    return {pid: who for pid, name, logical, who in rows if logical or not (spared and sync.is_shown_as(spared, name))}
+class Ended(NamedTuple):
+    """The transactions that were terminated, and those of them that are still there."""
+
+    terminated: tuple[str, ...] = ()
+    stuck: tuple[str, ...] = ()
+
+
+def end_transactions(instance: Instance, conn: Connection, patience: float) -> Ended:
+    """Waits for the transactions that are open now, and then terminates them. New ones continue. Raises ServerError."""
+
+    def read() -> dict[tuple[int, str], str]:
+        return {(pid, began): who for pid, began, who in conn.rows(_TRANSACTIONS, None, instance.after(_ANSWER_WITHIN))}
+
+    def outlasting(watched: dict[tuple[int, str], str], seconds: float) -> dict[tuple[int, str], str]:
+        until = instance.after(seconds)
+        while watched and instance.clock.now() < until and not instance.cancelled():
+            instance.clock.sleep(_POLL)
+            watched = {key: who for key, who in read().items() if key in watched}
+        return watched
+
+    long = outlasting(read(), patience)
+    if instance.cancelled():
+        return Ended()
+    for key in long:
+        conn.rows(_TERMINATE, key, instance.after(_ANSWER_WITHIN))
+    return Ended(tuple(long.values()), tuple(outlasting(long, SESSIONS_END_WITHIN).values()))
+
+
+class Receiver(NamedTuple):
+    """A client of a walsender, and the seconds for which it may hold up a shutdown."""
+
+    who: str
+    patience: float
+
+
+def slow_receivers(conn: Connection, candidate: str, deadline: Instant, *, patient: bool = False) -> dict[int, Receiver]:
+    """The walsenders that could hold up a shutdown, by pid. Raises ServerError.
+
+    The standby `candidate` gets longer, and with `patient` as long as it takes.
+    """
+    longer = math.inf if patient else CANDIDATE_WITHIN
+    return {
+        pid: Receiver(who, longer if candidate and not logical and sync.is_shown_as(candidate, name) else CONFIRM_WITHIN)
+        for pid, name, logical, who in conn.rows(_RECEIVERS, None, deadline)
+    }
 
 
 class ShutdownWatch:
-    """Ends these walsenders if the shutdown checkpoint has not begun CONFIRM_WITHIN after the first call."""
+    """Ends each of these walsenders if the shutdown checkpoint has not begun in its time, counted from the first call."""
 
-    def __init__(self, instance: Instance, receivers: Mapping[int, str]) -> None:
+    def __init__(self, instance: Instance, receivers: Mapping[int, Receiver]) -> None:
         self._instance, self._receivers = instance, receivers
-        self._due: Instant | None = None
+        self._begun: Instant | None = None
+        self._due = Instant(0)
 
     def __call__(self) -> tuple[str, ...]:
         """Names those that it has signalled now. To be called again and again while the server stops."""
-        instance = self._instance
-        self._due = self._due or instance.after(CONFIRM_WITHIN)
-        if not self._receivers or instance.clock.now() < self._due:
+        instance, now = self._instance, self._instance.clock.now()
+        self._begun = self._begun or now
+        late = {pid: each.who for pid, each in self._receivers.items() if now >= self._begun + each.patience}
+        if not late or now < self._due:
             return ()
         self._due = instance.after(_AGAIN)
         postmaster, control = postmasters.find(instance), controldata.read_if_possible(instance)
         waits = control is not None and control.state in _BEFORE_CHECKPOINT
         left = postmasters.children(postmaster.pid) if postmaster is not None and waits else []
-        self._receivers = {pid: who for pid, who in self._receivers.items() if pid in left}
-        for pid in self._receivers:
+        self._receivers = {pid: each for pid, each in self._receivers.items() if pid in left}
+        for pid in self._receivers.keys() & late:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-        return tuple(self._receivers.values())
+        return tuple(who for pid, who in late.items() if pid in left)
 
 
-class ArchiverWatch:
-    """Ends the archiver of a server that is to start again, once the server waits for nothing else."""
+class LastWalWatch:
+    """Ends a server that is to start again, once it has written its shutdown checkpoint and only passes WAL on.
 
-    def __init__(self, instance: Instance) -> None:
-        self._instance = instance
+    Its walsenders get `patience` seconds for that, counted from the first call, and at least CONFIRM_WITHIN.
+    """
+
+    def __init__(self, instance: Instance, patience: float) -> None:
+        self._instance, self._patience = instance, patience
         self._due = Instant(0)
+        self._begun: Instant | None = None
         self._safe_at: Instant | None = None
 
     def __call__(self) -> tuple[str, ...]:
-        """Names the archiver if it has signalled it now. To be called again and again while the server stops."""
+        """Names those that it has signalled now. To be called again and again while the server stops."""
         instance, now = self._instance, self._instance.clock.now()
+        self._begun = self._begun or now
         if now < self._due:
             return ()
         self._due = instance.after(_AGAIN)
@@ -132,7 +193,11 @@ class ArchiverWatch:
         for pid in archivers:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-        sending = any(": walsender" in title for title in titles.values())
-        if archivers and not sending and now >= self._safe_at + _ARCHIVE_WITHIN:
+        ended = ["the archiver"] if archivers else []
+        senders = [found[1] for title in titles.values() if (found := re.search(r": walsender (.*?\S+[)\]]|.*)", title))]
+        archives = archivers and now < self._safe_at + _ARCHIVE_WITHIN
+        sends = senders and now < self._begun + self._patience
+        if (archivers or senders) and not archives and not sends:
             postmasters.send(postmaster, signal.SIGQUIT)  # which it passes on to the archiver's command
-        return ("the archiver",) if archivers else ()
+            ended += [f"a receiver of WAL ({who})" for who in senders]
+        return tuple(ended)

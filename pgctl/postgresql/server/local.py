@@ -222,15 +222,20 @@ class Server:
         with self._session("holdups", deadline) as conn:
             return holdups.end_replay_blockers(conn, deadline)
 
-    def watch_shutdown(self, spared: str) -> Callable[[], tuple[str, ...]]:
-        """Before a stop: what ends the walsenders that hold it up, but not the member `spared`. Raises ServerError."""
+    def end_transactions(self, patience: float) -> holdups.Ended:
+        """Before a stop: terminates the transactions that are open now and outlast `patience`. Raises ServerError."""
+        with self._session("holdups", self._instance.after(_ANSWER)) as conn:
+            return holdups.end_transactions(self._instance, conn, patience)
+
+    def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
+        """Before a stop: what ends the walsenders that hold it up; see `holdups.slow_receivers`. Raises ServerError."""
         deadline = self._instance.after(_ANSWER)
         with self._session("holdups", deadline) as conn:
-            return holdups.ShutdownWatch(self._instance, holdups.slow_receivers(conn, spared, deadline))
+            return holdups.ShutdownWatch(self._instance, holdups.slow_receivers(conn, candidate, deadline, patient=patient))
 
-    def watch_archiver(self) -> Callable[[], tuple[str, ...]]:
-        """Before the stop of a restart: what ends the archiver if it holds that up."""
-        return holdups.ArchiverWatch(self._instance)
+    def watch_last_wal(self, patience: float = 0.0) -> Callable[[], tuple[str, ...]]:
+        """Before the stop of a server that starts again: what ends its archiver, and after `patience` its walsenders."""
+        return holdups.LastWalWatch(self._instance, patience)
 
     def _session(self, purpose: str, deadline: Instant) -> AbstractContextManager[Connection]:
         """The cycle's session, as the server may allow no other; else a temporary one. Raises ServerError."""
@@ -322,10 +327,12 @@ class Server:
             fault = f"the last pg_hba.conf is in effect, as the current one has an error: {error.detail}"
             self._configuration.started(conf, fault)
 
-    def checkpoint(self, *, deadline: Instant) -> None:
-        """Runs a checkpoint while writes continue, so that the shutdown checkpoint is short. A failure is only logged."""
-        if self.is_running():
-            queries.checkpoint_before_stop(self.configured(), deadline)
+    def checkpoint(self, *, deadline: Instant) -> bool:
+        """Runs a checkpoint while writes continue, so that the shutdown checkpoint is short.
+
+        Returns False if it still runs at the deadline. Another failure is only logged.
+        """
+        return not self.is_running() or queries.checkpoint_before_stop(self.configured(), deadline)
 
     def stop(
         self,

@@ -204,25 +204,28 @@ def read_activity(instance: Instance, deadline: Instant) -> str:
         return "".join(str(line) for (line,) in conn.rows(_ACTIVITY, None, deadline))
 
 
-def checkpoint_before_stop(instance: Instance, deadline: Instant) -> None:
+def checkpoint_before_stop(instance: Instance, deadline: Instant) -> bool:
     """Checkpoints while the server still works, so that the one at shutdown is short. A failure is only logged.
 
-    Clients write much during a long checkpoint, so another one follows it.
+    Clients write much during a long checkpoint, so another one follows it. Returns False if one still runs at the deadline.
     """
 
     def look() -> None:
         if instance.cancelled():
             raise ServerError("the checkpoint was cancelled")
 
+    begun: Instant | None = None
     try:
         with connection.local(instance, "checkpoint", deadline) as conn:
             for _ in range(_CHECKPOINTS):
                 begun = instance.clock.now()
                 conn.rows("CHECKPOINT", None, deadline, every=_LOOK_AGAIN, meanwhile=look)
                 if instance.clock.now() - begun < _SHORT:
-                    return
+                    break
     except ServerError as error:
         log.warning("no checkpoint before the stop: %s", error)
+        return begun is None or instance.clock.now() < deadline
+    return True
 
 
 def checkpoint_of_source(conn: connection.Connection, clock: Clock, deadline: Instant) -> int:

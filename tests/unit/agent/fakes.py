@@ -38,6 +38,7 @@ from pgctl.model.server_config import ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.settings import Settings
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
+from pgctl.postgresql.process.holdups import Ended
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import ConfigError, ServerError
@@ -302,10 +303,13 @@ class FakeServer(Server):
     def end_replay_blockers(self) -> tuple[str, ...]:
         return self.holdups
 
-    def watch_shutdown(self, spared: str) -> Callable[[], tuple[str, ...]]:
+    def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
         return lambda: self.holdups
 
-    def watch_archiver(self) -> Callable[[], tuple[str, ...]]:
+    def end_transactions(self, patience: float) -> Ended:
+        return Ended()
+
+    def watch_last_wal(self, patience: float = 0.0) -> Callable[[], tuple[str, ...]]:
         return lambda: ()
 
     def run_callback(self, action: str, role: str) -> None:
@@ -327,8 +331,9 @@ class FakeServer(Server):
         self._do("archive and start" if archive_first else "start")
         self.phase = Phase.STANDBY if conf.standby else Phase.PRIMARY
 
-    def checkpoint(self, *, deadline: Instant) -> None:
+    def checkpoint(self, *, deadline: Instant) -> bool:
         self._do("checkpoint")
+        return True
 
     def stop(
         self,

@@ -37,6 +37,7 @@ from pgctl.model.server import Phase
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.values.poolers import Pooler
+from pgctl.postgresql.process.holdups import Ended
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, FakeClock, FakeServer, eventually, no_thread
@@ -281,10 +282,35 @@ def test_a_restart_leaves_a_slow_standby_to_the_rules_and_still_reports_its_star
     assert (found.owns, found.ok, found.still_starting) == (Owns.NOTHING, comes_up, not comes_up)
 
 
-@pytest.mark.parametrize(("job", "ended"), [(Restart(conf=PRIMARY), ("the archiver",)), (Stop(checkpoint=True), ())])
-def test_the_archiver_is_ended_only_for_a_server_that_starts_again(runner: JobRunner, job: Job, ended) -> None:
-    runner.server.watch_archiver = lambda: lambda: ("the archiver",)
-    assert runner.outcome(job).disconnected == ended
+SWITCHOVER = Stop(checkpoint=True, handover=True, optional=True)
+
+
+@pytest.mark.parametrize(
+    ("job", "patience"),
+    [
+        (Restart(conf=PRIMARY), [0]),
+        (SWITCHOVER, [10]),
+        (Stop(checkpoint=True, handover=True), [float("inf")]),
+        (Stop(checkpoint=True), []),
+    ],
+)
+def test_the_archiver_is_ended_only_for_a_server_that_starts_again(runner: JobRunner, job: Job, patience) -> None:
+    given = []
+    runner.server.watch_last_wal = lambda seconds: given.append(seconds) or (lambda: ("the archiver",))
+    assert runner.outcome(job).disconnected == ("the archiver",) * len(patience) and given == patience
+
+
+@pytest.mark.parametrize(
+    ("job", "stops"),
+    [(Restart(conf=PRIMARY), False), (SWITCHOVER, False), (Restart(), True), (Stop(checkpoint=True, handover=True), True)],
+)
+@pytest.mark.parametrize("holdup", ["checkpoint", "pid 7"])
+def test_a_planned_stop_of_a_primary_is_called_off_if_it_would_take_long(runner: JobRunner, job: Job, stops, holdup) -> None:
+    runner.server.checkpoint = lambda deadline: holdup != "checkpoint"
+    runner.server.end_transactions = lambda patience: Ended(("pid 7",), ("pid 7",))
+    found = runner.outcome(job)
+    assert (found.ok, found.not_begun, found.cut_off is not None) == (stops, not stops, stops)
+    assert stops or holdup in found.message
 
 
 @pytest.mark.parametrize("request_id", [0, 7])
@@ -311,7 +337,7 @@ def test_a_restart_s_stop_may_have_less_time_than_the_restart(runner: JobRunner)
 @pytest.mark.parametrize("job", [Stop(checkpoint=True, timeout=30), Restart(conf=PRIMARY, timeout=300, stop_timeout=30)])
 def test_a_checkpoint_takes_nothing_of_the_time_to_stop(runner: JobRunner, job: Job) -> None:
     """Writes go on meanwhile."""
-    runner.server.checkpoint = lambda **_: runner.clock.sleep(Seconds(40))
+    runner.server.checkpoint = lambda **_: runner.clock.sleep(Seconds(40)) or True
     assert runner.outcome(job).ok
     assert runner.server.stop_deadline == 1000 + 40 + 30
 

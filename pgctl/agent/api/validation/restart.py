@@ -11,7 +11,7 @@ from pgctl.agent.api.validation.request import (
     body_of,
     flag,
 )
-from pgctl.model import restarts
+from pgctl.model import holdups, restarts
 from pgctl.model.values import json_values
 from pgctl.primitives.units import parse_seconds
 
@@ -29,7 +29,7 @@ def check(change: ChangeRequest) -> AcceptedCommand:
         return accepted(change, checked)
     timeout = checked.get("timeout")
     start = timeout if isinstance(timeout, float) else settings.primary_start_timeout
-    limit = max(start, settings.ttl) + max(settings.primary_stop_timeout, 60.0)
+    limit = holdups.longest_restart(settings, start)
     return accepted(change, checked, limit, f"restart not finished after {limit:.0f} seconds; it may still be in progress")
 
 

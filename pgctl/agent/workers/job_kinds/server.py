@@ -1,10 +1,12 @@
 """Jobs that start, stop or promote the server and keep its data."""
 
 import logging
+from collections.abc import Callable
 from dataclasses import replace
 
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import CopySlots, Promote, Restart, StartPrimary, StartStandby, Stop
+from pgctl.model import holdups
 from pgctl.model import lsn as lsns
 from pgctl.model.events import LostWal
 
@@ -29,13 +31,14 @@ def restart(steps: Steps, job: Restart) -> str:
     if job.request_id:
         server.insist()
     if not job.at_once:
-        server.checkpoint(deadline=steps.after(job.timeout))
+        steps.prepare_stop(max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
     with steps.clients_waiting(job.primary):
         deadline = steps.after(job.timeout)
         if job.at_once:
             steps.stop_at_once()
         else:
-            steps.shut_down(min(job.timeout, job.stop_timeout), steps.ending_restart_holdups(), drain=not job.primary)
+            steps.shut_down(min(job.timeout, job.stop_timeout), steps.ending_holdups(), drain=not job.primary)
+    steps.tell_step("waiting for the server to start")
     if job.primary:
         steps.start_primary(job.conf, deadline)
     else:
@@ -50,20 +53,27 @@ def copy_slots(steps: Steps, job: CopySlots) -> None:
 
 def stop(steps: Steps, job: Stop) -> str:
     server = steps.server
+    if job.checkpoint:
+        steps.prepare_stop(job.checkpoint_timeout, optional=job.optional)
     if job.keep:
         server.keep_data()
-    if job.checkpoint:
-        server.checkpoint(deadline=steps.after(job.checkpoint_timeout))
     with steps.clients_waiting(job.handover):
         control = server.stop(
             job.mode,
             deadline=steps.after(job.timeout) if job.timeout > 0 else None,
             on_closed=steps.cut_off,
             on_safe=lambda _: steps.wake(),
-            # A stop without a checkpoint has no time for a query.
-            meanwhile=steps.ending_slow_receivers(job.candidate) if job.checkpoint else lambda: None,
+            meanwhile=_ending_holdups(steps, job),
         )
     return f"state={control.state!r}" if control else ""
+
+
+def _ending_holdups(steps: Steps, job: Stop) -> Callable[[], None]:
+    if not job.checkpoint:  # it has no time for a query
+        return lambda: None
+    if job.handover and not job.keep:
+        return steps.ending_holdups(job.candidate, patient=not job.optional)
+    return steps.ending_slow_receivers(job.candidate, patient=True)  # no server archives this WAL later
 
 
 def promote(steps: Steps, job: Promote) -> str:

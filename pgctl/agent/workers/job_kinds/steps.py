@@ -1,20 +1,22 @@
 """The steps that jobs share: start the server, shut it down, and hold its clients meanwhile."""
 
 import logging
+import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
-from pgctl.agent.workers.poolers import PoolerWorker
+from pgctl.agent.workers.poolers import TRANSACTIONS_WITHIN, PoolerWorker
 from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
+from pgctl.model import holdups
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import ServerError, StillEnding, StillStarting
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
+from pgctl.primitives.units import Instant, Seconds, show_seconds
 
 log = logging.getLogger(__name__)
 
@@ -23,6 +25,8 @@ STANDBY_WITHIN = 30.0
 _CLEAR_WITHIN = 10.0
 """Children of a killed postmaster hold its shared memory for a moment."""
 _COUNT_WITHIN = 10.0
+_BRIEFLY = 1.0
+"""Seconds for open transactions to end, where no pooler would keep their clients waiting."""
 _AGAIN = Seconds(0.05)
 
 
@@ -56,6 +60,11 @@ class Steps:
     def tell(self, line: str) -> None:
         self.change(lambda state: replace(state, message=line))
 
+    def tell_step(self, step: str) -> None:
+        """Names what a planned operation waits for now. The command that requested it shows that."""
+        self.tell(step)
+        self.wake()
+
     def tell_state(self, of_member: State) -> None:
         self.change(lambda job: replace(job, state=of_member))
         self.wake()
@@ -81,22 +90,29 @@ class Steps:
         with suppress(ServerError):
             self._note_disconnected(self.server.end_replay_blockers(), "the promotion")
 
-    def ending_slow_receivers(self, spared: str = "") -> Callable[[], None]:
-        """What to call during a shutdown, so that no receiver of WAL holds it up. `spared` is to get all WAL."""
+    def ending_slow_receivers(self, candidate: str = "", *, patient: bool = False) -> Callable[[], None]:
+        """What to call during a shutdown, so that no receiver of WAL holds up its checkpoint.
+
+        The `candidate` gets longer, and with `patient` as long as it takes.
+        """
         try:
-            watch = self.server.watch_shutdown(spared)
+            watch = self.server.watch_shutdown(candidate, patient=patient)
         except ServerError as error:
             log.info("could not list the walsenders before the stop: %s", error)
             return lambda: None
         return lambda: self._note_disconnected(watch(), "the shutdown")
 
-    def ending_restart_holdups(self) -> Callable[[], None]:
-        """As `ending_slow_receivers`, and ends the archiver too: it goes on after the start."""
-        receivers, archiver = self.ending_slow_receivers(), self.server.watch_archiver()
+    def ending_holdups(self, candidate: str | None = None, *, patient: bool = False) -> Callable[[], None]:
+        """For a server that starts again: as `ending_slow_receivers`, and ends what holds it up after that checkpoint.
+
+        `candidate` is None for a restart, and empty if any standby may take over.
+        """
+        patience = 0.0 if candidate is None else math.inf if patient else holdups.CANDIDATE_WITHIN
+        receivers, last = self.ending_slow_receivers(candidate or "", patient=patient), self.server.watch_last_wal(patience)
 
         def end() -> None:
             receivers()
-            self._note_disconnected(archiver(), "the shutdown")
+            self._note_disconnected(last(), "the shutdown")
 
         return end
 
@@ -150,6 +166,39 @@ class Steps:
 
     # --- stopping -----------------------------------------------------------------------------------------------------
 
+    def prepare_stop(self, checkpoint_within: float, *, optional: bool) -> None:
+        """Does what is slow about a stop while clients still write: the checkpoint, and the end of long transactions.
+
+        If that does not end, a stop would take as long. Raises NotBegun then, if the stop is `optional`.
+        """
+        deadline = self.after(checkpoint_within)
+        self.tell_step("waiting for a checkpoint; clients continue")
+        finished = self.server.checkpoint(deadline=deadline)
+        if optional and finished and self._end_transactions():
+            self.tell_step("waiting for another checkpoint; clients continue")
+            finished = self.server.checkpoint(deadline=deadline)
+        if optional and not finished:
+            raise NotBegun(
+                f"the server was left running: its checkpoint did not end within {show_seconds(checkpoint_within)}",
+                hint="Writes would wait as long. Try again when less is written, or look at its disk.",
+            )
+
+    def _end_transactions(self) -> bool:
+        """Returns whether there were long ones. Raises NotBegun."""
+        self.tell_step("waiting for open transactions; clients continue")
+        try:
+            ended = self.server.end_transactions(TRANSACTIONS_WITHIN if self.server.poolers else _BRIEFLY)
+        except ServerError as error:
+            log.info("could not end the open transactions before the stop: %s", error)
+            return False
+        self._note_disconnected(ended.terminated, "the shutdown")
+        if ended.stuck:
+            raise NotBegun(
+                f"the server was left running: {holdups.show(ended.stuck)} does not end when it is terminated",
+                hint="Writes would wait for it. Try again once it is gone; `kill -9` ends it, with a crash recovery.",
+            )
+        return bool(ended.terminated)
+
     def shut_down(self, within: float, meanwhile: Callable[[], None] = lambda: None, *, drain: bool = False) -> None:
         """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
         self.server.stop(
@@ -163,8 +212,10 @@ class Steps:
     @contextmanager
     def clients_waiting(self, wanted: bool = True) -> Iterator[None]:
         """Pauses the poolers while a primary stops, so that their clients wait for the next one."""
+        if wanted and self.server.poolers:
+            self.tell_step("waiting for the poolers to pause")
         told = self.poolers.pause(self.may_write) if wanted else ""
-        self.change(lambda state: replace(state, poolers=told))
+        self.change(lambda state: replace(state, poolers=told, message="waiting for the server to stop"))
         try:
             yield
         finally:

@@ -239,7 +239,7 @@ def _restart_in_turn(
             )
             if moved is not None:
                 return moved
-        result = member_operations.call(context, member, "POST", schema.RESTART, request_body(options), timeout)
+        result = member_operations.restart(context, member, request_body(options), timeout)
         result = explain_result(result, options)
         if not options.pending or "already in progress" not in result.text or context.clock.now() >= until:
             return result
