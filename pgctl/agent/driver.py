@@ -57,6 +57,7 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job, Stop
 from pgctl.ha.types.view import ShowView
 from pgctl.model.cluster import Cluster
+from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.settings import Settings
 from pgctl.primitives.errors import ServerError, StoreUnreachable
@@ -199,8 +200,7 @@ class Driver:
             case ShowView():
                 return services.published_state.set_view(request.view)
             case AskPeers():
-                budget, path = self._budget(self._answer_within()), schema.DETAILED if request.current else None
-                return services.client.status(request.members, budget=budget, optional=request.optional, path=path)
+                return self._ask_peers(request)
             case AskMembers():
                 return leadership.ask_members(self._services, request, self._budget(self._answer_within()))
             case ReadUpstreamHistory(upstream, replayed):
@@ -284,6 +284,15 @@ class Driver:
             if self._services.lease.read().held and clock.now() < self._server_read_at + self.settings.ttl:
                 return self._server
             return replace(self._server, phase=Phase.HUNG, problem="its state cannot be read: the disk may hang")
+
+    def _ask_peers(self, request: AskPeers) -> tuple[PeerStatus, ...]:
+        budget, path = self._budget(self._answer_within()), schema.DETAILED if request.current else None
+        asked = tuple(each for each in request.members if each[0] not in request.silent)
+        answers = iter(self._services.client.status(asked, budget=budget, optional=request.optional, path=path))
+        return tuple(
+            PeerStatus(name, False, problem="its host answers no probe") if name in request.silent else next(answers)
+            for name, _ in request.members
+        )
 
     def _reading(self) -> Seconds:
         """The budget for reading the DCS. In failsafe mode a leader keeps half of the cycle's time to ask the members."""

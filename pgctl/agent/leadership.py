@@ -147,6 +147,16 @@ def check_watchdog(services: Services, settings: Settings) -> str | None:
 # --- without the DCS --------------------------------------------------------------------------------------------------
 
 
+def end_isolated(services: Services, settings: Settings) -> None:
+    """Ends the lease of a leader that is about to be deposed, so that the fence stops its server now. For any thread."""
+    last = margin(services.lease.read(), settings)
+    if (lease := services.lease.limit(Instant(services.clock.now() + last), last)) is not None:
+        log.warning("no other host and no DCS answers, and fast failover is in effect: the fence stops the server")
+        services.fence.move(lease.deadline, last)
+        services.fence.wake()
+        services.wakeup.set()
+
+
 def ask_members(services: Services, request: AskMembers, budget: Seconds) -> FailsafeAnswers:
     """Asks all members in parallel. Only status 200 with the body `Accepted` counts as consent."""
     sent, body = services.clock.now(), failsafe.write(request.ping)

@@ -26,6 +26,7 @@ from pgctl.agent.workers.store_watcher import StoreWatcher
 from pgctl.ha import cycle
 from pgctl.ha.actions import reconcile
 from pgctl.ha.cycle import CycleResult
+from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import ReadServer, ReleaseLease
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Host, View
@@ -196,6 +197,7 @@ class Loop:
             logical=self._services.logical_slots.result(),
             config_request=self._executor.config_request,
             forgotten=self._executor.forgotten,
+            silent=self._services.hosts.silent,
         )
         steps = cycle.cycle(start, RULES)
         request = next(steps)
@@ -216,6 +218,7 @@ class Loop:
         self._last_cycle = now
         self._services.published_state.set_decision(view, decision, now)
         self._lease_renewer.note_progress(LoopProgress(view.settings, now, now))
+        self._services.hosts.follow(host_loss.watch(view))
         self._cycle_log.write(view, decision, self._services.lease.read().left(now), result.failure)
         self._executor.answer_pending(view, decision, self._services.jobs.latest())
         state = self._services.jobs.running

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.shared.services import SharedServices
+from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.poolers import PoolerWorker
@@ -21,3 +22,4 @@ class Services(SharedServices):
     logical_slots: LogicalSlotWorker
     poolers: PoolerWorker
     prober: Prober
+    hosts: HostWatch

@@ -1,4 +1,4 @@
-"""Performs a cycle's writes to the DCS, except those of the leader key, and answers applied, rejected or unknown.
+"""Performs a cycle's writes to the DCS, except those of its own leader key, and answers applied, rejected or unknown.
 
 Invariant: a write without a reply is `unknown`, whether or not it was sent. The next read of the DCS shows its outcome.
 Nothing here repeats a write.
@@ -16,6 +16,7 @@ from pgctl.ha.types.effects import (
     ClaimTimeline,
     CloseFailoverRequest,
     DeleteInitialize,
+    DeposeLeader,
     EffectOutcome,
     PublishMember,
     Request,
@@ -48,6 +49,8 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
             return written(lambda: store.write_status(status, budget=budget))
         case WriteSync(sync, revision):
             return written(lambda: store.write_sync(sync, expect=revision, budget=budget))
+        case DeposeLeader(revision):
+            return written(lambda: store.release_leader(revision, budget=budget))
         case WriteHistory():
             return _write_history(services, request, budget)
         case ClaimTimeline(claim, revision):

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import exit_switchover, extension, inspector, notifier, reload, shutdown
+from pgctl.agent import exit_switchover, extension, inspector, leadership, notifier, reload, shutdown
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands.execute import CommandExecutor
@@ -32,6 +32,7 @@ from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, systemd
 from pgctl.agent.workers import removed_members, stop_server
+from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
 from pgctl.agent.workers.jobs import Jobs
@@ -118,7 +119,8 @@ class Agent:
         """Constructs the services that cycles and threads share."""
         configuration, clock = self._configuration, SystemClock()
         section, data_dir = configuration.agent, configuration.postgres.data_dir
-        store = ClusterStore(factory.open_store(store_section(configuration), clock), section.scope, settings)
+        backend = factory.open_store(store_section(configuration), clock)
+        store = ClusterStore(backend, section.scope, settings)
         server = Server(
             configuration.postgres,
             section.scope,
@@ -152,6 +154,12 @@ class Agent:
             LogicalSlotWorker(server.maintain_logical_slots),
             poolers,
             Prober(server.configured, clock, wakeup.set),
+            HostWatch(
+                clock,
+                wakeup.set,
+                lambda budget: backend.snapshot(budget=budget),
+                lambda: leadership.end_isolated(self.services, self._driver.settings),
+            ),
         )
 
     def run(self) -> str:
@@ -179,6 +187,7 @@ class Agent:
             exit_switchover.withdraw(self.services, cluster)
         self._rest.start()
         self._watcher.start()
+        self.services.hosts.start()
         for start in FEATURES.periodic:
             start(self._long_commands, lambda: self.services.lease.read().held)
         self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
@@ -302,6 +311,7 @@ class Agent:
         if orderly:
             shutdown.shut_down(self.services, self._driver, self._lease_renewer)
         self._lease_renewer.stop(Seconds(3.0))
+        self.services.hosts.stop(Seconds(1.0))
         self.services.logical_slots.stop(Seconds(1.0))
         self._long_commands.stop(Seconds(5.0))
         self.services.store.close()
@@ -330,6 +340,7 @@ def host_of(configuration: Configuration) -> Host:
         database=postgres.database,
         port=postgres.port,
         memory=machine.memory(),
+        dcs=configuration.store.kind,
         two_passwords=bool(postgres.replication.previous_password),
         warnings=tuple(filter(None, (configuration.rest.warning,))),
     )

@@ -10,6 +10,7 @@ from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.reporting import callbacks, own_events
 from pgctl.ha.rules.job import INTERRUPTION
 from pgctl.ha.rules.tables import Rulebook
+from pgctl.ha.sync import host_loss
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.types import rule as rules
 from pgctl.ha.types.effects import (
@@ -45,6 +46,8 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     if view.running is not None and any(isinstance(effect, StartJob) for effect in plan.effects):
         row, plan = INTERRUPTION, replace(INTERRUPTION.then(view), reason=f"{row.id} {row.sentence}")
     wait = view.settings.loop_wait if plan.wake_in is None else min(plan.wake_in, view.settings.loop_wait)
+    if (confirmed_in := host_loss.wake_in(view)) is not None:
+        wait = min(wait, confirmed_in)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         wait = min(wait, PROBE_AFTER_CONF)
     if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):

@@ -1,5 +1,7 @@
 """Which further readings this view needs. Fetches none."""
 
+from dataclasses import replace
+
 from pgctl.ha import vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
@@ -11,6 +13,7 @@ from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
+from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadUpstreamHistory
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
@@ -24,7 +27,13 @@ STALLED_FOR = 15.0
 
 
 def peers(view: View) -> AskPeers | None:
-    """The members to ask for their status: all in a race, possible candidates before a handover."""
+    """The members to ask for their status. None waits for a host that is silent."""
+    question = _peers(view)
+    return question and replace(question, silent=host_loss.suspected(view))
+
+
+def _peers(view: View) -> AskPeers | None:
+    """All in a race, possible candidates before a handover."""
     where = situation(view)
     if not was_read(view):
         return vote.members_to_ask(view) if where is Situation.CUT else None
@@ -63,7 +72,7 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     """The leader's timeline history, if this server's may differ: after a stop, while a standby does not stream, and before
     data that may be unique are replaced.
     """
-    if not was_read(view):
+    if not was_read(view) or view.cluster.leader_name in host_loss.suspected(view):
         return None
     where = situation(view)
     if view.leads:
@@ -97,7 +106,7 @@ def missing_wal(view: View) -> FindMissingWal | None:
     """Asked by a standby on the leader's branch that has got no WAL for a while, or does not come up. A standby cluster's
     leader asks the remote primary.
     """
-    if not was_read(view):
+    if not was_read(view) or view.cluster.leader_name in host_loss.suspected(view):
         return None
     where, lsn = situation(view), view.server.lsn
     leader = remote_primary.upstream(view) if where is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)

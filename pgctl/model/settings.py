@@ -35,6 +35,8 @@ class Settings(NamedTuple):
     synchronous_mode_strict: bool = False
     synchronous_node_count: int = 1
     failsafe_mode: bool = False
+    fast_failover: bool = False
+    host_silence_timeout: float = 1.5
     pause: bool = False
     standby_cluster: StandbyCluster | None = None
     member_slots_ttl: float = 1800
@@ -59,6 +61,11 @@ class Settings(NamedTuple):
     def probe_interval(self) -> float:
         """Seconds between two probes of a server that serves, and until one that does not is reported."""
         return self.primary_probe_timeout / 3
+
+    @property
+    def silence(self) -> float:
+        """`host_silence_timeout` as it is used: less than a second would be too few probes."""
+        return max(1.0, self.host_silence_timeout)
 
     @property
     def synchronous(self) -> bool:
@@ -150,6 +157,14 @@ TABLE: tuple[Setting, ...] = (
     Setting("synchronous_mode_strict", Kind.FLAG, "block commits when there is no synchronous standby"),
     Setting("synchronous_node_count", Kind.COUNT, "how many synchronous standbys to keep", 1),
     Setting("failsafe_mode", Kind.FLAG, "stay primary without the DCS while all members agree"),
+    Setting("fast_failover", Kind.FLAG, "a synchronous standby replaces a lost primary without waiting for its lease"),
+    Setting(
+        "host_silence_timeout",
+        Kind.SECONDS,
+        "time, 1 s or more, within which a silent synchronous standby is replaced, or with `fast_failover` a silent "
+        "primary; 0: no probes",
+        0,
+    ),
     Setting("pause", Kind.FLAG, "maintenance: touch nothing, do not fail over"),
     Setting("standby_cluster", Kind.STANDBY, "follow a primary outside this cluster"),
     Setting("member_slots_ttl", Kind.SECONDS, "how long the slot of a member that is gone is kept; 0: not at all", 0),

@@ -158,9 +158,9 @@ initial-cluster: {peers}
 initial-cluster-state: {"new" if len(members) == 1 else "existing"}
 enable-grpc-gateway: true  # by which pgctl asks it
 
-# It shares a disk with PostgreSQL, so a late answer is no dead member. The same on all hosts.
-heartbeat-interval: 250
-election-timeout: 2500
+# An election must end before the primary's lease does. The same on all hosts.
+heartbeat-interval: 100
+election-timeout: 1000
 {more}
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl import features
-from pgctl.model import events, inspection, states
+from pgctl.model import events, fast_failover, inspection, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_outcome import Outcome
@@ -13,7 +13,7 @@ from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_bytes, show_span
+from pgctl.primitives.units import show_bytes, show_seconds, show_span
 from pgctl.verdict import checks, proxies
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
@@ -85,7 +85,7 @@ def judge(reading: Reading) -> Verdict:
     added = extensions()
     table = checks.merged(check for each in added for check in each.checks)
     problems, risks, advice = (checks.run([row for row in table if row.impact is impact], reading) for impact in Impact)
-    lines = (*(line for each in added for line in each.lines(reading)), *_dcs(reading))
+    lines = (*(line for each in added for line in each.lines(reading)), *_fast_failover(reading), *_dcs(reading))
     found = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
     if (unknown := _unknown(reading, found.writes)) is not None:
         ready = Failover("unknown: the agents give no answer") if found.failover.candidates else found.failover
@@ -236,6 +236,14 @@ def _loss(cluster: Cluster, outcome: Outcome) -> str:
     loss = f"{show_bytes(outcome.behind)} of WAL would be lost" if outcome.behind else "the last commits may be lost"
     lowered = cluster.synchronous and cluster.local_commits
     return f"{lowered} lowers synchronous_commit: {loss}" if lowered else f"asynchronous: {loss}"
+
+
+def _fast_failover(reading: Reading) -> tuple[tuple[str, str], ...]:
+    cluster = reading.cluster
+    if cluster is None or not cluster.settings.fast_failover:
+        return ()
+    why, silence = fast_failover.obstacle(cluster), show_seconds(cluster.settings.silence)
+    return (("Fast failover", f"not in effect: {why}" if why else f"in effect, after {silence} of silence"),)
 
 
 def _dcs(reading: Reading) -> tuple[tuple[str, str], ...]:

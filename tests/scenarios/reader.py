@@ -119,7 +119,7 @@ from pgctl.model.sync import SyncState
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.model.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant, Wall
-from tests.scenarios import holdup_words, serving_words, timeline_words
+from tests.scenarios import holdup_words, host_loss_words, serving_words, timeline_words
 
 NOW, WALL, IDENTIFIER = Instant(1000.0), Wall(1_700_000_000.0), "7000000000000000001"
 UPGRADED = "7000000000000000002"
@@ -206,6 +206,7 @@ class Draft:
     order: MemberRequest | None = None
     logical: LogicalResult | None = None
     memory: Memory = Memory()
+    silent: frozenset[str] = frozenset()
 
 
 @cache
@@ -248,6 +249,7 @@ def read(lines: list[str]) -> View:
         job=draft.job,
         member_request=draft.order,
         logical=draft.logical,
+        silent=draft.silent,
     )
 
 
@@ -734,4 +736,5 @@ READERS = {
     **timeline_words.READERS,
     **holdup_words.READERS,
     **serving_words.READERS,
+    **host_loss_words.READERS,
 }

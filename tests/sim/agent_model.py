@@ -17,6 +17,7 @@ from pgctl.agent.workers.store_watcher import AwaitedChanges, awaited_changes
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.actions import reconcile
 from pgctl.ha.cycle import Cycle, CycleResult, cycle
+from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import Answer, ReleaseLease
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Host, Lease, MemberRequest, View
@@ -28,6 +29,7 @@ from tests.sim.heartbeat_model import HeartbeatModel
 from tests.sim.jobs_model import JobsModel
 from tests.sim.logical_model import KeeperModel
 from tests.sim.post import Post, SentClock
+from tests.sim.probes_model import ProbesModel
 from tests.sim.stale_store import StaleStore
 from tests.sim.watchdog_model import HostWatchdog
 
@@ -59,7 +61,7 @@ class Agent:
         self.backend = StaleStore(node, clock)
         self.store = ClusterStore(self.backend, "sim", self.settings)
         self.post, self.driver, self.jobs = Post(self, clock), DriverModel(self), JobsModel(self)
-        self.logical_slots = KeeperModel(self)
+        self.logical_slots, self.probes = KeeperModel(self), ProbesModel(self)
         self._heartbeat = HeartbeatModel(self, believes_longer=node.mutation.believes_longer)
         self._busy = self._rung = False
         self._number = 0
@@ -72,6 +74,8 @@ class Agent:
         self.promise.load(Instant(self.now))
         self.fence.tick()
         self._heartbeat.start()
+        if self.node.probes:
+            self.probes.turn()
         self.ring()
 
     @property
@@ -148,7 +152,7 @@ class Agent:
         self.driver.begin()
         name, fault = self.node.name, self._see_to_watchdog()
         host = Host(name, f"postgres://{name}:5432/postgres", f"http://{name}:8008/patroni", "4.1.0", self.node.tags,
-                    bootstrap=self.node.bootstrap, watchdog_error=fault)  # fmt: skip
+                    bootstrap=self.node.bootstrap, watchdog_error=fault, dcs="etcd3")  # fmt: skip
         lease = self.cell.read()
         if self.node.mutation.reclaims_at_once:
             lease = replace(lease, session=None)
@@ -158,7 +162,7 @@ class Agent:
             self.promise.load(Instant(self.now))
         start = View(Instant(self.now), self.node.clock.wall(), host, memory=self.memory, lease=lease,
                      member_request=self.order, job=self.jobs.look(), promise=self.promise.read(),
-                     logical=self.logical_slots.found())  # fmt: skip
+                     logical=self.logical_slots.found(), silent=self.probes.silent)  # fmt: skip
         self._step(start, cycle(start, rulebook.RULES), None)
 
     def _see_to_watchdog(self) -> str:
@@ -190,6 +194,8 @@ class Agent:
             self.node.world.tell(f"{self.node.name}: {decision.rule} {decision.sentence} {decision.reason}")
         self._busy = False
         self.memory, self.decision, self.shown = decision.memory, decision, view
+        if self.node.probes:
+            self.probes.watch = host_loss.watch(view)
         changed = self.pace_ttl != view.settings.ttl
         self.progress, self.pace_ttl = self.now, view.settings.ttl
         if changed:  # a lowered one must not wait for the old one's rhythm

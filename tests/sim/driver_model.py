@@ -5,6 +5,7 @@ Follows `pgctl.agent.driver` and `store_effects`, with answers that come later o
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from pgctl.agent import leadership
@@ -58,6 +59,9 @@ class DriverModel:
             self.observer.answered(request, answer)
             reply(answer)
 
+        if stall := self._node.stalls_at.pop(type(request), 0.0):
+            self._agent.later(stall, lambda: self.perform(request, reply))
+            return
         self.observer.requested(request)
         self._perform(request, answered)
 
@@ -199,11 +203,15 @@ class DriverModel:
                 self._arm()
 
         if isinstance(request, effects.HoldLease):
-            guard = request.guard
+            guard = {} if self._compares_nothing() else request.guard
             self._send(lambda: store.hold_leader(name, ttl=ttl, guard=guard, budget=NOTHING), answered, taken)
         else:
             revision = request.revision
             self._send(lambda: store.reclaim_leader(name, revision, ttl=ttl, budget=NOTHING), answered, taken)
+
+    def _compares_nothing(self) -> bool:
+        mutation, primary = self._node.mutation, self._agent.shown.server.phase is Phase.PRIMARY
+        return bool(mutation.leader_compares_nothing if primary else mutation.candidate_compares_nothing)
 
     def _release(self, request: effects.ReleaseLease, reply: Reply) -> None:
         agent = self._agent
@@ -244,6 +252,11 @@ class DriverModel:
         match request:
             case effects.WriteStatus(status):
                 self._send(lambda: store.write_status(status, budget=NOTHING), reply)
+            case effects.DeposeLeader(revision):
+                self._send(lambda: store.release_leader(revision, budget=NOTHING), reply)
+            case effects.WriteSync(sync, revision) if self._compares_nothing():
+                present = partial(stored.revision, self._world.shared_store, "sync")
+                self._send(lambda: store.write_sync(sync, expect=present(), budget=NOTHING), reply)
             case effects.WriteSync(sync, revision):
                 self._send(lambda: store.write_sync(sync, expect=revision, budget=NOTHING), reply)
             case effects.WriteFailsafe(members, revision):
@@ -257,9 +270,9 @@ class DriverModel:
                 self._send(lambda: store.write_upgrade(plan, expect=revision, budget=NOTHING), reply)
             case effects.WriteConfig(document, revision):
                 self._send(lambda: store.write_config(document, expect=revision, budget=NOTHING), reply)
-            case effects.WriteHistory(_, stored, limit):
+            case effects.WriteHistory(_, known, limit):
                 own = self._node.server.history()
-                lines = history.updated_history(stored, own, self._node.name, "2026-01-01T00:00:00+00:00", limit)
+                lines = history.updated_history(known, own, self._node.name, "2026-01-01T00:00:00+00:00", limit)
                 self._send(lambda: store.write_history(lines, budget=NOTHING), reply)
             case effects.ClaimTimeline(claim, revision):
                 self._send(lambda: store.write_claim(claim, expect=revision, budget=NOTHING), reply)
@@ -286,11 +299,15 @@ class DriverModel:
     def _ask_peers(self, request: effects.AskPeers, reply: Reply) -> None:
         """All at once; who is silent costs the whole budget, unless he was optional."""
         budget = self._budget(self._answer_within())
-        silent = [name for name, _ in request.members if name not in request.optional and self._node.silent(name)]
+        waited_for = (name for name, _ in request.members if name not in request.optional | request.silent)
+        silent = [name for name in waited_for if self._node.silent(name)]
         wait = budget if silent else self._world.random.uniform(0.002, 0.05)
         sent_after = self._world.random.uniform(0.001, 0.02)
         found: list[PeerStatus] = []
-        answers = (self._node.ask(name, current=request.current) for name, _ in request.members)
+        answers = (
+            PeerStatus(name, False) if name in request.silent else self._node.ask(name, current=request.current)
+            for name, _ in request.members
+        )
         self._world.at(sent_after, lambda: found.extend(answers))
         self._agent.later(max(wait, sent_after + 0.001), lambda: reply(tuple(found)))
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 
 from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.ha.types.effects import HoldLease, WriteSync
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Seconds
 from tests.sim import generators, modes, stored
@@ -157,6 +158,10 @@ class Injector:
             modes.STALL: lambda: self._span(node.server, "stalled", lasts, True, False),
             modes.OPEN: lambda: self._open_transaction(node, lasts),
             modes.EMPTIED: self._empty_store,
+            modes.SUSPECT: lambda: self._span(node, "suspects", lasts, True, False),
+            modes.STALL_AT_LOCK: lambda: self._span(node, "stalls_at", lasts, {HoldLease: lasts}, {}),
+            modes.STALL_AT_SYNC: lambda: self._span(node, "stalls_at", lasts, {WriteSync: lasts}, {}),
+            modes.ISOLATE: lambda: self._isolate(node, lasts),
             "replace data": lambda: self._replace_data(node, min(lasts, 8.0)),
         }
 
@@ -412,6 +417,11 @@ class Injector:
         self._world.cut_links.add(link)
         self._world.at(lasts, lambda: self._world.cut_links.discard(link))
 
+    def _isolate(self, node: Node, lasts: float) -> None:
+        self._span(node, "cut_from_store", lasts, True, False)
+        for other in node.peers:
+            self._cut(frozenset((node.name, other)), lasts)
+
     def _cut_way(self, way: tuple[str, str], lasts: float) -> None:
         self._world.cut_ways.add(way)
         self._world.at(lasts, lambda: self._world.cut_ways.discard(way))
@@ -428,7 +438,7 @@ class Injector:
         for node in self._nodes.values():
             self._take_away(node)
             node.cut_from_store, node.fail_jobs, node.host_up, node.server.hung = False, False, True, False
-            node.server.frozen = node.server.stalled = node.server.busy = False
+            node.server.frozen = node.server.stalled = node.server.busy = node.suspects = False
             node.slow_jobs = node.server.disk_hangs = node.server.postmaster_hangs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False
             node.server.replay_stands_at, node.server.recovers_for = None, 0.0

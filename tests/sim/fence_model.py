@@ -52,7 +52,11 @@ class FenceModel:
         rested, self._record.armed = not self._record.armed, True
         self.move(deadline, margin)
         self._called = self.node.world.now if rested else self._called
-        if rested and self.alive():
+        if rested:
+            self.wake()
+
+    def wake(self) -> None:
+        if self.alive():
             self._number += 1
             self._look_in(0.0)
 

@@ -71,6 +71,8 @@ class Plan:
     """Modes whose settings are in force as well."""
     tags: tuple[tuple[str, str, object], ...] = ()
     """More tags: member, name and value."""
+    probes: bool = False
+    """Whether hosts are probed."""
 
     @property
     def rows(self) -> list[modes.Row]:

@@ -104,6 +104,7 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
         nodes[name].server.boasts = 1000 if mutation.reports_ahead else 0
     for node in nodes.values():
         node.peers = {name: other for name, other in nodes.items() if other is not node}
+        node.probes = plan.probes
         node.start_agent()
     return nodes
 

@@ -27,6 +27,8 @@ BOOTSTRAP = ("fail jobs", "fail jobs", "kill agent", "cut store", "lose replies"
 """Faults of the seconds in which a cluster is made."""
 FREEZE, STALL, OPEN, EMPTIED = OF_SWARM = ("freeze machine", "stall disk", "open transaction", "empty store")
 """Faults that only `swarm` draws."""
+SUSPECT, STALL_AT_LOCK, STALL_AT_SYNC, ISOLATE = OF_PROBES = ("suspect", "stall at lock", "stall at /sync", "isolate")
+"""Faults of the mode `fast`: probes go unanswered for no reason; an agent stands still between a decision and its write."""
 KEPT, STRAY, GONE = "kept", "stray", "d"
 """Slots that `ignore_slots` matches, that belong to nobody, and of a member that comes and goes."""
 
@@ -152,6 +154,8 @@ class Mode(StrEnum):
     LOGICAL = "logical"
     """A permanent logical slot, on servers of PostgreSQL 16, whose standbys make their own."""
     UPGRADE = "upgrade"
+    FAST = "fast"
+    """Fast failover. Played by name, it is a swarm with probes, a quarter of it without that setting."""
     SWARM = "swarm"
     """Each seed draws its own combination of the others: see `swarm`."""
 
@@ -189,6 +193,7 @@ TABLE: Mapping[Mode, Row] = {
                       stories=OF_WATCHDOG),
     Mode.LOGICAL: Row({"slots": {FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}, version=160000),
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
+    Mode.FAST: Row({"fast_failover": True}, more=(*OF_SWARM, *OF_PROBES)),
     Mode.SWARM: Row(more=OF_SWARM),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,

@@ -73,6 +73,10 @@ class Mutation:
     """A leader by promises takes its key back on a lease that is nearly out."""
     never_resets: bool = False
     """The watchdog resets no machine."""
+    leader_compares_nothing: bool = False
+    """A primary writes `/sync` whatever its revision."""
+    candidate_compares_nothing: bool = False
+    """A standby acquires the leader lock and writes `/sync` whatever its revision."""
 
 
 SOUND = Mutation()
@@ -94,6 +98,9 @@ class Node:
         self.clock = HostClock(lambda: world.now, world.clock.wall)
         self.cut_from_store = self.fail_jobs = self.slow_jobs = self.copies_incomplete = False
         self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.stale_for = 0.0
+        self.probes = self.suspects = False
+        self.stalls_at: dict[type, float] = {}
+        """Seconds for which its loop stands still before the next request of that kind."""
         self._released: set[Revision] = set()
         self._ended_early: dict[Revision, bool] = {}
         self._last_held = Revision(0)

@@ -44,7 +44,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="simulate", description=__doc__)
     parser.add_argument("start", type=int)
     parser.add_argument("count", type=int, help="histories of each mode")
-    parser.add_argument("modes", nargs="*", type=Mode, metavar="MODE", default=(*LIVE, Mode.SWARM), help=", ".join(Mode))
+    parser.add_argument(
+        "modes", nargs="*", type=Mode, metavar="MODE", default=(*LIVE, Mode.FAST, Mode.SWARM), help=", ".join(Mode)
+    )
     parser.add_argument("--more", action="append", default=[], metavar="ACT", help="draw it as often as all others together")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()

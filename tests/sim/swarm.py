@@ -38,6 +38,8 @@ STORIES = (
 
 def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     """The plan of a seed in any mode."""
+    if mode is Mode.FAST:
+        return draw_with_probes(seed, more)
     return draw(seed, more) if mode is Mode.SWARM else generators.draw(seed, mode, more=more)
 
 
@@ -60,6 +62,18 @@ def draw(seed: int, more: tuple[str, ...] = ()) -> Plan:
         acts = generators.any_acts(rng, (*rng.sample(kinds, rng.randint(2, 6)), *more), "")
     beside -= {Mode.STRICT} if mode is Mode.ASYNCHRONOUS else set()
     return replace(found, mode=mode, beside=tuple(sorted(beside)), acts=tuple(sorted(acts, key=lambda act: act.at)))
+
+
+def draw_with_probes(seed: int, more: tuple[str, ...] = ()) -> Plan:
+    """Suspicions, true and false, at any moment among a few other kinds of fault."""
+    rng = random.Random(f"probes {seed}")
+    found = _any(rng)
+    mode = Mode.QUORUM if seed % 8 == 7 else Mode.SYNCHRONOUS
+    others = rng.sample(modes.FAULTS + modes.ORDERS + 3 * modes.OF_SWARM, rng.randint(1, 4))
+    acts = generators.any_acts(rng, (*others, *modes.OF_PROBES, modes.SUSPECT, "cut link", *more), "")
+    acts = [replace(act, member=SYNCHRONOUS) if act.member == act.other or rng.random() < 0.3 else act for act in acts]
+    beside = (*found.beside, Mode.FAST) if seed % 4 != 3 else found.beside
+    return replace(found, mode=mode, beside=beside, probes=True, acts=tuple(sorted(acts, key=lambda act: act.at)))
 
 
 def _any(rng: random.Random) -> Plan:

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha.replication import foreign_timeline
-from tests.sim import generators
+from tests.sim import generators, modes
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
@@ -114,7 +114,34 @@ def diverged_primary(seed: int) -> Plan:
     return Plan(5.0, "", (*links, Act(12.0, "lose host", LEADER, 20.0)))
 
 
+def with_fast_failover(*acts: Act) -> Plan:
+    """With seed 1 b leads, and c is synchronous. The link between the two is cut, so that each suspects the other."""
+    cut = Act(10.0, "cut link", "b", 20.0, "c")
+    return Plan(15.0, "", (cut, *acts), Mode.SYNCHRONOUS, after=3.0, beside=(Mode.FAST,), probes=True)
+
+
+def late_candidate(seed: int) -> Plan:
+    """It has deposed the leader, and stands still while that acquires the lock again, commits without it, and is lost."""
+    return with_fast_failover(
+        Act(10.0, modes.STALL_AT_LOCK, "c", 22.0),
+        Act(10.0, modes.STALL_AT_SYNC, "b", 1.0),
+        *(Act(17.0, "lose host", name, 25.0) for name in "ab"),
+    )
+
+
+def late_leader(seed: int) -> Plan:
+    """It has decided to replace its standby, and stands still while that is promoted, commits, and is lost."""
+    return with_fast_failover(
+        Act(10.0, modes.STALL_AT_SYNC, "b", 3.0), Act(10.0, "cut link", "b", 20.0, "a"), Act(13.5, "lose host", "c", 30.0)
+    )
+
+
 MUTATIONS = [
+    pytest.param(
+        Mutation(candidate_compares_nothing=True), late_candidate, "synchronous commits kept", id="deposing upon any /sync"
+    ),
+    # `/sync` then names only a member of the former timeline, which must not lead.
+    pytest.param(Mutation(leader_compares_nothing=True), late_leader, "one leader in the end", id="replacing any /sync"),
     pytest.param(
         Mutation(silence_ends_promises=True),
         lost_after_promises,

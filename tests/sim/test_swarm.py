@@ -23,6 +23,13 @@ def test_no_seed_breaks_an_invariant(seed):
     assert not outcome.violations, shorter(outcome)
 
 
+@pytest.mark.sim
+@pytest.mark.parametrize("seed", range(8))
+def test_no_suspicion_true_or_false_breaks_an_invariant(seed):
+    outcome = run(seed, mode=Mode.FAST)
+    assert not outcome.violations, shorter(outcome)
+
+
 def test_the_seeds_play_what_setup_makes_and_other_combinations():
     plans = [swarm.draw(seed) for seed in SEEDS]
     assert sum((plan.mode, plan.beside) == (Mode.SYNCHRONOUS, (Mode.FAILSAFE,)) for plan in plans) >= 5

@@ -105,9 +105,9 @@ class Fence:
             self._record.deadline, self._record.margin = _ns(deadline), _ns(margin)
             self._tick()
         if rested:
-            self._wake()
+            self.wake()
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
         """Makes the fence check now, and then once a second."""
         _, pid, _ = fence_record.read_mark(self._file)
         if pid and _is_fence(pid, self._run_dir):

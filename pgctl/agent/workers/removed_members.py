@@ -2,8 +2,8 @@
 
 import logging
 
-from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.shared.services import SharedServices
 from pgctl.model import health
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds
@@ -18,7 +18,7 @@ _WITHIN = Seconds(2.0)
 class RemovedMembers:
     """Used by one thread of its own. The loop checks each request as it does that of `pgctl forget`."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: SharedServices) -> None:
         self._services = services
         self._error = ""
 

@@ -1,5 +1,5 @@
-"""The effects of rows about synchronous replication: to acquire the leader lock with `/sync`, and to be released from
-synchronous replication before a stop.
+"""The effects of rows about synchronous replication: to depose a lost leader, to acquire the leader lock with `/sync`,
+and to be released from synchronous replication before a stop.
 """
 
 from dataclasses import replace
@@ -11,7 +11,7 @@ from pgctl.ha.sync import next_step
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync.release import ReleaseRequest
-from pgctl.ha.types.effects import HoldLease, SetSlots, WriteSync
+from pgctl.ha.types.effects import DeposeLeader, HoldLease, SetSlots, WriteSync
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
@@ -20,6 +20,11 @@ from pgctl.model.sync import SyncState
 
 AT_ONCE = 0.05
 """Seconds until the next cycle: a server reads its configuration within a few milliseconds."""
+
+
+def depose(view: ReadView) -> Plan:
+    """Deletes the key of a leader whose host is lost. The election follows."""
+    return Plan((DeposeLeader(view.cluster.revision("leader")),), wake_in=0.0, reason=f"leader {view.cluster.leader_name}")
 
 
 def take_over_with_sync(view: ReadView, hold: HoldLease, memory: Memory) -> Plan:
@@ -61,7 +66,8 @@ def prepare_and_promote(view: ReadView) -> Plan:
 
 
 def _configured(view: View, names: str) -> reconcile.Effects:
-    return reconcile.conf(view, replace(upstreams.standby_conf(view), sync_names=names))
+    """Without an upstream: its host may be lost, and a slot would be made there first."""
+    return reconcile.conf(view, replace(upstreams.standby_conf(view), sync_names=names, upstream=None))
 
 
 def request_sync_release(view: View) -> Plan:

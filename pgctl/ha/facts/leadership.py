@@ -18,10 +18,11 @@ from pgctl.ha.failover import (
 )
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.replication import own_data
+from pgctl.ha.sync import host_loss
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.rule import Details, fact
-from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.types.view import ReadView, View, with_reading
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model import replay
@@ -157,6 +158,16 @@ def eligible_on_request(view: ReadView) -> bool:
 @fact("this member is eligible", "this member is not eligible", _shown(candidates.own_blocker))
 def eligible(view: ReadView) -> bool:
     return candidates.own_blocker(view) is None
+
+
+@fact("the leader's host is lost, and fast failover applies here", "fast failover finds no lost leader from here")
+def leader_host_lost(view: ReadView) -> bool:
+    return host_loss.may_depose(view)
+
+
+@fact("this member would be eligible without a leader", "this member would not be eligible without a leader")
+def eligible_without_leader(view: ReadView) -> bool:
+    return eligible(with_reading(view, view.cluster._replace(leader=None)))
 
 
 @fact(

@@ -7,12 +7,14 @@ a quorum of 0 every listed member has every acknowledged commit; with a higher o
 
 Then no commit was acknowledged after the last one that arrived here. That alone is no downtime, as the clients may have been
 idle. It counts from when the leader had also missed a renewal of its lease and the stream had ended, if it did end; or from
-the last commit, if commits came steadily until the renewals ceased.
+the last commit, if commits came steadily until the renewals ceased. Probes of its host tell better, and fast failover waits
+for no renewal.
 """
 
 from typing import NamedTuple
 
 from pgctl.ha.reporting import downtime
+from pgctl.ha.sync import host_loss
 from pgctl.ha.types.view import View
 from pgctl.model import states
 from pgctl.model.cluster import Cluster
@@ -96,8 +98,12 @@ def _silent_since(view: View, found: LeaderLoss, commits: downtime.Commits) -> I
     replayed = server.replay_lsn is not None and server.replay_lsn >= (server.receive_lsn or 0)
     if not found.synchronous or found.requested or found.noticed_at is None or not replayed:
         return None
-    if commits.last is not None and commits.acknowledged == commits.last:
-        last = view.now - max(0.0, view.wall - commits.last)
+    last = None if commits.last is None else view.now - max(0.0, view.wall - commits.last)
+    if (probed := host_loss.silent_since(view, found.leader)) is not None:
+        return Instant(max(probed, last or probed))
+    if view.settings.fast_failover:
+        return found.silent_since
+    if last is not None and commits.acknowledged == commits.last:
         prompt = view.began(found.arrived_at) - last <= view.settings.loop_wait + downtime.QUIET
         if prompt and last >= found.noticed_at - _CEASED * ttl:
             return Instant(last + downtime.QUIET)

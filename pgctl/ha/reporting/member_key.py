@@ -178,6 +178,7 @@ def member(view: ReadView) -> Member:
         upgrade=view.running.upgrade if view.running else None,
         settings_copy=kept_settings.of_leader(view),
         kept=view.cluster.kept if view.leads else {},
+        fast_failover_on=host.dcs if view.settings.fast_failover else "",
     )
 
 

@@ -155,7 +155,7 @@ def current_sync(view: ReadView) -> CurrentSync:
         PublishedVoters(sync_evidence.member_spellings(view, found.standbys), found.quorum),
         RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
         view.recall(SyncEvidence).proven,
-        frozenset(sync_evidence.streaming(view)),
+        frozenset(sync_evidence.streaming(view)) - slow.stalled(view),
     )
 
 

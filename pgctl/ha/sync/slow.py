@@ -15,7 +15,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.ha.sync import evidence
+from pgctl.ha.sync import evidence, host_loss
 from pgctl.ha.types.view import View
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase, ServerState
@@ -80,8 +80,8 @@ def standbys(view: View) -> frozenset[str]:
 
 
 def stalled(view: View) -> frozenset[str]:
-    """The members that count as disconnected."""
-    return view.recall(Confirmations).stalled
+    """The members that count as disconnected: they flush nothing, or their hosts are lost."""
+    return view.recall(Confirmations).stalled | (host_loss.lost(view) & evidence.streaming(view).keys())
 
 
 def suspected(view: View, server: ServerState) -> bool:

@@ -86,11 +86,13 @@ class AskPeers(Request[tuple[PeerStatus, ...]]):
 
     Members in `optional` are not waited for once all others have answered, so that a dead leader causes no delay.
     `current`: each queries its server for the answer, as the positions of its last cycle will not do.
+    Those in `silent` are not asked, and count as unreachable.
     """
 
     members: tuple[tuple[str, str], ...]
     optional: frozenset[str] = frozenset()
     current: bool = False
+    silent: frozenset[str] = frozenset()
 
 
 class FindMissingWal(Request[str]):
@@ -165,6 +167,12 @@ class RenewLease(Request[Answer]):
 
 class ReleaseLease(Request[Answer]):
     """Deletes the leader key, if it is still the one seen. A callback that runs is first given a moment to end."""
+
+    revision: Revision
+
+
+class DeposeLeader(Request[Answer]):
+    """Deletes another member's leader key, if it is still the one seen (`sync.host_loss`)."""
 
     revision: Revision
 

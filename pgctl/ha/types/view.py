@@ -136,6 +136,8 @@ class Host:
     """What this host's configuration lacks, though it works."""
     memory: int = 0
     """Bytes; 0 if unknown."""
+    dcs: str = ""
+    """The kind of its DCS."""
 
     def reached_at(self, port: int | None) -> "Host":
         """The host with the port on which its running server still listens."""
@@ -177,6 +179,8 @@ class View:
     config_request: ConfigRequest | None = None
     forgotten: frozenset[str] = frozenset()
     """Members that an operator has asked this leader to forget: it keeps nothing for them."""
+    silent: frozenset[str] = frozenset()
+    """Members whose hosts answer no probe: see `sync.host_loss`."""
     lost_promotion: str = ""
     """The member whose promotion the DCS has lost. `cluster` is corrected for that: `replication.outdated_dcs`."""
     memory: Memory = Memory()

@@ -55,6 +55,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         upgrade=json_values.record(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
         settings_copy=_read_copy(own.get("settings")),
         kept=json_values.fields(own.get("kept")),
+        fast_failover_on=json_values.text(own.get("fast_failover_on")) or "",
     )
 
 
@@ -105,6 +106,7 @@ def _write_ours(member: Member) -> dict[str, object]:
         "upgrade": member.upgrade._asdict() if member.upgrade else None,
         "settings": member.settings_copy._asdict() if member.settings_copy else None,
         "kept": dict(member.kept),
+        "fast_failover_on": member.fast_failover_on,
     }
     return {key: value for key, value in written.items() if value}
 

@@ -1,6 +1,6 @@
 """Laws of the lease: who may take writes, and who may hold the leader key."""
 
-from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen, watched
+from tests.sim.checks.law import EVERYWHERE, HELD, PRIMARIES, Law, Seen, watched
 from tests.sim.modes import FREEZE, Mode
 from tests.sim.record import (
     ActBegan,
@@ -151,14 +151,17 @@ def stale_never_takes(record: Record) -> Seen:
             yield f"at {event.at:.3f} {event.holder} takes the key on {event.timeline}, the cluster is on {event.latest}"
 
 
+BY_LEASE = EVERYWHERE - {Mode.FAST}
+"""Fast failover does not wait for the lease. `synchronous commits kept` judges it."""
+
 LAWS = (
     Law("only the key's holder is promoted", promoted_as_holder),
     Law("promoted only within the lease", promoted_with_lease),
     Law("leader key never overwritten", key_never_overwritten),
-    Law("one writable server", one_writable),
-    Law("lease never believed too long", lease_believed),
-    Law("key never held beside a believer", never_held_twice),
-    Law("only the key's holder confirms", confirms_as_holder, modes=PRIMARIES - {Mode.FAILSAFE}),
+    Law("one writable server", one_writable, modes=BY_LEASE),
+    Law("lease never believed too long", lease_believed, modes=BY_LEASE),
+    Law("key never held beside a believer", never_held_twice, modes=BY_LEASE),
+    Law("only the key's holder confirms", confirms_as_holder, modes=PRIMARIES - {Mode.FAILSAFE, Mode.FAST}),
     Law("nofailover standby never leads", nofailover_never_takes),
     Law("key released only when not writable", given_up_harmless),
     Law("key released only after its callbacks know", given_up_told),

@@ -18,6 +18,7 @@ from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
@@ -521,6 +522,7 @@ class FakeAgent:
             LogicalSlotWorker(self.server.maintain_logical_slots),
             self.poolers,
             Prober(lambda: self.server.configured(), self.clock, self.wakeup.set),
+            HostWatch(self.clock, self.wakeup.set, lambda budget: None, lambda: None),
         )
         self.driver = Driver(self.services, settings)
         self.driver.begin()

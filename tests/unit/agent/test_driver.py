@@ -74,7 +74,8 @@ def requests() -> list[type[Request[Any]]]:
 
 
 SAMPLES: dict[str, Any] = {
-    "members": (), "optional": frozenset(), "current": True, "upstream": Upstream("b", "192.0.2.1", 5432),
+    "members": (), "optional": frozenset(), "silent": frozenset(), "current": True,
+    "upstream": Upstream("b", "192.0.2.1", 5432),
     "guard": {}, "revision": Revision(0), "status": Status(), "stored": History(), "timeline": 2, "limit": 0,
     "value": "", "document": {}, "request": FailoverRequest(), "reason": "", "member": Member(ME), "conf": ServerConfig(),
     "plan": SlotPlan(), "action": "on_start", "role": "replica", "job": Stop(), "why": "", "armed": False,
