@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import election, health, sync_candidate
+from pgctl.model import election, hazards, health, sync_candidate
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume
 from pgctl.model.failover_request import FailoverRequest
@@ -82,6 +82,14 @@ def rejections(
     case = _Case(cluster, request, now, not request.switchover if failover is None else failover, patroni_leads)
     found = (*_at_any_time(case), *(() if case.scheduled else _at_once(case)))
     return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
+
+
+def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """A sentence for each member with a hazard that the request could make the leader, also one that is not published."""
+    held, members = election.of_answers(cluster, statuses, request), election.candidates(cluster, statuses)
+    names = (request.candidate,) if request.candidate else election.eligible(held, members)
+    found = ((each.name, hazards.of_promotion(cluster, each, held.leader)) for each in members if each.name in names)
+    return tuple(f"{name} {hazard}" for name, hazard in found if hazard)
 
 
 def _of_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
@@ -165,7 +173,7 @@ def _at_once(case: _Case) -> Iterator[Rejection]:
         yield Rejection(412, "candidate name does not match with sync_standby", _sync_are(case), own)
     if request.candidate and not cluster.member(request.candidate):
         known = request.candidate in health.silent(cluster)
-        own = "its agent does not report to the DCS" if known else f"{request.candidate} is not a member"
+        own = f"{request.candidate} is unreachable" if known else f"{request.candidate} is not a member"
         yield Rejection(412, "candidate does not exists", _known(case), own)
     if case.plain_sync and not request.candidate and not listed:
         yield Rejection(412, f"{impossible}: can not find sync_standby", _sync_are(case), "no standby is synchronous")

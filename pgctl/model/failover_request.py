@@ -22,6 +22,8 @@ class FailoverRequest(NamedTuple):
     """The recovery target for the whole cluster. The candidate has its data, and all later writes are given up."""
     allow_slot_loss: bool = False
     """A switchover may go to a member on which logical slots are not ready."""
+    allow_hazard: bool = False
+    """A switchover may go to a member that publishes a hazard."""
 
     @property
     def switchover(self) -> bool:

@@ -6,7 +6,7 @@ The waiting time is not a guess: the event history records the write downtime of
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.model import election, holdups, replay, sync_candidate
+from pgctl.model import election, hazards, holdups, replay, sync_candidate
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume, Election
@@ -81,7 +81,8 @@ def of_switchover(
     plan = switchover_steps(cluster, request, statuses)
     steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
     if request.switchover:
-        loss = _slots_at_risk(cluster, request, statuses) or "nothing: the new leader first gets all WAL"
+        lost = (*_slots_at_risk(cluster, request, statuses), *hazards.losses(statuses.get(cluster.leader_name or "")))
+        loss = f"{', '.join(lost)}, and no WAL" if lost else "nothing: the new leader first gets all WAL"
         return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss)
     candidate = request.candidate or ""
     status = statuses.get(candidate)
@@ -102,11 +103,11 @@ def _refused_already(candidate: str) -> WritesWait:
     return WritesWait(f"they are refused already, until {candidate} is promoted")
 
 
-def _slots_at_risk(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> str | None:
+def _slots_at_risk(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
     best = next(iter(_candidates(cluster, request, statuses)), None)
     if best is None or not best.unready_slots or not request.allow_slot_loss:
-        return None
-    return f"the logical slots that are not ready on {best.name} ({', '.join(best.unready_slots)}), and no WAL"
+        return ()
+    return (f"the logical slots that are not ready on {best.name} ({', '.join(best.unready_slots)})",)
 
 
 def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:

@@ -1,18 +1,45 @@
-"""Why a standby that has all WAL would still be a bad primary. Pure."""
+"""Why a standby that has all WAL would still be a bad primary. Pure.
 
-from collections.abc import Mapping
+Each standby compares itself with the leader and publishes its hazard, so that an election knows it when the leader is gone.
+"""
 
-from pgctl.model import election, inspection
+from enum import StrEnum
+
+from pgctl.model import inspection
 from pgctl.model.cluster import Cluster
-from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.peer_status import PeerStatus
+
+
+class Hazard(StrEnum):
+    """The values are published, and are the ids of the checks that report them."""
+
+    PROXY = "proxy"
+    COLLATION = "collation"
+
+
+_TEXTS: dict[str, str] = {
+    Hazard.PROXY: "is reached by no proxy, so clients could not write",
+    Hazard.COLLATION: "may sort text differently, so indexes on text could be corrupted",
+}
+
+
+def describe(hazard: str) -> str:
+    """To follow the member's name in a sentence. A later release may publish other hazards."""
+    return _TEXTS.get(hazard, f"reports the hazard {hazard}")
+
+
+def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Hazard | None:
+    """The first hazard that the two answers show."""
+    if no_proxy_reaches(cluster, member, leader):
+        return Hazard.PROXY
+    return Hazard.COLLATION if other_collation(member, leader) else None
 
 
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
     """Whether clients could not reach it: by the settings, or by the probe of its own agent or the leader's."""
     proxy = cluster.settings.proxy
     probes = (inspection.of(each).proxy for each in (member, leader) if each is not None)
-    probed = any(probe is not None and member.name in probe.unreached for probe in probes)
+    probed = member.hazard == Hazard.PROXY or any(probe is not None and member.name in probe.unreached for probe in probes)
     return proxy is not None and bool(proxy.hosts) and (member.name not in proxy.hosts or probed)
 
 
@@ -25,16 +52,15 @@ def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None
 
 
 def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
-    """The first hazard, after the member's name in a sentence."""
-    if no_proxy_reaches(cluster, member, leader):
-        return "is reached by no proxy, so clients could not write"
-    differs = other_collation(member, leader)
-    return differs and f"{differs}, so indexes on text could be corrupted"
+    """The hazard that the answers show, or else the one that the member has published, to follow its name in a sentence."""
+    hazard = find(cluster, member, leader) or member.hazard
+    if hazard == Hazard.COLLATION and (differs := other_collation(member, leader)):
+        return f"{differs}, so indexes on text could be corrupted"
+    return describe(hazard) if hazard else None
 
 
-def of_request(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
-    """A sentence for each member with a hazard that the request could make the leader."""
-    held, members = election.of_answers(cluster, statuses, request), election.candidates(cluster, statuses)
-    names = (request.candidate,) if request.candidate else election.eligible(held, members)
-    found = ((each.name, of_promotion(cluster, each, held.leader)) for each in members if each.name in names)
-    return tuple(f"{name} {hazard}" for name, hazard in found if hazard)
+def losses(leader: PeerStatus | None) -> tuple[str, ...]:
+    """What no promotion keeps, whichever standby it is of."""
+    tables = inspection.of(leader).unlogged_tables if leader else ()
+    more = " and others" if len(tables) > 1 else ""
+    return (f"the rows of unlogged tables ({tables[0]}{more})",) if tables else ()

@@ -31,12 +31,16 @@ class Inspection(NamedTuple):
     subscriptions: tuple[Subscription, ...] = ()
     """Those that confirm rows to their publisher before a standby has them."""
     collations: Mapping[str, str] = MappingProxyType({})
-    """The locale of each database → the version of the library that sorts by it on this host."""
+    """The locale of each database, and each collation that an index names → the version of its library on this host."""
     proxy: ProxyProbe | None = None
     installed: str = ""
     """The release of pgctl that a new agent would run on this host."""
     new_binaries: bool = False
     """An update has replaced the program that its server runs."""
+    unlogged_tables: tuple[str, ...] = ()
+    """Some of them. A promotion empties them."""
+    hazard: str = ""
+    """The `hazards.Hazard` that it found when it last compared itself with a leader."""
 
     def sorts_unlike(self, other: "Inspection") -> tuple[str, ...]:
         """The locales of which both know a version, and not the same."""
@@ -51,6 +55,8 @@ def to_mapping(found: Inspection) -> dict[str, object]:
         "proxy": found.proxy and found.proxy._asdict(),
         "installed": found.installed,
         "new_binaries": found.new_binaries,
+        "unlogged_tables": list(found.unlogged_tables),
+        "hazard": found.hazard,
     }
     return {name: value for name, value in fields.items() if value}
 
@@ -66,4 +72,6 @@ def of(answer: PeerStatus) -> Inspection:
         ProxyProbe(json_values.text(proxy.get("leader")) or "", dead, unreached) if proxy else None,
         json_values.text(own.get("installed")) or "",
         json_values.flag(own.get("new_binaries")),
+        json_values.texts(own.get("unlogged_tables")),
+        answer.hazard,
     )

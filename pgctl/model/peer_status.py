@@ -37,6 +37,8 @@ class PeerStatus:
     """Why it keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
     unready_slots: tuple[str, ...] = ()
     """Logical slots whose consumers could not continue if it were promoted now. Patroni does not say."""
+    hazard: str = ""
+    """The `hazards.Hazard` why it would be a bad primary with all WAL. Patroni does not say."""
     probe_failure: str = ""
     """The `serving.Cause` why its server runs and does not serve."""
     dcs_unseen_for: float = 0.0
@@ -93,7 +95,7 @@ class PeerStatus:
         """Follows its name in a sentence."""
         if self.state:
             return f"reports no WAL position (state: {self.state})"
-        return f"does not answer ({self.problem})" if self.problem else "does not answer"
+        return f"is unreachable ({self.problem})" if self.problem else "is unreachable"
 
     @property
     def outdated(self) -> bool:

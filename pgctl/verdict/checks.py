@@ -84,7 +84,7 @@ def _etcd_members(reading: Reading) -> Iterator[Fact]:
         if vote.problem:
             gone = reading.command("forget", vote.name)
             remedy = f"on its host: journalctl -u pgctl-etcd, and df for a full disk. If it is permanently lost: {gone}"
-            yield Fact(f"etcd on {vote.name} does not answer", f"{vote.url}: {vote.problem}", remedy, vote.name)
+            yield Fact(f"etcd on {vote.name} is unreachable", f"{vote.url}: {vote.problem}", remedy, vote.name)
 
 
 def _etcd_quorum(reading: Reading) -> Iterator[Fact]:
@@ -149,6 +149,7 @@ CHECKS = (
           promotion.collations, _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=True), _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=False)),
+    Check("unlogged", _WARNING, "No standby has their rows.", promotion.unlogged_tables),
     Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
     Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
     Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),

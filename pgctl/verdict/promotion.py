@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from pgctl.model import hazards, inspection
+from pgctl.model.hazards import Hazard
 from pgctl.model.values import sql_names
 from pgctl.verdict.reading import Fact, Reading
 
@@ -25,12 +26,20 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Fact]:
         )
 
 
+def unlogged_tables(reading: Reading) -> Iterator[Fact]:
+    leader = reading.by_name.get(reading.last_leader)
+    if leader is not None and (tables := inspection.of(leader).unlogged_tables):
+        remedy = "for each whose rows matter: ALTER TABLE name SET LOGGED"
+        yield Fact("a switchover or failover empties unlogged tables", f"such as {', '.join(tables)}", remedy)
+
+
 def collations(reading: Reading) -> Iterator[Fact]:
     leader = reading.by_name.get(reading.last_leader)
     for answer in reading.answers:
-        if differs := hazards.other_collation(answer, leader):
+        published = answer.hazard == Hazard.COLLATION and "has found another collation version than the last leader's"
+        if differs := hazards.other_collation(answer, leader) or published:
             remedy = (
                 "give its host the leader's version of the C library or ICU, and restart its server. Or, to move to its "
-                "version: switch over, then REINDEX every database before clients write"
+                "version: switch over with --allow-hazard, then REINDEX every database before clients write"
             )
             yield Fact(f"{answer.name} may sort text differently", f"{answer.name} {differs}", remedy, answer.name)

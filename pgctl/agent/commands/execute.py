@@ -168,6 +168,7 @@ class CommandExecutor:
             fault,
             command.requested_by,
             allow_slot_loss=bool(body.get("allow_slot_loss")),
+            allow_hazard=bool(body.get("allow_hazard")),
         )
         now, failover = datetime.fromtimestamp(self._clock.wall(), UTC), command.path == schema.FAILOVER
         statuses = None if at is not None else switchover_check.ask(cluster, request, view, self.client, self.budget(2.0))

@@ -1,4 +1,4 @@
-"""Reads from the shared catalogs what would not survive a promotion.
+"""Reads from the catalogs what would not survive a promotion.
 
 No cycle does that: DROP SUBSCRIPTION locks pg_subscription for as long as it waits for the publisher.
 """
@@ -24,6 +24,28 @@ SELECT DISTINCT datcollate::text, (
     SELECT pg_collation_actual_version(oid) FROM pg_collation
     WHERE collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(datcollate, '-', '')) LIMIT 1
 ) FROM pg_database"""
+
+_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate ORDER BY oid LIMIT 50"
+_INDEXED_COLLATIONS = """
+SELECT collname, pg_collation_actual_version(oid) FROM pg_collation
+WHERE collprovider IN ('c', 'i') AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index) ORDER BY oid LIMIT 20"""
+_UNLOGGED = """
+SELECT format('%I.%I.%I', current_database(), nspname, relname) FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relpersistence = 'u' AND relkind = 'r' AND NOT starts_with(nspname, 'pgctl') ORDER BY 1 LIMIT 3"""
+
+
+def databases(conn: Connection, deadline: Instant) -> tuple[str, ...]:
+    """Those that `read_database` is for. Raises ServerError."""
+    return tuple(name for (name,) in conn.rows(_DATABASES, None, deadline))
+
+
+def read_database(conn: Connection, deadline: Instant) -> Inspection:
+    """What only a session in that database sees: the collations that its indexes name, and its first unlogged tables.
+
+    Raises ServerError.
+    """
+    collations = {name: version for name, version in conn.rows(_INDEXED_COLLATIONS, None, deadline) if version}
+    return Inspection(collations=collations, unlogged_tables=tuple(name for (name,) in conn.rows(_UNLOGGED, None, deadline)))
 
 
 def read(conn: Connection, deadline: Instant) -> Inspection:

@@ -65,8 +65,7 @@ def switchover(change: ChangeRequest) -> AcceptedCommand:
     leader = json_values.name(body.get("leader"))
     candidate = json_values.name(body.get("candidate")) or json_values.name(body.get("member"))
     checked: dict[str, object] = {"leader": leader, "candidate": candidate}
-    if flag(body, "allow_slot_loss"):
-        checked["allow_slot_loss"] = True
+    checked |= {key: True for key in ("allow_slot_loss", "allow_hazard") if flag(body, key)}
     if at := body.get("scheduled_at"):
         return accepted(change, {**checked, "scheduled_at": at})
     limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)

@@ -10,7 +10,7 @@ from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover import SwitchoverResult
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.model import hazards
+from pgctl.model import failover_checks
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.forecast import cautions, of_switchover, switchover_steps
@@ -46,6 +46,7 @@ def switchover(
     candidate: str | None,
     scheduled: str | None,
     allow_slot_loss: bool,
+    allow_hazard: bool,
     **how: bool,
 ) -> ExitCode:
     """Make another member the leader, without losing data.
@@ -55,7 +56,9 @@ def switchover(
     """
     at = times.parse(scheduled, context.local_time())
     found = context.read_cluster(cluster)
-    request = FailoverRequest(leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss)
+    request = FailoverRequest(
+        leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss, allow_hazard=allow_hazard
+    )
     return _request(context, found, request, "switchover", **how)
 
 
@@ -83,15 +86,14 @@ def _request(
     dry_run: bool,
     no_wait: bool,
     force: bool,
-    allow_hazard: bool = True,
 ) -> ExitCode:
     """Checks, says what will happen, and asks; `operations.switchover` does the rest."""
     statuses = member_operations.ask_cluster(context, cluster)
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, own_words=context.own_words
     )
-    dangers = hazards.of_request(cluster, request, statuses)
-    if dangers and context.own_words and not allow_hazard:
+    dangers = failover_checks.dangers(cluster, request, statuses)
+    if dangers and context.own_words and request.switchover and not request.allow_hazard:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)
     context.warn(*cautions(cluster, request), *dangers)

@@ -1,0 +1,48 @@
+"""A standby compares itself with the leader, and remembers the result for the election."""
+
+from dataclasses import replace
+
+from pgctl.agent.inspector import Inspector
+from pgctl.ha.types.view import Decision
+from pgctl.model.inspection import Inspection
+from pgctl.model.server import Phase, ServerState
+from tests.unit.agent import site, snapshots
+from tests.unit.agent.fakes import FakeClock, rest_services
+
+
+class Standby(Inspector):
+    """Its server sorts by version 2.41, and can no longer be asked."""
+
+    def __init__(self):
+        self.services = rest_services(replace(snapshots.host(), name="b"), FakeClock())
+        self.services.name = "b"
+        super().__init__(self.services)
+        self._catalogs = Inspection(collations={"de_DE": "2.41"})
+
+    def hazard(self, leader, version=None):
+        """After a poll in which that leader answers with that version, or not at all."""
+        cluster, published = site.cluster("a", "b", "c", leader=leader), self.services.published_state
+        answers = {leader: site.answer(cluster.member(leader), cluster, collations={"de_DE": version})} if version else {}
+        self.services.client.answers = answers
+        view = replace(published.last_view, cluster=cluster, server=ServerState(Phase.DOWN))
+        published.set_decision(view, Decision("follow.90", "", "", (), view.memory, view.now))
+        self.poll()
+        return published.inspection.hazard
+
+
+def test_a_hazard_outlasts_the_leader_and_ends_with_its_cause():
+    standby = Standby()
+    assert standby.hazard("a", "2.36") == "collation"
+    assert standby.hazard("a") == standby.hazard(None) == "collation"
+    assert standby.hazard("c", "2.41") == ""
+
+
+def test_the_leader_has_no_hazard():
+    standby = Standby()
+    assert (standby.hazard("a", "2.36"), standby.hazard("b")) == ("collation", "")
+
+
+def test_the_leader_is_not_asked_in_every_poll():
+    standby = Standby()
+    assert standby.hazard("a", "2.41") == standby.hazard("a", "2.41") == ""
+    assert standby.services.client.asked == 1
