@@ -88,7 +88,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The agent at {{ $labels.instance }} does not answer, or no longer monitors its server.
+          summary: The agent at {{ $labels.instance }} is unreachable, or no longer monitors its server.
           description: >-
             `pgctl list` shows whether the cluster has a leader without it. On its host: `systemctl status pgctl-agent`, then
             `journalctl -u pgctl-agent`.
@@ -139,7 +139,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "An etcd member of cluster {{ $labels.scope }} does not answer, and the quorum is at risk."
+          summary: "An etcd member of cluster {{ $labels.scope }} is unreachable, and the quorum is at risk."
           description: "`pgctl doctor {{ $labels.scope }}` names it. On its host: `journalctl -u pgctl-etcd`."
 
       - alert: PgctlArchivingFails

@@ -9,6 +9,7 @@ from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role, State, slot_name
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import show_bytes, show_seconds
+from pgctl.verdict.members import FIND_CAUSE
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
 
@@ -53,9 +54,13 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         if name in reading.by_name and reading.by_name[name].body:
             return f"on its host: {logs}: it says why the DCS cannot be reached from there"
         lost = f". If the host is permanently lost: `{reading.command('forget', name)}`"
-        return f"on its host: systemctl restart pgctl-agent{'' if name == cluster.leader_name else lost}"
+        return f"{FIND_CAUSE}{'' if name == cluster.leader_name else lost}"
     if member.failed_start is not None:
         return restarts.remedy(cluster, member.failed_start)
+    if restarts.has_failed(member) and name != cluster.leader_name:  # a clone would get the same settings and binaries
+        again = reading.command("reinit", name)
+        cause = f"on its host, `{logs}` and the server's log say why it does not start"
+        return f"{cause}. Take back a setting that they name; only for damaged data: `{again}`"
     if name == cluster.leader_name or (member.problems and health.is_streaming(member)):
         return f"on its host, `{logs}` and the server's log have the details"
     if member.state == State.RUNNING and not any(map(_serves, reading.statuses.values())):
@@ -88,9 +93,9 @@ def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
     if not name:
         return "no member holds the leader key in the DCS"
     answer = reading.by_name.get(name)
-    gone = "its key in the DCS is gone: its agent has not reported for a ttl" + _kept_slot(cluster, name)
+    gone = "its key in the DCS has expired: its agent has not reported for a ttl" + _kept_slot(cluster, name)
     if answer is None or not answer.body:
-        unheard = f"its agent does not answer: {answer.problem}" if answer else "its key in the DCS says so"
+        unheard = f"its agent is unreachable: {answer.problem}" if answer else "its key in the DCS says so"
         return gone if name in health.silent(cluster) else unheard
     says = f"its agent answers: {answer.role or 'no role'}, {answer.state or 'no state'}"
     return f"{gone}; {says}" if name in health.silent(cluster) else says
@@ -148,7 +153,7 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         if name in of_member:
             owner, remedy = f"the member {of_member[name]}", reading.command("explain", of_member[name])
         elif name in cluster.status.retain_slots:
-            owner = "a member that is gone"
+            owner = "a member that is unreachable"
             remedy = f"start pgctl-agent on its host, or, if it is permanently lost: {reading.command('forget', name)}"
         elif name in cluster.settings.slots:
             owner, remedy = "the setting `slots`", reading.command("edit-config", "-s", f"slots.{name}=null")

@@ -18,6 +18,8 @@ LOW_SPACE, NO_SPACE = 0.15, 0.05
 """The free fractions of a file system that cause a warning, and an error."""
 SEGMENT, LATE = 16 * 1024**2, 300.0
 """The replay lag in bytes, and in seconds. A busy standby normally stays below at least one of them."""
+FIND_CAUSE = "on its host: `systemctl start pgctl-agent`. If it runs or fails, `pgctl doctor` there and its journal say why"
+"""Not a restart: an agent that runs may be unable to start again, as with a certificate that does not fit its key."""
 
 _HOLDS_REPLAY = (
     "SELECT pid, usename, now() - xact_start AS since, left(query, 60) AS query FROM pg_stat_activity "
@@ -38,7 +40,7 @@ def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Fact]:
     silent = health.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
         if not answer.body and answer.name not in silent and from_here is (reading.statuses[answer.name] is not answer):
-            does = "answers, and refuses this command" if answer.refused else "does not answer"
+            does = "answers, and refuses this command" if answer.refused else "is unreachable"
             yield Fact(
                 f"the agent of {answer.name} {does}",
                 answer.problem or "it has published no address of its API",
@@ -50,7 +52,7 @@ def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Fact]:
 def _agent_fix(answer: PeerStatus) -> str:
     """Returns the fix for an agent that does not answer with its member's state."""
     found = (remedy for words, remedy in _OF_AGENTS if words in answer.problem)
-    return next(found, "on its host: systemctl status pgctl-agent")
+    return next(found, FIND_CAUSE)
 
 
 _OF_AGENTS = (

@@ -196,7 +196,7 @@ def _restart(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wal
     if cluster is None:
         return _unread(snapshot)
     member, status = cluster.member(name), overview.all_statuses(snapshot, request.heard, now).get(name)
-    why = "is no member" if member is None else "does not answer" if status is None or not status.body else ""
+    why = "is no member" if member is None else "is unreachable" if status is None or not status.body else ""
     told = forecast.of_restart(cluster, (member,) if member else (), {name: why} if why else {})
     return _json(200, forecast.document(cluster.scope, told))
 

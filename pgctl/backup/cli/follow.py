@@ -40,7 +40,7 @@ def read(status: PeerStatus, explanation: Mapping[str, object], to: datetime, be
     `before` is the time of its previous recovery, if this command has asked for another.
     """
     if not status.body:
-        return RequestOutcome.UNKNOWN, f"does not answer ({status.problem or 'no reason known'})"
+        return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     if not holds(status, to):
@@ -110,7 +110,7 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
             hint = f"Its agent ended meanwhile. To try it again: {again}."
             raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
         if context.clock.now() - heard > _NO_PROGRESS_TIMEOUT:
-            raise OutcomeUnknown(f"the agent of {member.name} does not answer any more")
+            raise OutcomeUnknown(f"the agent of {member.name} has become unreachable")
         if context.clock.now() >= deadline:
             raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")
         context.clock.sleep(_INTERVAL)

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 
 from pgctl.cli import own_hosts, session
 from pgctl.cli.context import CommandContext, local_user
@@ -15,7 +16,7 @@ from pgctl.cli.doctor import survey
 from pgctl.cli.session import Session, SqlError
 from pgctl.config import build, check, load, table
 from pgctl.config.machine import ThisMachine
-from pgctl.config.reader import Reader
+from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.config.text_files import decode
 from pgctl.model import addresses
@@ -29,6 +30,8 @@ from pgctl.verdict.reading import Certificate, Host, Login, Reading
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
 _PARAMETERS = "SELECT lower(name), current_setting(name), sourcefile <> current_setting('config_file') FROM pg_settings"
+_MISMATCH = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
+"""OpenSSL's reasons; the last is that for a key of another algorithm."""
 _SHOWN_WITHIN = 3.0
 _BY_SERVER = "FATAL"
 """Marks a refusal by the server itself. Other failures come from the network, and other checks report them."""
@@ -192,10 +195,24 @@ def read_host(path: str | None) -> Host | None:
         f"{source}, read by {local_user()}",
         reader.text("scope"),
         reader.text("name"),
-        faults,
+        (*_mismatched_keys(reader), *faults),
         _certificates(reader),
         build.postgres(reader, "") if reader.text("postgresql.listen") else None,
     )
+
+
+def _mismatched_keys(reader: Reader) -> Iterator[Problem]:
+    """Finds keys that do not belong to their certificate. A running agent keeps the former pair, and then cannot restart."""
+    for section in ("restapi", "ctl"):
+        certificate, key, password = (
+            reader.text(f"{section}.{name}") for name in ("certfile", "keyfile", "keyfile_password")
+        )
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(certificate, key or None, partial(str, password))
+        except (OSError, ValueError) as error:  # missing and unreadable files have another check
+            if isinstance(error, ssl.SSLError) and error.reason in _MISMATCH:
+                hint = "Install the key that the certificate was issued for, or the former certificate."
+                yield Problem(f"{section}.certfile", f"does not fit its key, {key or certificate}", hint=hint)
 
 
 def _owns(data_dir: str) -> bool:

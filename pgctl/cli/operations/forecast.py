@@ -45,7 +45,7 @@ def unready(context: CommandContext, members: Sequence[Member], *, busy: bool = 
     found = {}
     for answer in context.client.call_all(calls, budget=context.budget(3.0)):
         if answer.response is None:
-            found[answer.call.name] = f"does not answer ({answer.problem})" if answer.call.api_url else "has no API"
+            found[answer.call.name] = f"is unreachable ({answer.problem})" if answer.call.api_url else "has no API"
             continue
         if busy and (job := member_operations.job(answer.document)) is not None:
             found[answer.call.name] = f"is busy: {job}"

@@ -31,7 +31,7 @@ def _without_leader(explanations: Sequence[Explanation], answered: Sequence[Expl
     since = f", for {show_seconds(longest)}" if longest else ""
     former = {text(explanation, "former_leader") for explanation in answered}
     silent = sorted(former - {str(explanation["name"]) for explanation in explanations} - {""})
-    gone = "".join(f" {name} was the last leader, and does not report." for name in silent)
+    gone = "".join(f" {name} was the last leader, and is unreachable." for name in silent)
     return [
         f"There is no leader{since}.{gone} Why each member is not promoted:",
         *(f"  {explanation['name']}: {reason(explanation)}" for explanation in explanations),

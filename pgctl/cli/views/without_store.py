@@ -94,7 +94,7 @@ def describe_sources(statuses: Sequence[PeerStatus]) -> tuple[str, ...]:
     return (
         f"members asked directly: {answered}" if answered else "members were asked directly, and none answers",
         *(
-            f"{status.name} does not answer ({status.problem}): its row may be out of date"
+            f"{status.name} is unreachable ({status.problem}): its row may be out of date"
             for status in statuses
             if not status.body
         ),

@@ -50,7 +50,7 @@ def verdict(members: Sequence[EtcdStatus]) -> str:
     spare = (len(members) - 1) // 2 - len(unreachable)
     more = "no other" if unreachable else "none"
     may = f"{more} may fail" if spare < 1 else "any one may fail" if spare == 1 else f"any {spare} may fail"
-    without = f"{', '.join(unreachable)} {'does' if len(unreachable) == 1 else 'do'} not answer, " if unreachable else ""
+    without = f"{', '.join(unreachable)} {'is' if len(unreachable) == 1 else 'are'} unreachable, " if unreachable else ""
     return f"{len(members)} {'member' if len(members) == 1 else 'members'}, {without}{may}"
 
 
@@ -76,7 +76,7 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
     older = [member for member in members if member.version and _minor(member.version) < to]
     problem = ""
     if unreachable:
-        problem = f"etcd on {', '.join(unreachable)} does not answer"
+        problem = f"etcd on {', '.join(unreachable)} is unreachable"
     elif to < _minor(own.version):
         problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {own.version}"
     elif apart := [member for member in older if _minor(member.version) < (to[0], to[1] - 1)]:

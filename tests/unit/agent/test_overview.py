@@ -70,7 +70,7 @@ def test_the_votes_of_etcd_are_told_where_there_are_some(agent: Agent) -> None:
     assert "votes" not in overview(agent)
     agent.state.votes = (EtcdStatus("a", "https://a:2379", version="3.4.23"), EtcdStatus("b", "https://b:2379", "timed out"))
     votes = overview(agent)["votes"]
-    assert votes["text"] == "etcd 3.4.23: 2 members, b does not answer, no other may fail"
+    assert votes["text"] == "etcd 3.4.23: 2 members, b is unreachable, no other may fail"
     assert [(each["name"], each["problem"]) for each in votes["each"]] == [("a", ""), ("b", "timed out")]
 
 

@@ -73,7 +73,7 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
     assert "b is unreachable" in shown and "a or c can take over within" in shown and "Last failover: c → b" in shown
     assert page.errors == []
     agent.server.stop()
-    page.wait_for(HEADLINE, lambda text: text == "The agent of a does not answer")
+    page.wait_for(HEADLINE, lambda text: text == "The agent of a is unreachable")
     assert "Since " in page.evaluate(TEXT)
 
 
@@ -126,8 +126,8 @@ def test_who_has_a_vote_in_etcd_and_does_not_answer(page: Browser, agent: Agent)
     page.open(f"http://{agent.address}/ui")
     page.wait_for(HEADLINE, lambda text: text == "Writes: yes")
     shown = page.evaluate(TEXT)
-    assert "etcd 3.4.23: 3 members, c does not answer, no other may fail" in shown
-    assert "etcd on c does not answer" in shown and page.errors == []
+    assert "etcd 3.4.23: 3 members, c is unreachable, no other may fail" in shown
+    assert "etcd on c is unreachable" in shown and page.errors == []
 
 
 def test_whatever_a_name_holds_is_text_and_nobody_else_is_asked(page: Browser, agent: Agent) -> None:

@@ -79,7 +79,7 @@ def test_a_silent_member_whose_agent_answers_cannot_reach_the_store(prod: FakeCl
     assert "journalctl -u pgctl-agent" in row["remedy"]
     prod.agent("b").answers["GET", "/patroni"] = (404, "")
     rows = found(prod)
-    assert rows["standby b"]["remedy"].startswith("on its host: systemctl restart pgctl-agent.") and "agent b" not in rows
+    assert rows["standby b"]["remedy"].startswith("on its host: `systemctl start pgctl-agent`.") and "agent b" not in rows
 
 
 def test_without_a_leader(prod: FakeCluster) -> None:
@@ -100,7 +100,7 @@ def test_an_agent_that_does_not_answer_is_a_finding(prod: FakeCluster) -> None:
         (401, "not authenticated", "set ctl.authentication here"),
         (403, "client certificate required", "ctl.certfile and ctl.keyfile"),
         (403, "Access is denied", "restapi.allowlist"),
-        (502, "bad gateway", "systemctl status pgctl-agent"),
+        (502, "bad gateway", "systemctl start pgctl-agent"),
     ],
 )
 def test_an_agent_that_refuses_is_not_dead(prod: FakeCluster, status: int, said: str, remedy: str) -> None:
@@ -304,6 +304,16 @@ def test_certificates_of_the_api_and_of_the_store_are_looked_at(prod: FakeCluste
         assert [(each.place, each.path) for each in host.certificates] == [
             ("restapi.cafile" if "cafile" in section else "etcd3.cert", str(path))
         ]
+
+
+@pytest.mark.parametrize(("key", "reported"), [("a", False), ("b", True), ("missing", False)])
+def test_a_certificate_that_does_not_fit_its_key_is_named(prod: FakeCluster, tmp_path: Path, key, reported) -> None:
+    for name in "ab":
+        words = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=a", "-keyout", f"{name}.key"]
+        subprocess.run([*words, "-out", f"{name}.pem"], cwd=tmp_path, check=True, capture_output=True)
+    files = f"certfile: {tmp_path}/a.pem, keyfile: {tmp_path}/{key}.key"
+    prod.configure(f"name: a\nrestapi: {{{files}}}\npostgresql: {{data_dir: /nowhere/data}}\n")
+    assert ("restapi.certfile does not fit its key" in prod.run("doctor", "--json").stdout) is reported
 
 
 def test_the_end_of_a_certificate_is_read(tmp_path: Path) -> None:

@@ -223,7 +223,7 @@ def test_store_away_asks_each_member_that_the_agent_of_this_host_remembers(prod:
         "c": ("Sync Standby", "silent", 3),
     }
     assert rows["a"]["receive_lag_bytes"] == 0x1000 and rows["a"]["source"] == agent.url
-    assert "members asked directly: a, b" in result.stderr and "c does not answer (" in result.stderr
+    assert "members asked directly: a, b" in result.stderr and "c is unreachable (" in result.stderr
     shown = prod.run("--timeout", "0.1", "topology")
     assert shown.exit_code == 4 and "Sync Standby" in shown.stdout and "h2" in shown.stdout
     other = prod.run("--timeout", "0.1", "list", "other")

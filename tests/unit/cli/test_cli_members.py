@@ -391,7 +391,7 @@ def test_a_dry_run_says_what_would_be_restarted_or_copied_and_who_would_not_take
         busy = prod.run(*order, "--dry-run")
         assert busy.exit_code == 1 and "b is busy: clone" in busy.stderr
     assert prod.run("reinit", "b", "--force", "--dry-run").exit_code == 0
-    assert "c does not answer" in prod.run("restart", "--dry-run").stderr
+    assert "c is unreachable" in prod.run("restart", "--dry-run").stderr
     assert prod.run("reinit", "a", "--dry-run").exit_code == 1
     assert not any(prod.agent(name).changes() for name in ("a", "b", "c"))
 
@@ -417,7 +417,7 @@ def test_forget_waits_until_the_key_is_gone(prod: FakeCluster, while_waiting) ->
     prod.member("b", reachable=False, tags={"replicatefrom": "c"})
     prod.agent("a").answers[FORGOTTEN] = (200, "forgotten")
     result = CliRunner().invoke(cli, ["-c", str(prod.config), "--timeout", "1", "forget", "b", "--force"])
-    assert result.exit_code == 1 and "b does not answer" in result.stderr
+    assert result.exit_code == 1 and "b is unreachable" in result.stderr
     assert not prod.agent("a").changes()
     while_waiting(lambda: prod.store.delete("members/b", budget=BUDGET))
     result = prod.run("forget", "b", "--force")

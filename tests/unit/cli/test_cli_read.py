@@ -174,7 +174,7 @@ def test_explain_says_first_why_nobody_is_promoted(prod: FakeCluster) -> None:
     lines = prod.run("explain").stdout.partition("\n\n")[2].splitlines()  # below the verdict
     assert (
         lines[0]
-        == "There is no leader, for 12s. z was the last leader, and does not report. Why each member is not promoted:"
+        == "There is no leader, for 12s. z was the last leader, and is unreachable. Why each member is not promoted:"
     )
     assert lines[1].startswith("  a: ") and lines[1] != "  a: "
     assert lines[2] == "  b: this member may not take the lead (tagged nofailover)"

@@ -156,8 +156,8 @@ def test_every_objection_is_listed() -> None:
 @pytest.mark.parametrize(
     ("answer", "hint"),
     [
-        (None, "b does not answer."),
-        (answered(reachable=False, problem="connection refused"), "b does not answer (connection refused)."),
+        (None, "b is unreachable."),
+        (answered(reachable=False, problem="connection refused"), "b is unreachable (connection refused)."),
         (answered(tags=Tags(nofailover=True)), "b has the tag nofailover."),
         (answered(watchdog_failed=True), "b has no working watchdog, which it requires."),
         (answered(lsn=Lsn(1)), "b is 9.5 MB behind, more than maximum_lag_on_failover."),

@@ -25,11 +25,11 @@ def votes(count, silent=0):
         (1, 0, "1 member, none may fail"),
         (2, 0, "2 members, none may fail"),
         (3, 0, "3 members, any one may fail"),
-        (3, 1, "3 members, db1 does not answer, no other may fail"),
+        (3, 1, "3 members, db1 is unreachable, no other may fail"),
         (4, 0, "4 members, any one may fail"),
         (5, 0, "5 members, any 2 may fail"),
-        (5, 1, "5 members, db1 does not answer, any one may fail"),
-        (5, 2, "5 members, db1, db2 do not answer, no other may fail"),
+        (5, 1, "5 members, db1 is unreachable, any one may fail"),
+        (5, 2, "5 members, db1, db2 are unreachable, no other may fail"),
     ],
 )
 def test_more_than_half_have_to_answer(count, silent, text):
@@ -41,7 +41,7 @@ def test_what_runs_there_is_told_with_the_votes():
     newer = votes(1)[0]._replace(version="3.5.16", size=1024**2)
     assert describe([older]) == "etcd 3.4.23: 1 member, none may fail; 20 kB of data"
     assert describe([older, newer, newer]) == "etcd 3.4.23 and 3.5.16: 3 members, any one may fail; 1 MB of data"
-    assert describe(votes(3, 1)) == "etcd: 3 members, db1 does not answer, no other may fail"
+    assert describe(votes(3, 1)) == "etcd: 3 members, db1 is unreachable, no other may fail"
 
 
 def test_doctor_knows_the_way_on_when_most_votes_are_lost():
@@ -61,7 +61,7 @@ def test_doctor_knows_the_way_on_when_most_votes_are_lost():
         (votes(1), []),
         (votes(2), ["etcd has two members, which is as fragile as one"]),
         (votes(3), []),
-        (votes(3, 1), ["etcd on db1 does not answer"]),
+        (votes(3, 1), ["etcd on db1 is unreachable"]),
         ((votes(1)[0]._replace(size=3 * 1024**3 // 2 + 1),), ["etcd is nearly full"]),
     ],
 )
@@ -94,7 +94,7 @@ def running(*versions):
     [
         (("3.4.23", "3.4.23", "3.4.23"), "3.5.16", ""),
         (("3.4.23", "3.5.16", "3.5.16"), "3.5.16", ""),
-        (("3.4.23", "3.4.23", ""), "3.5.16", "etcd on db3 does not answer"),
+        (("3.4.23", "3.4.23", ""), "3.5.16", "etcd on db3 is unreachable"),
         (("3.4.23", "3.4.23", "3.4.23"), "3.6.1", "install 3.5 first"),
         (("3.5.16", "3.5.16", "3.4.23"), "3.6.1", "3.4.23 runs on db3, and etcd 3.6.1 cannot follow it: install 3.5 first"),
         (("3.5.16", "3.4.23", "3.4.23"), "3.4.23", "cannot replace the newer 3.5.16"),

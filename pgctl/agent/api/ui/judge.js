@@ -21,7 +21,7 @@ function unanswered() {
   const last = known.answered
   const since = last && `Since ${clock(last)}, ${span(ago(last))} ago. What stands below is from then.`
   const others = members.length > 1 && "The names below lead to the other members' pages."
-  const text = `The agent of ${name} ${known.problem ? "refuses to answer" : "does not answer"}`
+  const text = `The agent of ${name} ${known.problem ? "refuses to answer" : "is unreachable"}`
   return {level: "gone", text, facts: [known.problem, since, others], command: "systemctl status pgctl-agent", on: name}
 }
 

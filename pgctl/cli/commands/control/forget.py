@@ -56,7 +56,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
         if etcd and result.outcome is RequestOutcome.DONE and (line := votes.remove(context, etcd, result.member)):
             context.print_message(line)
     for name in followers(cluster, names):
-        context.warn(f"{name} is configured to replicate from a member that is gone: correct its tag replicatefrom")
+        context.warn(f"{name} is configured to replicate from a member that is forgotten: correct its tag replicatefrom")
     return code
 
 
@@ -148,7 +148,7 @@ def _await_keys(context: CommandContext, cluster: Cluster, names: Sequence[str])
         there = left(context.read_until(cluster.scope, deadline, lambda now: not left(now), 1.0))
     if there:
         raise RequestRefused(
-            f"nothing was forgotten: {there} does not answer, and its key is still in the DCS",
+            f"nothing was forgotten: {there} is unreachable, and its key is still in the DCS",
             hint="It ends with the lease, unless an agent renews it: stop that one, or in Kubernetes delete its pod.",
         )
 

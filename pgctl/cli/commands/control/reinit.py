@@ -81,7 +81,7 @@ def _describe_request(result: MemberResult) -> str:
 def compare(before: PeerStatus, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
     """Returns a member's progress. `before` is its status before the request: while that server runs, nothing has begun."""
     if not now.body:
-        return RequestOutcome.UNKNOWN, f"does not answer ({now.problem})" if now.problem else "does not answer"
+        return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     failure = str(explanation.get("last_failure") or "")

@@ -371,9 +371,9 @@ def test_etcd_restarts_after_the_servers_and_its_leader_last(prod: FakeCluster) 
 
 def test_an_etcd_that_does_not_come_back_ends_the_upgrade(prod: FakeCluster) -> None:
     installed(prod)
-    done = etcd_installed(prod, "a", c="etcd on b does not answer")
+    done = etcd_installed(prod, "a", c="etcd on b is unreachable")
     refused = prod.run("upgrade", "--force")
-    assert refused.exit_code == 1 and "etcd on b does not answer" in refused.stderr and not done
+    assert refused.exit_code == 1 and "etcd on b is unreachable" in refused.stderr and not done
     done = etcd_installed(prod, "a", cured=False)
     failed = prod.run("upgrade", "--force")
     assert failed.exit_code == 1 and done == ["b"] and "runs the former version still" in failed.output
