@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from pgctl.backup import repository
-from pgctl.backup.cli import enable, runs
+from pgctl.backup.cli import bootstrap, enable, runs
 from pgctl.backup.rules import catalog
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
@@ -152,7 +152,7 @@ def _run(context: CommandContext, name: str | None, kind: str, *, wait: bool) ->
 
 backup = click.Group(
     "backup",
-    [enable.enable, list_, now, verify, enable.disable],
+    [enable.enable, list_, now, verify, enable.disable, bootstrap.bootstrap],
     help="""Take backups, list them, and test a restore.
 
     After `enable` the cluster archives its WAL, takes backups and tests restores by itself, with pgBackRest. To restore, use

@@ -68,9 +68,45 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
     if wanted["adopt"]:
         raise UsageError("--adopt and --from-backup exclude each other")
     target = times.parse_past(to, context.local_time())
-    found = questions.read(location, given, secrets.token_hex(16), lasting=not copy)
+    return FromBackup(context, read_repository(location, given, lasting=not copy), target, label, copy=copy)
+
+
+def read_repository(location: str, given: questions.Given, *, lasting: bool) -> Repository:
+    """A repository that has backups, with their passphrase. Raises UsageError."""
+    found = questions.read(location, given, secrets.token_hex(16), lasting=lasting)
     passphrase = found.passphrase or questions.ask_secret("The passphrase of the backups", "--passphrase-file")
-    return FromBackup(context, found._replace(passphrase=passphrase), target, label, copy=copy)
+    return found._replace(passphrase=passphrase)
+
+
+def find(context: CommandContext, source: Repository, to: datetime | None, label: str | None) -> origin.Origin:
+    """Reads the repository, and says what is restored. Raises PgctlError."""
+    if shutil.which("pgbackrest") is None:
+        raise ConfigError(
+            "this host lacks pgBackRest",
+            hint=distribution.install_command("pgbackrest", red_hat=distribution.is_red_hat()),
+        )
+    context.print_status(f"reading {source.location}")
+    with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
+        for name, content in repository.files(source, Path(directory), {}).items():
+            Path(directory, name).write_text(content, encoding="utf-8")
+        chosen = origin.choose(lambda *asked: _ask(source, Path(directory), *asked), to, label)
+    backup = chosen.stored.backup
+    until = times.to_text(times.local_time(Wall(chosen.until)))
+    context.print_message(f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}.")
+    if chosen.period.hole is not None and chosen.to is None:
+        context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
+    return chosen
+
+
+def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
+    command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *repository.program(directory, stanza=False), *words)
+    try:
+        lines = host.run(command, timeout=seconds).splitlines()
+    except PgctlError as error:
+        raise PgctlError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
+    if lines[-1:] == ["failed"]:
+        raise contents.failure([source.scrubbed(line) for line in lines[:-1]])
+    return lines
 
 
 class FromBackup(Origin):
@@ -83,19 +119,10 @@ class FromBackup(Origin):
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """Reads the repository. The cluster's name and the version of PostgreSQL follow from it."""
-        context, location = self._context, self._repository.location
+        context = self._context
         if text and not configuration.section(text, "bootstrap").get(_METHOD[1]):
             raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
-        if shutil.which("pgbackrest") is None:
-            raise ConfigError(
-                "this host lacks pgBackRest",
-                hint=distribution.install_command("pgbackrest", red_hat=distribution.is_red_hat()),
-            )
-        context.print_status(f"reading {location}")
-        with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
-            for name, content in repository.files(self._repository, Path(directory), {}).items():
-                Path(directory, name).write_text(content, encoding="utf-8")
-            self._chosen = chosen = origin.choose(lambda *asked: self._ask(Path(directory), *asked), self._to, self._label)
+        self._chosen = chosen = find(context, self._repository, self._to, self._label)
         backup, major = chosen.stored.backup, chosen.found.archive.major
         if wanted["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
@@ -103,28 +130,12 @@ class FromBackup(Origin):
             wanted["version"] = major
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
             wanted["scope"] = chosen.stored.notes.get("cluster") or wanted["scope"]
-        until = times.to_text(times.local_time(Wall(chosen.until)))
-        context.print_message(
-            f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}."
-        )
-        if chosen.period.hole is not None and chosen.to is None:
-            context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
         if not self._copy:
             context.print_message("The new cluster continues in this repository. If the old one still runs, use --copy.")
         if not text and host.free_space(wanted["data_dir"]) < backup.size:
             raise ConfigError(
                 f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."
             )
-
-    def _ask(self, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
-        command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *repository.program(directory, stanza=False), *words)
-        try:
-            lines = host.run(command, timeout=seconds).splitlines()
-        except PgctlError as error:
-            raise PgctlError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
-        if lines[-1:] == ["failed"]:
-            raise contents.failure([self._repository.scrubbed(line) for line in lines[:-1]])
-        return lines
 
     def member(self, member: Member) -> Member:
         """The agent logs in by the superuser that the backup has."""

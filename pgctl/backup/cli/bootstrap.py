@@ -1,0 +1,64 @@
+"""`pgctl backup bootstrap`: the bootstrap method by which a cluster begins with a backup where `pgctl setup` cannot run."""
+
+import shlex
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from pgctl.backup import origin, repository
+from pgctl.backup.cli import from_backup, questions
+from pgctl.cli import options
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output import times
+from pgctl.model.values import json_values
+from pgctl.postgresql import files
+from pgctl.postgresql.config import text as config_text
+from pgctl.primitives.errors import PgctlError, RequestRefused, explained
+from pgctl.setup import host
+
+_RESTORED_WITHIN = 7 * 86400.0
+
+
+@options.command("bootstrap", formatted=False)
+@click.argument("location", metavar="REPOSITORY")
+@click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]")
+@click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]")
+@questions.repository_options
+@click.option("--datadir", required=True, metavar="PATH", help="The empty data directory. The agent adds this option.")
+@click.option("--scope", hidden=True, expose_value=False)
+def bootstrap(context: CommandContext, location: str, to: str | None, label: str | None, datadir: str, **given: Any) -> None:
+    """Restore a backup as an agent's bootstrap method.
+
+    For a new cluster in Kubernetes, or with configuration files of your own. The method needs `keep_existing_recovery_conf:
+    true`. Nothing is written to the repository. On hosts, use `pgctl setup --from-backup`.
+    """
+    data_dir = Path(datadir).absolute()
+    with explained(f"cannot restore into {data_dir}", kind=PgctlError):
+        if data_dir.exists() and any(data_dir.iterdir()):
+            raise RequestRefused(f"{data_dir} is not empty", hint="To restore a cluster that exists, use `pgctl recover`.")
+        target = times.parse_past(to, context.local_time())
+        source = from_backup.read_repository(location, questions.Given(**given), lasting=False)
+        chosen = from_backup.find(context, source, target, label)
+        directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
+        for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():
+            files.write(directory / name, text, 0o600)
+        _restore(origin.bootstrap_method(chosen, directory, data_dir), data_dir)
+        _keep_former_settings(directory, data_dir)
+
+
+def _restore(method: Mapping[str, object], data_dir: Path) -> None:
+    """The agent takes the recovery settings out of postgresql.auto.conf when the recovery has ended."""
+    host.run(shlex.split(str(method["command"])), timeout=_RESTORED_WITHIN)
+    recovery = {name: str(value) for name, value in json_values.fields(method["recovery_conf"]).items()}
+    path = data_dir / "postgresql.auto.conf"
+    files.write(path, (files.read_text(path) or "") + config_text.assignments(recovery))
+
+
+def _keep_former_settings(directory: Path, data_dir: Path) -> None:
+    """Leaves a file for `pgctl edit-config --apply` beside the data."""
+    settings, rules = (files.read_text(directory / f"former-{name}") or "" for name in origin.FORMER)
+    patch = from_backup.former_settings(json_values.fields(json_values.load(settings)), rules, {})
+    files.write(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch), 0o600)
