@@ -5,6 +5,7 @@ from psycopg2.extensions import parse_dsn
 
 from pgctl.cli import connection_strings
 from pgctl.cli.connection_strings import Destination
+from pgctl.dcs.store import Store
 from pgctl.model import settings
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
@@ -112,6 +113,15 @@ def test_a_string_that_would_not_follow_the_primary_is_refused(prod, words, why)
     configure(prod)
     result = prod.run("dsn", *words)
     assert (result.exit_code, result.stdout) == (2, "") and why in result.stderr
+
+
+def test_in_kubernetes_a_role_is_reached_by_its_service(prod, monkeypatch):
+    configure(prod)
+    monkeypatch.setattr(Store, "services", lambda self, budget: {"primary": ("prod.db.svc", 5432)})
+    assert prod.run("dsn").stdout == "host=prod.db.svc port=5432\n"
+    assert prod.run("dsn", "--member", "b").stdout == "host=192.0.2.2 port=5432\n"
+    assert printed(prod, "pgx") == ("postgresql://prod.db.svc:5432/?sslmode=require&connect_timeout=3", "")
+    assert ALL in printed(prod, "pgx", "-r", "replica")[0]
 
 
 def test_names_stay_names():

@@ -18,6 +18,7 @@ from pgctl.model.values.proxy import POOLER_PORT, READ_PORT, WRITE_PORT
 from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}
+_SERVICES = {"leader": "primary", "primary": "primary", "replica": "replica", "standby": "replica"}
 _OFFER = (
     "With these timeouts a client needs 5 s or more to leave a lost host. --short-timeouts keeps up with fast failover, "
     "but also ends some healthy sessions, and says which."
@@ -75,7 +76,7 @@ def dsn(
     tries them in this order. The command does not check whether a server accepts connections.
 
     With --for the string is one for applications: it names the virtual address, else all proxies, else all servers, and has
-    the timeouts that notice a lost host.
+    the timeouts that notice a lost host. In Kubernetes a role's Service is named, if it has one.
     """
     if driver:
         if member or role == "any" or dsn_format != "libpq":
@@ -84,36 +85,50 @@ def dsn(
         return
     if given := [name for name, value in more.items() if value]:
         raise UsageError(f"--{given[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
-    hosts = select_hosts(context.read_cluster(cluster), role, member)
+    found = context.read_cluster(cluster)
+    service = None if member or not context.dsn_names_all else _service(context, found, role)
+    hosts = [service] if service else select_hosts(found, role, member)
     hosts = hosts if context.dsn_names_all else hosts[:1]
     context.print_text(render(hosts, dsn_format, "any" if member else _SESSION_ATTRS.get(role or "leader", "any")))
 
 
+def _service(context: CommandContext, cluster: Cluster, role: str | None) -> tuple[str, int] | None:
+    """The Kubernetes Service that leads to this role. A Pod's address lasts only as long as the Pod."""
+    wanted = _SERVICES.get(role or "leader")
+    return context.store(cluster.scope).services(budget=context.budget()).get(wanted) if wanted else None
+
+
 def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bool, client: _Client) -> None:
     """Remarks go to stderr, so that stdout is only the string."""
-    to = destination(cluster, reads, client.host, pooler=not client.no_pooler)
+    if service := _service(context, cluster, "replica" if reads else "primary"):
+        to = Destination(((client.host or service[0], service[1]),), tls=_has_tls(cluster))
+    else:
+        to = destination(cluster, reads, client.host, pooler=not client.no_pooler)
     to = to._replace(database=client.database or "", username=client.username or "", ca_file=client.sslrootcert or "")
     to = to._replace(short_timeouts=client.short_timeouts)
     context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
-    offer = None if to.proxied or to.short_timeouts else _OFFER
-    for remark in filter(
-        None, (*connection_strings.remarks(driver, to), offer, None if client.host else expiry(cluster, to))
-    ):
+    offer = None if service or to.proxied or to.short_timeouts else _OFFER
+    expires = None if service or client.host else expiry(cluster, to)
+    for remark in filter(None, (*connection_strings.remarks(driver, to), offer, expires)):
         messages.write_lines(sys.stderr, remark)
 
 
 def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = True) -> Destination:
     """Returns the way to the primary, or to a standby if the client only `reads`. Raises PgctlError if there is none."""
-    proxy, tls = cluster.settings.proxy, json_values.fields(cluster.settings.postgresql.get("parameters")).get("ssl")
+    proxy, tls = cluster.settings.proxy, _has_tls(cluster)
     if proxy is None or not proxy.hosts:
         if host:
             raise UsageError(f"{cluster.scope} has no proxies for --host", hint="`pgctl setup --proxy` installs them.")
         places = tuple(select_hosts(cluster, "any", None))
-        return Destination(places, "standby" if reads else "primary", tls=json_values.flag(tls))
+        return Destination(places, "standby" if reads else "primary", tls=tls)
     pooled = proxy.pooler and pooler and not reads
     port = POOLER_PORT if pooled else READ_PORT if reads else WRITE_PORT
     places = tuple((entry.strip("[]"), port) for entry in ((host,) if host else proxy.entries))
-    return Destination(places, proxied=True, pooled=pooled, tls=json_values.flag(tls))
+    return Destination(places, proxied=True, pooled=pooled, tls=tls)
+
+
+def _has_tls(cluster: Cluster) -> bool:
+    return json_values.flag(json_values.fields(cluster.settings.postgresql.get("parameters")).get("ssl"))
 
 
 def expiry(cluster: Cluster, to: Destination) -> str | None:
