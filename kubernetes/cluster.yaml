@@ -1,16 +1,7 @@
-# A cluster of three, called prod. Put passwords into the Secret (below) first, for members refuse FIXME; configmaps.yaml says
-# where its state is kept.
+# A cluster of three, called prod. configmaps.yaml says where its state is kept.
+#     kubernetes/secrets.sh
 #     kubectl apply -f kubernetes/configmaps.yaml -f kubernetes/cluster.yaml
-#     kubectl exec prod-0 -- pgctl -c /etc/pgctl/pgctl.yaml list
-apiVersion: v1
-kind: Secret
-metadata:
-  name: prod
-stringData:
-  superuser: FIXME
-  replication: FIXME
-  restapi: FIXME
----
+#     kubectl exec prod-0 -- pgctl status
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -22,24 +13,50 @@ data:
     # name, the addresses and the passwords come from the environment, below.
     kubernetes:
       labels: {application: pgctl}
-    bootstrap:
-      dcs:
-        postgresql:
-          use_pg_rewind: true
-      initdb: [{encoding: UTF8}, data-checksums]
     restapi:
       listen: 0.0.0.0:8008
+      certfile: /etc/pgctl-tls/tls.crt
+      keyfile: /etc/pgctl-tls/tls.key
+    ctl:
+      cacert: /etc/pgctl-tls/ca.crt
+      verify: ca  # no certificate can name the address of a pod
     postgresql:
       listen: 0.0.0.0:5432
       data_dir: /data/pgdata
       pgpass: /tmp/pgpass
-      authentication:
-        superuser: {username: postgres}
-        replication: {username: replicator}
-      pg_hba:
-        - local all all peer
-        - host all all all scram-sha-256
-        - host replication replicator all scram-sha-256
+      authentication:  # the certificate tells other servers that this pod is a member
+        superuser: {username: postgres, sslcert: /etc/pgctl-tls/tls.crt, sslkey: /etc/pgctl-tls/tls.key}
+        replication: {username: replicator, sslcert: /etc/pgctl-tls/tls.crt, sslkey: /etc/pgctl-tls/tls.key}
+    bootstrap:  # what the cluster begins with. Its settings today: pgctl show-config, pgctl edit-config
+      initdb: [{encoding: UTF8}, data-checksums]
+      # method: from_backup  # in place of initdb, with the Secret prod-backup
+      # from_backup:
+      #   keep_existing_recovery_conf: true
+      #   command: >-
+      #     pgctl backup bootstrap s3://bucket/prod --region us-east-1 --key-id KEY
+      #     --secret-file /etc/pgctl-backup/secret --passphrase-file /etc/pgctl-backup/passphrase
+      dcs:
+        ttl: 9
+        loop_wait: 3
+        retry_timeout: 3
+        failsafe_mode: true
+        synchronous_mode: true
+        postgresql:
+          use_pg_rewind: true
+          parameters:
+            archive_mode: "on"  # so that `pgctl backup enable` needs no restart
+            archive_command: /bin/true
+            ssl: "on"
+            ssl_cert_file: /etc/pgctl-tls/tls.crt
+            ssl_key_file: /etc/pgctl-tls/tls.key
+            ssl_ca_file: /etc/pgctl-tls/ca.crt
+          pg_hba:
+            - local all all peer
+            - host all all 127.0.0.1/32 scram-sha-256
+            - host all all ::1/128 scram-sha-256
+            - hostssl all,replication postgres,replicator all scram-sha-256 clientcert=verify-ca
+            - host all,replication postgres,replicator all reject
+            - hostssl sameuser all all scram-sha-256
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -102,11 +119,16 @@ spec:
       labels: {application: pgctl, cluster-name: prod}
     spec:
       serviceAccountName: pgctl
-      # Long enough for a checkpoint and a switchover.
-      terminationGracePeriodSeconds: 60
+      # The longest that an agent takes to end, with a switchover and a checkpoint. Usually it takes a second or two.
+      terminationGracePeriodSeconds: 180
       # OnRootMismatch: else each mount makes the data directory writable for the group, and PostgreSQL refuses it.
       securityContext:
-        {runAsUser: 999, runAsGroup: 999, fsGroup: 999, fsGroupChangePolicy: OnRootMismatch, runAsNonRoot: true}
+        runAsUser: 999
+        runAsGroup: 999
+        runAsNonRoot: true
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -119,6 +141,7 @@ spec:
         - name: pgctl
           image: pgctl  # built from the Dockerfile; name your registry's here
           imagePullPolicy: IfNotPresent  # an image without a tag would always be pulled
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           envFrom: [{configMapRef: {name: prod-store}}]
           env:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
@@ -135,22 +158,33 @@ spec:
           ports: [{name: postgresql, containerPort: 5432}, {name: restapi, containerPort: 8008}]
           # Whether the agent works, and not the server: one that is being restored must not be killed for it.
           livenessProbe:
-            httpGet: {path: /liveness, port: restapi}
+            httpGet: {path: /liveness, port: restapi, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
           readinessProbe:
-            httpGet: {path: /readiness, port: restapi}
-            periodSeconds: 10
+            httpGet: {path: /readiness, port: restapi, scheme: HTTPS}
+            periodSeconds: 2
             timeoutSeconds: 5
           resources:
             requests: {cpu: 100m, memory: 256Mi}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: agent, mountPath: /etc/pgctl}
+            - {name: tls, mountPath: /etc/pgctl-tls}
+            - {name: backup, mountPath: /etc/pgctl-backup}
+            - {name: tmp, mountPath: /tmp}
+            - {name: sockets, mountPath: /run/postgresql}
+            - {name: shm, mountPath: /dev/shm}
       volumes:
-        - name: agent
-          configMap: {name: prod-agent}
+        - {name: agent, configMap: {name: prod-agent}}
+        # 288 is 0440: PostgreSQL refuses a key that others may read.
+        - {name: tls, secret: {secretName: prod-tls, defaultMode: 288}}
+        - {name: backup, secret: {secretName: prod-backup, defaultMode: 288, optional: true}}
+        - {name: tmp, emptyDir: {}}
+        - {name: sockets, emptyDir: {}}
+        # Parallel queries fail with a container's own 64 MB. Only what is used counts as the pod's memory.
+        - {name: shm, emptyDir: {medium: Memory, sizeLimit: 1Gi}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

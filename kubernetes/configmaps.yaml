@@ -20,6 +20,13 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, patch, watch]
+  # Optional: the leader forgets members that were scaled away, and `pgctl dsn` names the Services.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list]
 ---
 # Where to write: the pod that is labelled as the leader.
 apiVersion: v1

@@ -24,6 +24,13 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, patch, watch]
+  # Optional: the leader forgets members that were scaled away, and `pgctl dsn` names the Services.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list]
   # The leader makes a Service for each of the cluster's Endpoints, or Kubernetes would remove them.
   - apiGroups: [""]
     resources: [services]

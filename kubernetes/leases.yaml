@@ -23,6 +23,13 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, patch, watch]
+  # Optional: the leader forgets members that were scaled away, and `pgctl dsn` names the Services.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list]
   # By these the Service below finds the leader.
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]

@@ -18,6 +18,13 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, patch, watch]
+  # Optional: the leader forgets members that were scaled away, and `pgctl dsn` names the Services.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list]
   # With use_endpoints: the Service that keeps the control plane from removing <scope>-config. Where you make it yourself,
   # headless and of that name, this is not needed.
   # - apiGroups: [""]

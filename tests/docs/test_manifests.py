@@ -4,6 +4,9 @@ from pathlib import Path
 
 import yaml
 
+from pgctl.model import settings
+from pgctl.setup import defaults
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -19,10 +22,31 @@ def test_the_rights_by_themselves_are_those_of_the_cluster():
 
 
 def test_an_image_that_was_built_locally_is_used():
-    (container,) = manifests("cluster.yaml")["StatefulSet/prod"]["spec"]["template"]["spec"]["containers"]
+    (container,) = pod()["containers"]
     assert container["imagePullPolicy"] == "IfNotPresent"
 
 
 def test_a_mount_does_not_open_the_data_directory_to_its_group():
-    context = manifests("cluster.yaml")["StatefulSet/prod"]["spec"]["template"]["spec"]["securityContext"]
+    context = pod()["securityContext"]
     assert context["fsGroupChangePolicy"] == "OnRootMismatch"
+
+
+def pod() -> dict:
+    return manifests("cluster.yaml")["StatefulSet/prod"]["spec"]["template"]["spec"]
+
+
+def begins_with() -> dict:
+    return yaml.safe_load(manifests("cluster.yaml")["ConfigMap/prod-agent"]["data"]["pgctl.yaml"])["bootstrap"]["dcs"]
+
+
+def test_the_cluster_begins_like_any_other():
+    assert {name: value for name, value in begins_with().items() if name != "postgresql"} == settings.NEW_CLUSTER
+
+
+def test_the_agents_roles_are_admitted_as_on_hosts():
+    assert tuple(begins_with()["postgresql"]["pg_hba"][:-1]) == defaults.rules()[:-1]
+
+
+def test_an_agent_has_as_long_to_end_as_under_systemd():
+    unit = (ROOT / "systemd/pgctl-agent.service").read_text(encoding="utf-8")
+    assert f"\nTimeoutStopSec={pod()['terminationGracePeriodSeconds']}\n" in unit

@@ -27,7 +27,7 @@ def parts(way: str) -> tuple[str, dict[str, str]]:
     for each in container["env"]:
         source = each.get("valueFrom", {})
         field = source.get("fieldRef", {}).get("fieldPath")
-        value = each.get("value") or fields.get(field) or found["Secret"]["stringData"][source["secretKeyRef"]["key"]]
+        value = each.get("value") or fields.get(field) or f"the {source['secretKeyRef']['key']} password"
         environment[each["name"]] = value.replace("$(POD_IP)", environment.get("POD_IP", ""))
     return found["ConfigMap"]["data"]["pgctl.yaml"], environment
 
