@@ -33,7 +33,7 @@ RULES =
 # make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: files of scripts/hosts-test
 PARTS =
 
-.PHONY: help demo demo-stop test check release-check docs simulate chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean
+.PHONY: help demo demo-stop test check release-check docs docs-site simulate chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean
 
 help:
 	@echo 'make demo       a cluster to try things on, until Ctrl-C (NODES=3, DCS=sqlite|etcd3|consul, FRESH=1, DETACH=1)'
@@ -42,6 +42,7 @@ help:
 	@echo 'make test       also the simulator, and a real cluster on one DCS (ALL=1: what CI runs; PYTEST_ARGS="-k word")'
 	@echo 'make release-check  what CI has no time for: slow tests, the package, three hosts, chaos (as root; PARTS="deb hosts")'
 	@echo 'make docs       write the generated pages of docs/ again'
+	@echo 'make docs-site  the manual as a searchable site, in build/site'
 	@echo 'make simulate   seeded histories with faults (SEEDS=1000, START=0, MODE="pause ...", JOBS=1)'
 	@echo 'make chaos      a real cluster on three hosts, and all that may happen to it (MINUTES=30, SEED=1, DCS=etcd3, SYNC=1, FIRST=0)'
 	@echo 'make overload   a real cluster under heavy overload, which must cause no failover and no restart (MINUTES=30, DCS=etcd3)'
@@ -79,6 +80,9 @@ release-check:
 
 docs: venv
 	@$(PYTEST) tests/docs --rewrite
+
+docs-site:
+	@scripts/site.sh
 
 simulate: venv
 	@.venv/bin/python -m tests.sim.simulate $(START) $(SEEDS) $(MODE) --jobs $(JOBS)

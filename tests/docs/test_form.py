@@ -21,6 +21,17 @@ def test_links_lead_to_a_page_and_a_heading(page: Path) -> None:
     assert [link for link in pages.links(page) if not pages.leads_somewhere(link, page)] == []
 
 
+def test_the_index_lists_every_page() -> None:
+    listed = {DOCS / link for link in pages.links(DOCS / "index.md")}
+    assert listed == {page for part in pages.PARTS for page in (DOCS / part).glob("*.md")}
+
+
+def test_no_link_leaves_the_manual() -> None:
+    """The site has only docs/."""
+    targets = ((page.parent / link).resolve() for page in DOCS.rglob("*.md") for link in pages.links(page))
+    assert [each for each in targets if not each.is_relative_to(DOCS.resolve())] == []
+
+
 def test_pages_that_programs_name_exist() -> None:
     files = [each for folder in SOURCES for each in (ROOT / folder).rglob("*") if each.is_file() and each.suffix != ".pyc"]
     texts = (each.read_text(errors="replace") for each in (*files, ROOT / "CHANGES.rst"))

@@ -1,0 +1,24 @@
+# The manual as a site: make docs-site. Its menu is docs/index.md.
+site_name: pgctl
+site_description: High availability for PostgreSQL
+site_dir: build/site
+strict: true
+exclude_docs: pgctl.1
+not_in_nav: /*.md                 # addresses that earlier releases print
+validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
+hooks: [scripts/site_menu.py]
+plugins: [search, offline]        # offline: search also works without a web server
+extra_css: [images/site.css]
+
+theme:
+  name: material
+  font: false
+  features: [navigation.sections, navigation.footer, search.highlight]
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default, primary: blue grey}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: blue grey}
+
+markdown_extensions:
+  - toc: {permalink: true, toc_depth: 3}
+  - pymdownx.highlight
+  - pymdownx.superfences
