@@ -7,7 +7,6 @@ exclude_docs: pgctl.1
 not_in_nav: /*.md                 # addresses that earlier releases print
 validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
 hooks: [scripts/site_menu.py]
-plugins: [search, offline]        # offline: search also works without a web server
 extra_css: [images/site.css]
 
 theme:

@@ -10,4 +10,4 @@ if [ ! -e $venv/complete ]; then
     touch $venv/complete
 fi
 NO_MKDOCS_2_WARNING=1 $venv/bin/mkdocs build
-echo "Open $PWD/build/site/index.html"
+echo "To read it: python3 -m http.server --bind 127.0.0.1 --directory build/site"
