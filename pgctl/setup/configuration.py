@@ -17,11 +17,8 @@ ETCD_SETTINGS = {"pre-vote": True, "snapshot-count": 100}
 """What the etcd of an earlier release's host gets too. Without pre-vote a returning member unseats the leader of etcd 3.4.
 etcd 3.6 needs a snapshot, and by default a cluster that writes this little has none for weeks.
 """
-TIMING = {"ttl": 9, "loop_wait": 3}
-"""A lost host costs at most ten seconds: the lease, half a second until etcd notices its end, and the promotion.
-
-The lease is renewed in every cycle, so it has at least `ttl - loop_wait` left for a stall: as much as with NEW_CLUSTER.
-"""
+ETCD_TIMERS = {"heartbeat-interval": 100, "election-timeout": 1000}
+"""In milliseconds. `make overload` shows that they bear a disk shared with PostgreSQL."""
 _OF_WITNESS = ("protocol", "cacert", "cert", "key")
 
 
@@ -45,7 +42,7 @@ class Member(NamedTuple):
 
 def agent_file(member: Member, layout: Layout, new_password: Callable[[], str]) -> str:
     """`pgctl.yaml` of the first host."""
-    begin = {**settings.NEW_CLUSTER, **TIMING, "synchronous_mode": member.synchronous}
+    begin = {**settings.NEW_CLUSTER, "synchronous_mode": member.synchronous}
     first = "".join(f"    {name}: {inline(value)}\n" for name, value in begin.items())
     hba = "".join(f"        - {inline(line)}\n" for line in member.pg_hba)
     tls = f"sslcert: {layout.certificate}, sslkey: {layout.key}"
@@ -139,7 +136,7 @@ def etcd_file(name: str, address: str, members: Mapping[str, str], layout: Layou
     """etcd's configuration. `members` maps names to peer URLs, this host included. One member starts a new cluster."""
     peers = ",".join(f"{each}={url}" for each, url in members.items())
     client, peer = (f"https://{addresses.join(address, port)}" for port in (CLIENT_PORT, PEER_PORT))
-    more = "".join(f"{key}: {inline(value)}\n" for key, value in ETCD_SETTINGS.items())
+    more = "".join(f"{key}: {inline(value)}\n" for key, value in {**ETCD_TIMERS, **ETCD_SETTINGS}.items())
     tls = f"""
   cert-file: {layout.certificate}
   key-file: {layout.key}
@@ -159,8 +156,6 @@ initial-cluster-state: {"new" if len(members) == 1 else "existing"}
 enable-grpc-gateway: true  # by which pgctl asks it
 
 # An election must end before the primary's lease does. The same on all hosts.
-heartbeat-interval: 100
-election-timeout: 1000
 {more}
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h

@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
 from itertools import cycle
 
 import click
@@ -19,8 +20,9 @@ import psycopg2
 from psycopg2.extensions import connection as Connection
 
 from pgctl.model.settings import NEW_CLUSTER
-from pgctl.setup.configuration import TIMING
+from pgctl.setup.configuration import ETCD_SETTINGS, ETCD_TIMERS
 from tests import process
+from tests.contract import services
 from tests.e2e.cluster import Cluster
 
 STRICT = {"synchronous_mode": True, "synchronous_mode_strict": True}
@@ -29,6 +31,30 @@ REWRITE = """DO $$ BEGIN LOOP
     TRUNCATE bulk; INSERT INTO bulk SELECT repeat('x', 1000) FROM generate_series(1, 20000); COMMIT; PERFORM pg_sleep(1);
 END LOOP; END $$"""
 FLOOD = 'while :; do dd if=/dev/zero of="$1" bs=1M count=512 conv=fsync status=none; done'
+
+
+class OnSetupsEtcd(Cluster):
+    """Its etcd has three members with the timers of `pgctl setup`, on the disk that is flooded."""
+
+    others: tuple["subprocess.Popen[bytes]", ...] = ()
+
+    def start_store(self) -> None:
+        server = self.plan.server
+        ports = (server.ports, services.free_ports(2), services.free_ports(2))
+        peers = ",".join(f"etcd{n}=http://127.0.0.1:{peer}" for n, (_, peer) in enumerate(ports))
+        options = [f"--{name}={value}".lower() for name, value in {**ETCD_SETTINGS, **ETCD_TIMERS}.items()]
+        members = []
+        for n, own in enumerate(ports):
+            command = replace(server, ports=tuple(own)).command(self.plan.path(f"etcd{n}"))
+            command += [f"--name=etcd{n}", f"--initial-cluster={peers}", *options]
+            members.append(self._spawn(command, self.plan.log_file(f"etcd{n}")))
+        self.store, *self.others = members
+
+    def stop(self) -> None:
+        super().stop()
+        for member in self.others:
+            member.kill()
+            member.wait(timeout=60)
 
 
 class Clients:
@@ -159,10 +185,12 @@ def play(cluster: Cluster, minutes: float, each: float) -> None:
 @click.option("--minutes", default=30.0, show_default=True)
 @click.option("--dcs", default="etcd3", show_default=True)
 @click.option("--timeout", default=30, show_default=True, help="primary_probe_timeout; a trouble lasts twice as long.")
-def main(minutes: float, dcs: str, timeout: int) -> None:
-    settings = {**NEW_CLUSTER, **TIMING, **STRICT, "primary_probe_timeout": timeout}  # the shorter default lease
+@click.option("--fast-failover", is_flag=True)
+def main(minutes: float, dcs: str, timeout: int, fast_failover: bool) -> None:
+    settings = {**NEW_CLUSTER, **STRICT, "primary_probe_timeout": timeout, "fast_failover": fast_failover}
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:  # on a disk, which /tmp may not be
-        cluster = Cluster(f"{directory}/cluster", nodes=2, dcs=dcs, settings=settings)
+        kind = OnSetupsEtcd if dcs == "etcd3" else Cluster
+        cluster = kind(f"{directory}/cluster", nodes=2, dcs=dcs, settings=settings)
         with cluster.running():
             cluster.wait("the standby is synchronous", lambda: bool(cluster.read().sync.standbys))
             try:
