@@ -1,27 +1,12 @@
-# Backups in a bucket: the primary is lost during one, a table is fetched back, and the cluster is rebuilt after all hosts are lost.
-# With $directory they are there instead.
+# Backups in a directory that all members mount: the primary is lost during one, and the cluster is rebuilt after all hosts are lost.
+# The rehearsal has a bucket, and fetches a table back.
 (cd "$place" && apt-get download -qq pgbackrest 2>/dev/null)
-repository=${directory:-s3://backups/prod --endpoint s3:9000 --ca-file s3.crt --key-id KEY --secret-file secret}
-
-serve_s3() {
-    need_s3
-    mkdir -p "$place/objects/backups"
-    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=s3 -addext subjectAltName=DNS:s3 -keyout "$place/s3.key" -out "$place/s3.crt" 2>/dev/null
-    nsenter --net="/run/netns/pgctl-${HOSTS:-host}-switch" "$(cache_directory)/rclone" serve s3 --config= --addr "$(endpoint 254 9000)" \
-        --cert "$place/s3.crt" --key "$place/s3.key" --auth-key KEY,SECRET "$place/objects" >"$place/s3.log" 2>&1 &
-    s3=$!
-    trap '[ $? != 0 ] && [ -n "${KEEP:-}" ] || stop; kill $s3 $writer; rm -rf "$place"' EXIT
-}
-name_s3() { on "$1" "echo '$(address 254) s3' >>/etc/hosts"; }
-equip() { # N
-    install "$1" "$place"/pgbackrest_*.deb
-    [ -n "${directory:-}" ] || on "$1" 'umask 077 && echo SECRET >secret && cat >s3.crt' <"$place/s3.crt"
-    name_s3 "$1"
-}
+repository=/srv/backups
+equip() { install "$1" "$place"/pgbackrest_*.deb; } # N
 count() { sql "$1" "select count(*) from $2" shop; }
 
 make_cluster "--cluster shop"
-if [ -n "${directory:-}" ]; then on 1 "install -d -o postgres $directory"; else serve_s3; fi
+on 1 "install -d -o postgres $repository"
 on 1 pgctl doctor | grep "shop has no backups"
 for n in 1 2; do equip $n; done
 refused "db3 cannot use .* pgBackRest is not installed" on 1 "pgctl backup enable $repository"
@@ -42,17 +27,11 @@ wait $asked
 cat "$place/now"
 writes_continue
 scripts/hosts.sh power 1
-name_s3 1
 healthy 2
 on 2 "pgctl backup verify && pgctl backup list"
 
-say "a table is dropped, and fetched back"
-leader=$(with_role 2 Leader) standby=$(with_role 2 Replica)
-moment=$(sql "$leader" "select now()")
-sql "$leader" "drop table kept" shop
-on 2 "pgctl recover --to '$moment' --member db$standby --only --force"
-is "the number of rows fetched back" "$(count "$standby" kept)" 1000
-on 2 "pgctl reinit db$standby --force --wait"
+moment=$(sql 2 "select now()")
+sql "$(with_role 2 Leader)" "drop table kept" shop
 
 say "all hosts are lost"
 writes_continue

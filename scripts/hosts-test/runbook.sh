@@ -1,4 +1,4 @@
-# The entries of docs/how-to/troubleshooting.md, with what their commands print. The part backups plays those about backups.
+# The entries of docs/how-to/troubleshooting.md, with what their commands print. The rehearsal plays the other pages.
 says() { await on "$1" "COLUMNS=80 pgctl status 2>&1 | tee status | grep -q '$2' && cat status"; } # N WORDS
 boot
 on 3 "mount -t tmpfs -o size=600M,uid=postgres,gid=postgres,mode=755 tmpfs /var/lib/postgresql"
@@ -26,15 +26,8 @@ says 1 "accepts writes, but"
 for n in 2 3; do on $n systemctl restart pgctl-etcd; done
 says 1 "shop: healthy"
 
-say "the primary's host is rebooted"
-on 1 "pgctl may-reboot && systemctl stop pgctl-agent"
-scripts/hosts.sh crash 1
-scripts/hosts.sh power 1
-says 1 "shop: healthy"
-on 1 "pgctl history --events | grep switchover; journalctl -u pgctl-agent -n 3 -o cat"
-
 say "there is no primary"
-on 1 pgctl list | grep -q 'Sync Standby'
+await on 1 "pgctl list | grep 'Sync Standby'"
 leader=$(with_role 1 Leader) synchronous=$(with_role 1 "Sync Standby")
 left=$((6 - leader - synchronous))
 scripts/hosts.sh crash "$leader"

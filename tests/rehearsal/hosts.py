@@ -15,7 +15,7 @@ from tests.rehearsal.pages import ROOT
 
 _SCRIPT = str(ROOT / "scripts/hosts.sh")
 _PATIENCE = 600
-_COLUMNS = 110
+_COLUMNS = 100
 
 # What a provider's image has: names, a CA that signs for S3 and the webhook, an archive for apt, and sudo.
 _IMAGE = """

@@ -17,6 +17,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 HOSTS = ("db1", "db2", "db3")
 EVENTS = ("failover", "degraded", "down", "test")
+TARGET = r"--to (\"[^\"]*\"|'[^']*'|\S+)"
 
 
 @dataclass
@@ -31,6 +32,8 @@ class Command:
     """The output that the page has."""
     printed: str | None = None
     """The output of this run."""
+    target: str | None = None
+    """The recovery target of this run."""
 
     @property
     def hosts(self):
@@ -110,15 +113,15 @@ def _mark(text, page, sections, where):
 
 def record(page, played):
     """Puts these sections' output below the commands. What a line `...` has shortened stays, and apt's is left out."""
-    printed = {(each.name, n, command.text): command.printed for each in played for n, command in enumerate(each.commands)}
+    ran = {(each.name, n, command.text): command for each in played for n, command in enumerate(each.commands)}
     places = [
-        (command, printed.get((each.name, n, command.text)))
-        for each in read(page)
-        for n, command in enumerate(each.commands)
+        (command, ran.get((each.name, n, command.text))) for each in read(page) for n, command in enumerate(each.commands)
     ]
     lines = page.read_text().splitlines()
-    for command, output in sorted(places, key=lambda place: -place[0].end):
-        if output is not None and "..." not in command.shown and not re.match(r"apt(-get)? ", command.text):
-            new = [(command.indent + line).rstrip() for line in output.splitlines()]
+    for command, run in sorted(places, key=lambda place: -place[0].end):
+        if run and run.printed is not None and "..." not in command.shown and not re.match(r"apt(-get)? ", command.text):
+            new = [(command.indent + line).rstrip() for line in run.printed.splitlines()]
             lines[command.end : command.end + len(command.shown)] = new
+            if run.target:
+                lines[command.end - 1] = re.sub(TARGET, run.target, lines[command.end - 1])
     page.write_text("".join(f"{line}\n" for line in lines))

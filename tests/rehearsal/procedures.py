@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from subprocess import check_call
 from typing import NamedTuple
 
@@ -15,6 +16,20 @@ from tests.rehearsal.pages import HOSTS, Section
 MAKING = ("install", "applications", "production", "backups", "address", "alerts")
 """These sections make the cluster. A command that several pages show is typed once."""
 _S3 = "192.0.2.200"
+_ORGANISATION = """
+new() { openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 999 -addext keyUsage=keyCertSign "$@"; }
+new -subj "/CN=Example root" -keyout org-root.key -out org-root.crt
+new -subj "/CN=Example databases" -keyout org-ca.key -out org-ca.crt -CA org-root.crt -CAkey org-root.key
+cat org-root.crt >>org-ca.crt
+"""
+# The same package with a later number.
+_NEXT_RELEASE = r"""
+rm -rf /tmp/next && dpkg-deb -R /srv/pgctl_*.deb /tmp/next && cd /tmp/next
+own=$(pgctl --version | grep -o '[0-9]*\.[0-9]*\.[0-9]*' | head -n 1) && next=${own%.*}.$((${own##*.} + 1))
+sed -i "s/^Version: .*/Version: $next/" DEBIAN/control
+sed -i "s/^__version__ = .*/__version__ = \"$next\"/" opt/pgctl/lib/*/site-packages/pgctl/__init__.py
+dpkg-deb -Znone --build . /srv/next.deb
+"""
 
 
 class Procedure(NamedTuple):
@@ -124,7 +139,7 @@ def add_member(stage, section):
 
 def restore_table(stage, section):
     moment = int(time.time())
-    stage.target = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(moment))
+    stage.instead = {pages.TARGET: time.strftime('--to "%Y-%m-%d %H:%M:%S"', time.gmtime(moment))}
     time.sleep(1)
     hosts.sql("db1", "DROP TABLE orders")
     try:
@@ -140,13 +155,20 @@ def recover_cluster(stage, section):
 
 
 def change_ca(stage, section):
-    """Clients get the file whenever it has changed."""
+    """Clients keep the former file until the end, and must not notice."""
     before = stage.noted("ca.crt")
-    for command in section.commands:
-        stage.play([command])
-        stage.give_clients_the_ca()
+    stage.play(section.commands)
+    stage.await_commits()
+    stage.give_clients_the_ca()
     if before in stage.noted("ca.crt"):
         raise Failed("the former CA is still trusted")
+
+
+def own_ca(stage, section):
+    """From then on clients have nothing but the organisation's root."""
+    hosts.run("db1", f"set -e{_ORGANISATION}")
+    change_ca(stage, section)
+    stage.give_clients_the_ca(path="org-root.crt")
 
 
 def from_backup(stage, section):
@@ -166,23 +188,38 @@ def from_backup(stage, section):
 
 def minor_upgrade(stage, section):
     _upgrade(stage, section, "minor")
+    if any(on_all(lambda host: hosts.attempt(host, "ls -l /proc/*/exe 2>&- | grep 'postgres (deleted)'")[1])):
+        raise Failed("a server still runs the former binaries")
 
 
 def major_upgrade(stage, section):
-    _upgrade(stage, section, "major")
+    later = _upgrade(stage, section, "major")
+    if {each.partition(".")[0] for each in on_all(lambda host: hosts.sql(host, "SHOW server_version"))} != {later}:
+        raise Failed(f"a server does not run PostgreSQL {later}")
 
 
 def _upgrade(stage, section, part):
-    before = hosts.sql("db1", "SHOW server_version")
+    """The page goes from 15 to 17, as on Debian 12. Returns the major version that the archive has in the place of 17."""
+    own = hosts.sql("db1", "SHOW server_version").partition(".")[0]
+    later = re.search(r"postgresql-(\d+)", hosts.run("db1", "ls /srv/archive/major"))[1]
     on_all(lambda host: hosts.publish(host, part))
+    stage.instead = {
+        r"postgresql-17\b": f"postgresql-{later}",
+        r"postgresql-15\b": f"postgresql-{own}",
+        "--to 17": f"--to {later}",
+    }
     stage.play(section.commands)
-    if before in on_all(lambda host: hosts.sql(host, "SHOW server_version")):
-        raise Failed(f"a server still runs {before}")
+    return later
 
 
 def new_release(stage, section):
-    on_all(lambda host: hosts.run(host, "cp /srv/pgctl_*.deb ."))
+    hosts.run("db1", f"set -e{_NEXT_RELEASE}")
+    on_all(lambda host: hosts.run(host, "rm -f pgctl_*.deb && cp /srv/next.deb pgctl_next.deb"))
+    agents = partial(on_all, lambda host: hosts.run(host, "systemctl show -P InvocationID pgctl-agent"))
+    before = agents()
     stage.play(section.commands)
+    if set(before) & set(agents()):
+        raise Failed("an agent still runs the former release")
 
 
 ORDER = {
@@ -200,6 +237,7 @@ ORDER = {
     None: as_printed,  # those with any other name
     "passwords": as_printed,
     "new-ca": change_ca,
+    "own-ca": own_ca,
     "from-backup": from_backup,
     "new-release": new_release,
     "minor-upgrade": minor_upgrade,

@@ -40,22 +40,19 @@ def make(sections, stage, _):
     stage.start_clients()
 
 
-def rehearse(stage, making, chosen, passed):
-    """Yields rows, and adds to `passed`. After a failure it continues if the cluster can."""
+def rehearse(stage, making, chosen):
+    """Yields rows. After a failure it continues if the cluster can."""
     if stage.noted("ca.crt"):
         stage.start_clients()
     else:
         alerts = tuple({alert for section in making for alert in section.alerts})
         whole = pages.Section(making[0].page, "install", alerts=alerts)
-        yield (row := perform(stage, Procedure("install and production", whole, partial(make, making))))
+        yield perform(stage, Procedure("install and production", whole, partial(make, making)))
         if not stage.writers:
             raise Failed("there is no cluster to continue on")
-        passed += making if row[-1] == "ok" else ()
     for procedure in chosen:
         yield (row := perform(stage, procedure))
-        if row[-1] == "ok":
-            passed.append(procedure.section)
-        else:
+        if row[-1] != "ok":
             stage.recover_from_a_failure()
 
 
@@ -63,23 +60,24 @@ def main():
     making, every = procedures.plan()
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("outside", type=Path, help="the directory of the bucket and the alerts")
-    parser.add_argument("--record", action="store_true", help="write the output into the pages")
+    parser.add_argument("--record", action="store_true", help="write the output of the commands that worked into the pages")
     parser.add_argument("names", nargs="*", help="by default all")
-    options = parser.parse_args()
+    options = parser.parse_intermixed_args()
     names = dict.fromkeys(("install", *(each.name for each in every)))
     if unknown := [name for name in options.names if name not in names]:
         parser.error(f'there is no procedure "{unknown[0]}"; there are: {" ".join(names)}')
     chosen = [each for name in options.names for each in every if each.name == name] if options.names else every
-    rows, passed, begun = [], [], time.monotonic()
+    rows, begun = [], time.monotonic()
     try:
-        rows.extend(rehearse(Stage(options.outside), making, chosen, passed))
+        rows.extend(rehearse(Stage(options.outside), making, chosen))
     except Failed as error:
         print(f"FAILED: {error}")
         rows.append(("the rest", *[""] * (len(_HEAD) - 2), "not played"))
     finally:
         print(f"\n{tabulate(rows, _HEAD)}\n\n{(time.monotonic() - begun) / 60:.1f} minutes")
-        for page in {section.page for section in passed} if options.record else ():
-            pages.record(page, [section for section in passed if section.page == page])
+        played = [*making, *(each.section for each in chosen)] if options.record else []
+        for page in {section.page for section in played}:
+            pages.record(page, [section for section in played if section.page == page])
     return int(any(row[-1] != "ok" for row in rows))
 
 

@@ -3,12 +3,14 @@
 import json
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 
 from tests.rehearsal import hosts
 from tests.rehearsal.clients import Writer
 from tests.rehearsal.hosts import Failed, wait_for
-from tests.rehearsal.pages import HOSTS
+from tests.rehearsal.pages import HOSTS, TARGET
 
 _WEBHOOK = "https://hooks.example.org/prod"
 _URL = r"(notify\.\w+=)(https://[^\s'\"]+)"
@@ -35,8 +37,8 @@ class Stage:
 
     def begin(self):
         self.begun = time.time()
-        self.target = None
-        """The recovery target, in the place of the page's."""
+        self.instead = {}
+        """A pattern in the page's commands → what is typed in its place."""
         self.may_lose_since = float("inf")
 
     def noted(self, name):
@@ -44,15 +46,17 @@ class Stage:
 
     def play(self, commands):
         for command in commands:
-            outputs = [self._type(host, command) for host in command.hosts]
+            with ThreadPoolExecutor(len(HOSTS) if command.text.startswith("apt") else 1) as pool:
+                outputs = list(pool.map(partial(self._type, command), command.hosts))
+            command.target = self.instead.get(TARGET)
             url = re.search(_URL, command.text)
             command.printed = outputs[0].replace(_WEBHOOK, url[2]) if url else outputs[0]
 
-    def _type(self, host, command):
+    def _type(self, command, host):
         text = re.sub(r"\bTOKEN\b", lambda _: self.tokens.pop(0) if self.tokens else "TOKEN", command.text)
         text = re.sub(_URL, rf"\1{_WEBHOOK}", text)
-        if self.target:
-            text = re.sub(r"--to (\"[^\"]*\"|'[^']*'|\S+)", f'--to "{self.target}"', text)
+        for pattern, words in self.instead.items():
+            text = re.sub(pattern, words, text)
         reboots = "systemctl reboot" in text
 
         def once():
@@ -62,7 +66,7 @@ class Stage:
                 raise Failed(f"{host}# {text}\n{output}\n... exits with {status}")
             return (output,)
 
-        print(f"{host}# {text}")
+        print(f"{host}# {text}\n", end="")  # in one piece, beside other threads
         (output,) = wait_for(f'"{command.until}"', once) if command.until else once()
         print(output.rpartition("\n")[2] if text.startswith("apt") else output)
         self._note(output)
@@ -99,7 +103,7 @@ class Stage:
         if not self.noted("ca.crt"):
             self.give_clients_the_ca()
             self.make_tables()
-        dsn = f"pgctl dsn --database shop --username shop --sslrootcert {self.outside}/ca.crt"
+        dsn = f"pgctl dsn --for libpq --database shop --username shop --sslrootcert {self.outside}/ca.crt"
         for option, port in ("", "6432"), ("--no-pooler", "5000"):
             text = hosts.run("db1", f"{dsn} {option} 2>/dev/null").strip()
             if port not in text or "verify-full" not in text:
