@@ -134,6 +134,10 @@ class Session:
             rows = tuple(cursor.fetchall()) if cursor.description else ()
             return QueryResult(columns, rows, cursor.statusmessage or "")
 
+    def password_hash(self, password: str) -> str:
+        """The SCRAM secret for ALTER ROLE, so that neither the server nor its log sees the password."""
+        return str(psycopg2.extensions.encrypt_password(password, "", self._connection, "scram-sha-256"))
+
     @contextmanager
     def _at_most(self, timeout: float) -> Iterator[None]:
         """Limits the block to `timeout` seconds. The wait callback is global, so only one session may run at a time."""

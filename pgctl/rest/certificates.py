@@ -25,14 +25,24 @@ _FORMATS = {0x17: "%y%m%d%H%M%SZ", 0x18: "%Y%m%d%H%M%SZ"}
 
 def ends(text: str) -> tuple[datetime, ...]:
     """The expiry of each certificate in a PEM file, in order. Raises ValueError if one cannot be read."""
-    return tuple(_end(binascii.a2b_base64(found)) for found in _PEM.findall(text))
+    return tuple(_date(binascii.a2b_base64(found), 1) for found in _PEM.findall(text))
 
 
-def _end(der: bytes) -> datetime:
+def starts(text: str) -> tuple[datetime, ...]:
+    """As `ends`, for the moment from which each is valid."""
+    return tuple(_date(binascii.a2b_base64(found), 0) for found in _PEM.findall(text))
+
+
+def split(text: str) -> tuple[str, ...]:
+    """Each certificate of a PEM file, without what stands between them."""
+    return tuple(found.group().replace("\r", "") + "\n" for found in _PEM.finditer(text))
+
+
+def _date(der: bytes, index: int) -> datetime:
     try:
         fields = _values(_values(_values(der)[0][1])[0][1])
         validity = fields[4 if fields[0][0] == _VERSION else 3][1]
-        tag, value = _values(validity)[1]
+        tag, value = _values(validity)[index]
         return datetime.strptime(value.decode("ascii"), _FORMATS[tag]).replace(tzinfo=UTC)
     except (IndexError, KeyError) as error:
         raise ValueError("not a certificate") from error

@@ -6,7 +6,7 @@ is refused.
 """
 
 import ipaddress
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -96,7 +96,7 @@ class Admission:
                 detail=f"its DCS is {own.store.kind}, which runs elsewhere and has its own quorum",
             )
         self._use_token(request)
-        self._name_in_own_file(own.source, text, request.address, layout)
+        self._name_in_own_file(own.source, request.address, layout)
         ca_certificate = host.required_text(layout.ca_certificate)
         certificate = ca.sign(
             request.certificate,
@@ -135,12 +135,19 @@ class Admission:
         if not isinstance(written, Applied):
             raise RequestRefused("another host joins at this moment", hint="Try again.")
 
-    def _name_in_own_file(self, path: str, text: str, address: str, layout: Layout) -> None:
+    def _name_in_own_file(self, path: str, address: str, layout: Layout) -> None:
         """Adds the new host's etcd to this member's file, so that a restarted agent does not depend on one etcd."""
-        changed = configuration.with_store_host(text, address, layout)
-        if changed != text and path == layout.configuration:
+        if path == layout.configuration:
             with suppress(PgctlError):
-                host.Worker(layout).run([File(path, changed)])
+                change_file(layout, lambda text: configuration.with_store_host(text, address, layout))
+
+
+def change_file(layout: Layout, change: Callable[[str], str]) -> None:
+    """Changes this host's configuration, and loses no change of another thread. Raises PgctlError."""
+    with host.locked(layout):
+        text = host.required_text(layout.configuration)
+        if (changed := change(text)) != text:
+            host.Worker(layout).run([File(layout.configuration, changed)])
 
 
 def name_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
@@ -154,9 +161,8 @@ def name_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
 
 def write_etcd_hosts(layout: Layout, hosts: tuple[str, ...]) -> None:
     """Sets `etcd3.hosts` in this host's file, unless it names the same ones. Raises PgctlError."""
-    text = host.required_text(layout.configuration)
-    if set(configuration.store_hosts(text)) != set(hosts):
-        host.Worker(layout).run([File(layout.configuration, configuration.with_store_hosts(text, hosts))])
+    if set(configuration.store_hosts(host.required_text(layout.configuration))) != set(hosts):
+        change_file(layout, lambda text: configuration.with_store_hosts(text, hosts))
 
 
 def layout_of(own: Configuration) -> Layout:

@@ -2,6 +2,8 @@
 
 One certificate serves a host for etcd, for the REST API and for PostgreSQL, as server and client. Its agent renews it.
 
+`ca.crt` has the CAs that the host trusts, its own first. After a change of the CA, `ca.key` ends with its `chain`.
+
 `x509` is imported only to create or sign something, so that an idle agent and most commands do without `cryptography`.
 """
 
@@ -11,11 +13,15 @@ import ssl
 from collections.abc import Sequence
 
 from pgctl.config.layout import Layout
+from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Wall
+from pgctl.rest import certificates
 from pgctl.setup.steps import Generate, Step
 
-_CA_DAYS, _HOST_DAYS = 36500, 800
+CA_DAYS, _HOST_DAYS = 36500, 800
 """Days of validity. The CA outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
+BACKDATED = 600
+"""Seconds. What replaces a certificate must be valid at once, also for a peer whose clock is a little behind."""
 
 
 def name_error(name: str) -> str | None:
@@ -30,7 +36,7 @@ def create(layout: Layout) -> Step:
     def make(now: Wall) -> tuple[str, str]:
         from pgctl.setup import x509
 
-        return x509.new_ca(now, _CA_DAYS)
+        return x509.new_ca(now, CA_DAYS)
 
     return Generate((layout.ca_key, layout.ca_certificate), "a new key and certificate for the cluster's CA", make)
 
@@ -57,18 +63,39 @@ def sign(
     witness: bool = False,
     also: Sequence[str] = (),
 ) -> str:
-    """The certificate for `request`, followed by the CA's. Raises PgctlError.
+    """The certificate for `request`, followed by the CA's `chain`. All are signed here. Raises PgctlError.
 
     `also` are more addresses or names of the host. etcd refuses a peer that connects from one that its certificate lacks.
     A witness has no agent to renew its certificate, so that lasts as long as the CA's.
     """
     from pgctl.setup import x509
 
-    days = _CA_DAYS if witness else _HOST_DAYS
-    return (
-        x509.sign(request, ca_certificate, ca_key, name=name, addresses=(address, *also), now=now, days=days)
-        + ca_certificate
-    )
+    days = CA_DAYS if witness else _HOST_DAYS
+    above = chain(ca_certificate, ca_key)
+    return x509.sign(request, above[-1], ca_key, name=name, addresses=(address, *also), now=now, days=days) + "".join(above)
+
+
+def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:
+    """What a host presents after its own certificate, from these two files. The last is the CA's. Raises PgctlError."""
+    from pgctl.setup import x509
+
+    own = [each for each in certificates.split(ca_certificate) if x509.has_key(each, ca_key)]
+    if found := certificates.split(ca_key) or tuple(own[:1]):
+        return found
+    raise PgctlError("the CA's key does not match its certificate", hint="Copy ca.key and ca.crt from another member.")
+
+
+def request_for(key: str, name: str) -> str:
+    """A certificate request for the key that a host has. Raises PgctlError."""
+    from pgctl.setup import x509
+
+    return x509.request_for(key, name)
+
+
+def is_issued_by(certificate: str, issuer: str) -> bool:
+    from pgctl.setup import x509
+
+    return x509.is_issued_by(certificate, issuer)
 
 
 def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -> tuple[Step, ...]:
@@ -90,8 +117,9 @@ def names_in(certificate: str) -> tuple[str, ...]:
 
 
 def fingerprint(certificate: str) -> str:
-    """SHA-256 of a certificate in PEM. Raises ValueError for a text that is none."""
-    return hashlib.sha256(ssl.PEM_cert_to_DER_cert(certificate.strip())).hexdigest()
+    """SHA-256 of the first certificate in PEM. Raises ValueError for a text that has none."""
+    first = next(iter(certificates.split(certificate)), "")
+    return hashlib.sha256(ssl.PEM_cert_to_DER_cert(first)).hexdigest()
 
 
 def digest(text: str) -> str:

@@ -31,11 +31,6 @@ def _probe(own: Configuration, clock: Clock) -> EtcdHost:
     return found._replace(reconfigured=os.path.exists(layout.etcd_changed))
 
 
-def _main_process() -> int:
-    """The pid of etcd; 0 if it does not run."""
-    return int(host.run(("systemctl", "show", "--property", "MainPID", "--value", "pgctl-etcd")).strip() or 0)
-
-
 def _installed() -> str:
     return host.run(("etcd", "--version"), timeout=10.0).partition("\n")[0].rpartition(" ")[2]
 
@@ -69,7 +64,7 @@ def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
     found = _probe(own, clock)
     if dry_run or found.problem or not found.outdated:
         return found
-    number = _main_process()
+    number = host.main_process("pgctl-etcd")
     if not number:
         raise PgctlError("the unit pgctl-etcd does not run", hint="On that host: systemctl status pgctl-etcd.")
     os.kill(number, signal.SIGTERM)
@@ -78,7 +73,7 @@ def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
     while clock.now() < deadline:
         clock.sleep(_PAUSE)
         with suppress(StoreUnreachable, OutcomeUnknown):
-            restarted, after = _main_process() not in (0, number), _probe(own, clock)
+            restarted, after = host.main_process("pgctl-etcd") not in (0, number), _probe(own, clock)
             if restarted and after.running == found.installed and not after.problem:
                 return after
     raise PgctlError(

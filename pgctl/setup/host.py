@@ -1,13 +1,14 @@
 """Inspects this host, and carries out the steps. The rest of the package is pure, or talks to other hosts."""
 
+import fcntl
 import os
 import pwd
 import re
 import shutil
 import socket
 import subprocess
-from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from pgctl.config import distribution, machine, privileges
@@ -125,6 +126,29 @@ def empty(directory: str) -> bool:
         return True
 
 
+@contextmanager
+def locked(layout: Layout) -> Iterator[None]:
+    """Keeps other threads and programs from changing this host's files between a reading and a writing. Not reentrant."""
+    with _opened(layout.directory) as directory:
+        fcntl.flock(directory, fcntl.LOCK_EX)
+        yield
+
+
+@contextmanager
+def _opened(directory: str) -> Iterator[int]:
+    with explained(f"cannot open {directory}"):
+        number = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield number
+    finally:
+        os.close(number)
+
+
+def main_process(unit: str) -> int:
+    """The pid of a service; 0 if it does not run. Raises PgctlError."""
+    return int(run(("systemctl", "show", "--property", "MainPID", "--value", unit)).strip() or 0)
+
+
 class Worker:
     """Carries out steps. The files that it writes belong to the owner in `layout`."""
 
@@ -167,6 +191,8 @@ class Worker:
             opened.flush()
             os.fsync(opened.fileno())
         new.replace(file.path)
+        with _opened(str(new.parent)) as directory:
+            os.fsync(directory)
 
     def _generate(self, step: Generate) -> None:
         """If an interrupted run left only some of the files, all are replaced: a key and its certificate belong together."""

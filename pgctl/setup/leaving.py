@@ -24,13 +24,13 @@ def set_aside(data_dir: str, kept: str) -> Step:
     return Command(("mv", "--no-target-directory", data_dir, kept))
 
 
-def remove_files(layout: Layout, *, watchdog: bool) -> tuple[Step, ...]:
-    """Stops etcd, and removes its data and the cluster's secrets."""
+def remove_files(layout: Layout, pgpass: str, *, watchdog: bool) -> tuple[Step, ...]:
+    """Stops etcd, and removes its data and the cluster's secrets. `pgpass` is the agent's password file."""
     files = (layout.ca_key, layout.ca_certificate, layout.key, layout.certificate, layout.request, layout.etcd)
     return (
         systemctl("disable", "--now", "pgctl-etcd", *(("pgctl-watchdog",) if watchdog else ())),
         Command(("rm", "-rf", f"{layout.etcd_data}/member")),
-        Command(("rm", "-f", *files, layout.etcd_changed, layout.configuration)),
+        Command(("rm", "-f", *files, pgpass, layout.etcd_changed, layout.configuration)),
     )
 
 

@@ -43,7 +43,8 @@ def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, l
         text = configuration.with_store_host(answer.configuration, address, layout)
         worker.run([File(layout.configuration, text)])
         return
-    worker.run([File(layout.ca_key, answer.authority_key)])
+    # While the CA is being changed, the member trusts the previous one too.
+    worker.run([File(layout.ca_certificate, answer.authority, 0o644), File(layout.ca_key, answer.authority_key)])
     text = configuration.with_store_host(configuration.for_host(answer.configuration, name, address), address, layout)
     server = configuration.section(text, "postgresql")
     if server.get("bin_dir") and server["bin_dir"] not in here.bin_dirs:

@@ -1,11 +1,14 @@
-"""Renews a host's certificate before it expires. Each server can do that, because it has the CA's key.
+"""The one place where a host replaces its own certificate. Each server can do that, because it has the CA's key.
 
 etcd, the REST API and PostgreSQL all take the new certificate without an interruption; PostgreSQL needs a reload.
 """
 
+import logging
 import os
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
+from pgctl.config.layout import Layout
 from pgctl.config.sections import Configuration
 from pgctl.model import addresses
 from pgctl.primitives.errors import PgctlError
@@ -13,6 +16,8 @@ from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
 from pgctl.setup import admission, ca, host
 from pgctl.setup.steps import File
+
+log = logging.getLogger(__name__)
 
 _BEFORE = timedelta(days=60)
 """Renewal begins this long before the expiry, a month before `doctor` warns."""
@@ -25,21 +30,63 @@ def has_ca(own: Configuration) -> bool:
 
 
 def renew(own: Configuration, now: Wall) -> bool:
-    """Renews the certificate for the name and address in `own` if it expires soon. Returns whether it did.
+    """Renews the certificate if it expires soon, or was signed while the clock was ahead. Returns whether it did.
 
     Raises PgctlError.
     """
     layout, place = admission.layout_of(own), addresses.host_port(own.rest.url)
-    try:
-        ends = certificates.ends(host.text_of(layout.certificate) or "")
-    except ValueError as error:
-        raise PgctlError(f"{layout.certificate} is not a certificate", detail=str(error)) from error
-    if place is None or (ends and ends[0] - datetime.fromtimestamp(now, UTC) > _BEFORE):
-        return False
-    name, worker = own.agent.name, host.Worker(layout)
-    worker.run([ca.request_certificate(layout, name)])
-    texts = map(host.required_text, (layout.request, layout.ca_certificate, layout.ca_key))
-    also = (*host.own_addresses(), *ca.names_in(host.text_of(layout.certificate) or ""))  # such as a virtual address
-    fresh = ca.sign(*texts, name=name, address=place[0], now=now, also=also)
-    worker.run([File(layout.certificate, fresh, 0o644)])
+    with host.locked(layout):
+        if place is None or _is_valid(layout.certificate, now, _BEFORE):
+            return False
+        if not _is_valid(layout.ca_certificate, now, timedelta()):  # or a clock far behind would replace a good one
+            raise PgctlError("the CA is not valid by the clock of this host", hint="Compare `date` with other hosts.")
+        _check_own(layout)
+        issue(layout, own.agent.name, (place[0], *host.own_addresses()), now)
     return True
+
+
+def cover(layout: Layout, name: str, names: Sequence[str], now: Wall) -> str:
+    """Returns this host's certificate, which is issued again if it lacks one of these names. Raises PgctlError."""
+    with host.locked(layout):
+        if not set(names) <= set(ca.names_in(host.required_text(layout.certificate))):
+            try:
+                _check_own(layout)
+            except PgctlError as error:
+                log.warning("the certificate is not valid for all of %s: %s", ", ".join(names), error.with_hint)
+            else:
+                issue(layout, name, names, now)
+        return host.required_text(layout.certificate)
+
+
+def issue(layout: Layout, name: str, names: Sequence[str], now: Wall) -> None:
+    """Replaces the certificate by one from the CA in `ca.key`. Call it under `host.locked`. Raises PgctlError."""
+    fresh = signed(layout, host.required_text(layout.ca_key), name, names, now)
+    host.Worker(layout).run([File(layout.certificate, fresh, 0o644)])
+
+
+def signed(layout: Layout, ca_key: str, name: str, names: Sequence[str], now: Wall) -> str:
+    """A certificate for the key that this host has now, with the names that it had, and these. Raises PgctlError."""
+    request, trusted = ca.request_for(host.required_text(layout.key), name), host.required_text(layout.ca_certificate)
+    first, *also = *ca.names_in(host.text_of(layout.certificate) or ""), *names, name
+    return ca.sign(request, trusted, ca_key, name=name, address=first, now=Wall(now - ca.BACKDATED), also=also)
+
+
+def _is_valid(path: str, now: Wall, longer: timedelta) -> bool:
+    """Whether the first certificate of a file is valid now, and for that much longer."""
+    text, moment = host.text_of(path) or "", datetime.fromtimestamp(now, UTC)
+    try:
+        starts, ends = certificates.starts(text), certificates.ends(text)
+    except ValueError as error:
+        raise PgctlError(f"{path} is not a certificate", detail=str(error)) from error
+    return bool(ends) and starts[0] <= moment < ends[0] - longer
+
+
+def _check_own(layout: Layout) -> None:
+    """Raises PgctlError if somebody has put a certificate of another CA here: others may no longer trust this one."""
+    own = ca.chain(host.required_text(layout.ca_certificate), host.required_text(layout.ca_key))[-1]
+    present = host.text_of(layout.certificate) or ""
+    if certificates.split(present) and not ca.is_issued_by(present, own):
+        raise PgctlError(
+            f"{layout.certificate} is not from the CA of {layout.ca_key}",
+            hint="Get another one where it came from, or run `pgctl rotate ca`.",
+        )

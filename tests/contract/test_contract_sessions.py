@@ -134,7 +134,7 @@ def test_the_server_takes_a_verifier_for_the_password(connect: Connect, alpha: M
         reload(alpha)
 
 
-def test_a_server_with_tls_is_spoken_to_over_it(alpha: Member, tmp_path: Path) -> None:
+def test_a_server_with_tls_is_spoken_to_over_it(connect: Connect, alpha: Member, tmp_path: Path) -> None:
     encrypted = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
     assert alpha.sql(encrypted) == [(False,)]
     for made in map(Path, Authority(tmp_path).issue("server", "/CN=alpha")):
@@ -142,9 +142,16 @@ def test_a_server_with_tls_is_spoken_to_over_it(alpha: Member, tmp_path: Path) -
         copy.write_bytes(made.read_bytes())
         copy.chmod(0o600)
     alpha.sql("ALTER SYSTEM SET ssl = on")
+    hba = Path(alpha.section.data_dir, "pg_hba.conf")
+    lines = hba.read_text()
     try:
+        hba.write_text(f"hostnossl all all all reject\n{lines}")
         reload(alpha)
         assert alpha.sql(encrypted) == [(True,)]
+        with pytest.raises(SessionRefused) as raised:
+            connect(password="wrong")
+        assert raised.value.sqlstate == "28P01", "not the refusal of libpq's second try, without TLS"
     finally:
+        hba.write_text(lines)
         alpha.sql("ALTER SYSTEM RESET ssl")
         reload(alpha)

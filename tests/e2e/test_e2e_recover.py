@@ -173,10 +173,13 @@ def test_a_cluster_of_one_goes_back_beside_its_running_server(build, tmp_path):
     cluster = build(nodes=1, settings=archive.settings(tmp_path / "archive")).start()
     (name,) = cluster.names
     archive.back_up(cluster, name, tmp_path / "archive/backups/monday", "-Ft", "-z")
-    moment = drop_a_table(cluster)
+    secret = "SELECT rolpassword FROM pg_authid WHERE rolname = 'replicator'"
+    cluster.query(name, "ALTER ROLE replicator PASSWORD 'that of the recovery target'")
+    moment, former = drop_a_table(cluster), cluster.query(name, secret)
     found = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
     assert found.returncode == 0, found
     assert rows(cluster, name) == 100 and cluster.writable(name)
+    assert cluster.query(name, secret) != former, "the agents' roles have the passwords of today's files"
     data = Path(cluster.plan.data_dir(cluster.plan.node(name)))
     assert len(list(data.parent.glob(f"{data.name}.diverged-*"))) == 1
     cluster.query(name, "INSERT INTO lost VALUES (101)")

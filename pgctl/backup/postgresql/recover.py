@@ -29,7 +29,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.operations import restored, script, staging, tablespaces
 from pgctl.postgresql.process import controldata
-from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql import connection, roles
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, show_bytes
 
@@ -126,14 +126,28 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[s
     # Only the end of the recovery begins a timeline. The signal is also gone after a start as a standby.
     short = line.isdigit() and control is not None and control.checkpoint_timeline <= int(line)
     invalid: set[str] = set()
+
+    def at_target(host: str) -> None:
+        invalid.update(invalid_databases(instance, host))
+        _keep_passwords(instance, host)
+
     if short or signal.exists():
         files.write(signal, "")
         files.remove_if_there(instance.data_dir / "standby.signal")
         extra = ("--archive_mode=off", *extra)
-        restored.replay(
-            instance, recovery, conf, timeline, extra, lambda at: invalid.update(invalid_databases(instance, at))
-        )
+        restored.replay(instance, recovery, conf, timeline, extra, at_target)
     return invalid
+
+
+def _keep_passwords(instance: Instance, host: str) -> None:
+    """The agents' roles get today's passwords: after a target before their last change no agent could log in."""
+    until = instance.after(_ASK_WITHIN)
+    try:
+        with connection.local(instance, "recovery", until, host=host) as conn:
+            conn.keep_unlogged(until)
+            roles.set_passwords(conn, instance.section, until)
+    except ServerError as error:
+        log.warning("the agent's roles keep the passwords of the recovery target  why=%s", error)
 
 
 def invalid_databases(instance: Instance, host: str = "") -> set[str]:

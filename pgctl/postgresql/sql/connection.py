@@ -408,6 +408,7 @@ def _failure(error: psycopg2.Error, message: str) -> ServerError:
     refusals = [(line, found) for line in lines if (found := _SQLSTATE.search(line))]
     if not refusals:
         return ServerError(message, detail=lines[-1])
-    line, found = refusals[-1]
+    # After a wrong password libpq tries again without TLS, which pg_hba may reject: that hides the cause.
+    line, found = next((each for each in refusals if each[1][1] == _WRONG_PASSWORD), refusals[-1])
     hint = _HINTS.get(found[1], "")
     return SessionRefused(message, found[1], detail=f"{line[: found.start()]}: {line[found.end() :]}", hint=hint)

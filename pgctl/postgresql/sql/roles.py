@@ -1,4 +1,4 @@
-"""Creates or alters the roles of a new cluster. A password reaches the server only as its SCRAM or MD5 verifier.
+"""Creates or alters the roles of a new or restored cluster. A password reaches the server only as its SCRAM or MD5 verifier.
 
 Source: PostgreSQL 15, pg_rewind, Notes (the four functions).
 """
@@ -48,6 +48,13 @@ def create_others(conn: Connection, section: PostgresSection, deadline: Instant)
         conn.rows(f"GRANT EXECUTE ON FUNCTION pg_catalog.pg_log_standby_snapshot() TO {name}", None, deadline)
 
 
+def set_passwords(conn: Connection, section: PostgresSection, deadline: Instant) -> None:
+    """Gives those of the agent's roles that exist the configured passwords, and nothing else. Raises ServerError."""
+    for role in (section.superuser, section.replication, section.rewind):
+        if role.password and _exists(conn, role, deadline):
+            _with_password(conn, f"ALTER ROLE {quoted(role.username)}", role, deadline)
+
+
 def check_rewind(conn: Connection, deadline: Instant) -> None:
     """Raises ServerError if the role of this connection may not read what pg_rewind needs."""
     sql = "SELECT f FROM unnest(%s::text[]) f WHERE NOT has_function_privilege(f, 'EXECUTE')"
@@ -57,10 +64,16 @@ def check_rewind(conn: Connection, deadline: Instant) -> None:
         raise ServerError(f"the role {name} may not read the files there", hint=f"Run this on the primary: {grants}")
 
 
+def _exists(conn: Connection, role: Credentials, deadline: Instant) -> bool:
+    return bool(conn.rows("SELECT 1 FROM pg_roles WHERE rolname = %s", [role.username], deadline))
+
+
 def _create(conn: Connection, role: Credentials, attributes: str, deadline: Instant) -> None:
-    there = conn.rows("SELECT 1 FROM pg_roles WHERE rolname = %s", [role.username], deadline)
-    verb = "ALTER" if there else "CREATE"
-    statement = f"{verb} ROLE {quoted(role.username)} WITH LOGIN {attributes}".rstrip()
+    verb = "ALTER" if _exists(conn, role, deadline) else "CREATE"
+    _with_password(conn, f"{verb} ROLE {quoted(role.username)} WITH LOGIN {attributes}".rstrip(), role, deadline)
+
+
+def _with_password(conn: Connection, statement: str, role: Credentials, deadline: Instant) -> None:
     if not role.password:
         conn.rows(statement, None, deadline)
         return

@@ -10,7 +10,7 @@ from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.rest import schema
 from pgctl.setup import etcd_program
 from pgctl.setup.admission import Admission
-from pgctl.setup.agent import host_care, proxies
+from pgctl.setup.agent import host_care, proxies, rotation
 
 JOIN_WITHIN = 30.0
 """Seconds: the DCS is asked, and a certificate is signed."""
@@ -40,7 +40,13 @@ EXTENSION = Extension(
         ("POST", schema.JOIN): Route(Level.NOTHING, _check_join, "begin_long"),
         ("POST", schema.RESTART_ETCD): Route(Level.OPERATE, _check_restart_etcd, "begin_long"),
         ("POST", schema.PROXY_CHECK): Route(Level.ADMINISTER, proxies.validate, "begin_long"),
+        ("POST", schema.ROTATE): Route(Level.ADMINISTER, rotation.validate, "begin_long"),
     },
-    long_commands={schema.JOIN: _answer, schema.RESTART_ETCD: _answer, schema.PROXY_CHECK: proxies.answer},
+    long_commands={
+        schema.JOIN: _answer,
+        schema.RESTART_ETCD: _answer,
+        schema.PROXY_CHECK: proxies.answer,
+        schema.ROTATE: rotation.answer,
+    },
     periodic=(host_care.start, proxies.start),
 )

@@ -36,6 +36,7 @@ class HostCare:
     def start(self, runner: LongCommands) -> None:
         """Call it before the first cycle, which may write the server's files."""
         self._repair()
+        self._renew()
         runner.repeat(_EVERY, self._check)
         if self._has_etcd():
             runner.repeat(etcd_leader.EVERY, self._place_etcd_leader)
@@ -48,13 +49,16 @@ class HostCare:
             with suppress(StoreUnreachable, OutcomeUnknown):  # the last list stays published
                 self._state.votes = etcd_members.read_voting_members(self._own().store.options, self._clock, _VOTES_WITHIN)
                 admission.name_etcd_hosts(self._own(), self._state.votes)
-        self._try(self._renew, "the certificate of this host expires soon and cannot be renewed")
+        self._renew()
         self._repair()
 
     def _renew(self) -> None:
-        if renewal.renew(self._own(), self._clock.wall()):  # the server reads its files with a reload
-            log.info("renewed the certificate of this host  file=%s", self._own().rest.certfile)
-            self._ask_reload()
+        def renew() -> None:
+            if renewal.renew(self._own(), self._clock.wall()):  # the server reads its files with a reload
+                log.info("renewed the certificate of this host  file=%s", self._own().rest.certfile)
+                self._ask_reload()
+
+        self._try(renew, "the certificate of this host expires soon or is not valid, and cannot be renewed")
 
     def _repair(self) -> None:
         own = self._own()

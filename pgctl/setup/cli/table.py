@@ -12,5 +12,6 @@ SET_UP = {
 """The section "Set up" of --help. The other commands are listed under "Control"."""
 COMMANDS = {
     **SET_UP,
+    "rotate": (f"{_IN}.rotate:rotate", "Change the cluster's own passwords, or its CA, on all hosts."),
     "reset-votes": (f"{_IN}.reset_votes:reset_votes", "Rebuild etcd from this host after a permanent loss of quorum."),
 }

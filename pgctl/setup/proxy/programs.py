@@ -80,11 +80,16 @@ def files(program: Program, proxy: Proxy, site: Site, layout: Layout) -> tuple[F
     )
     rules = access.pooler_rules((*console, *site.pg_hba), site.interface, proxy.virtual_address)
     return (
-        File(users_file(layout), " ".join('"' + each.replace('"', '""') + '"' for each in site.superuser) + "\n"),
+        users(layout, site.superuser),
         File(f"{DIRECTORY}/pgbouncer.hba", _HEAD + "".join(f"{rule}\n" for rule in rules), 0o644),
         File(f"{DIRECTORY}/pgbouncer.local.ini", _LOCAL, 0o644, keep=True),
         File(program.path, _pgbouncer(site, layout), 0o644),
     )
+
+
+def users(layout: Layout, superuser: tuple[str, str]) -> File:
+    """PgBouncer's auth_file, from a name and a password."""
+    return File(users_file(layout), " ".join('"' + each.replace('"', '""') + '"' for each in superuser) + "\n")
 
 
 def users_file(layout: Layout) -> str:

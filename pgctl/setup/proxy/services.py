@@ -16,7 +16,7 @@ from pgctl.config.layout import Layout
 from pgctl.model.values.proxy import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
-from pgctl.setup import ca, host
+from pgctl.setup import ca, host, renewal
 from pgctl.setup.proxy import programs, standing
 from pgctl.setup.proxy.programs import DIRECTORY, KEEPALIVED, PGBOUNCER, Program, Site
 from pgctl.setup.steps import Command, File, Step, systemctl
@@ -151,14 +151,7 @@ def enable_follower() -> None:
 
 def certify(proxy: Proxy, name: str, layout: Layout, now: Wall) -> str:
     """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster."""
-    certificate = host.required_text(layout.certificate)
-    wanted, present = (*proxy.entries, *proxy.names), ca.names_in(certificate)
-    if set(wanted) <= set(present):
-        return certificate
-    texts = map(host.required_text, (layout.request, layout.ca_certificate, layout.ca_key))
-    certificate = ca.sign(*texts, name=name, address=proxy.hosts[name], now=now, also=(*present, *wanted))
-    host.Worker(layout).run([File(layout.certificate, certificate, 0o644)])
-    return certificate
+    return renewal.cover(layout, name, (*proxy.entries, *proxy.names), now)
 
 
 def _load(unit: str, files: Sequence[File], also_read: str, steps: Sequence[Step], layout: Layout) -> tuple[str, ...]:
@@ -167,7 +160,8 @@ def _load(unit: str, files: Sequence[File], also_read: str, steps: Sequence[Step
     with privileges.as_root():
         if host.text_of(_stamp(unit)) == digest and all(os.path.exists(file.path) for file in files):
             return ()
-    host.Worker(layout).run([file for file in files if not file.path.startswith(f"{DIRECTORY}/")])
+    with host.locked(layout):  # the agent writes the pooler's password too
+        host.Worker(layout).run([file for file in files if not file.path.startswith(f"{DIRECTORY}/")])
     try:
         _as_root([*(file for file in files if file.path.startswith(f"{DIRECTORY}/")), *steps, File(_stamp(unit), digest)])
     except PgctlError as error:

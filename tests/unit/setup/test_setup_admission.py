@@ -174,6 +174,15 @@ def test_a_certificate_is_renewed_before_it_ends_and_not_earlier(first):
     assert host.run(["openssl", "x509", "-in", layout.certificate, "-pubkey", "-noout"]) == key
 
 
+def test_a_certificate_from_a_clock_that_was_ahead_is_renewed_and_a_clock_behind_replaces_none(first):
+    now = first.clock.wall()
+    assert renewal.renew(first.own, now + 800 * 86400) and days_left(first.layout.certificate)[0] > 1500
+    assert renewal.renew(first.own, now) and not renewal.renew(first.own, now - 60)
+    with pytest.raises(PgctlError, match="not valid by the clock of this host"):
+        renewal.renew(first.own, now - 900 * 86400)
+    assert 700 < days_left(first.layout.certificate)[0] < 825
+
+
 def test_without_the_cas_key_nothing_is_renewed(first):
     assert not renewal.has_ca(first.own._replace(rest=replace(first.own.rest, certfile="/etc/ssl/own.crt")))
     assert days_left(first.layout.ca_certificate)[0] > 36000

@@ -61,7 +61,8 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
         steps, outcome = _to_debian(member, here) if last else _set_aside(context, member)
         if cluster and others:
             _check(context, cluster, name)
-    cleanup = leaving.remove_files(layout, watchdog=here.has_watchdog)
+    pgpass = configuration.section(text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
+    cleanup = leaving.remove_files(layout, str(pgpass), watchdog=here.has_watchdog)
     leads = cluster is not None and bool(others) and cluster.leader_name == name
     context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {outcome}")
     if without_proxies := services.removal(layout):

@@ -1,0 +1,185 @@
+"""A member's steps in a change of the passwords or the CA. `pgctl rotate` asks for them, in the order that is safe."""
+
+import logging
+import os
+import signal
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+
+from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Refused, accepted, body_of
+from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.config.sections import Configuration
+from pgctl.model import addresses
+from pgctl.model.values import json_values
+from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT
+from pgctl.primitives.errors import PgctlError, RequestRefused
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall
+from pgctl.setup import admission, ca, etcd_program, host, renewal
+from pgctl.setup.proxy import programs
+from pgctl.setup.rotation import authority, passwords, presented, progress
+from pgctl.setup.rotation.presented import Listener
+from pgctl.setup.rotation.progress import Progress, Secret, Step
+
+log = logging.getLogger(__name__)
+
+_WITHIN = 120.0
+"""Seconds for the longest step, in which etcd restarts."""
+_IN_EFFECT_WITHIN, _TAKEN_WITHIN, _PAUSE = 30.0, Seconds(40.0), Seconds(0.1)
+
+
+def validate(change: ChangeRequest) -> AcceptedCommand:
+    body = body_of(change, required=True)
+    for name, known in (("secret", tuple(Secret)), ("step", tuple(Step))):
+        if body.get(name) not in known:
+            raise Refused(400, f"{name} should be one of {', '.join(known)}")
+    return accepted(change, body, _WITHIN)
+
+
+def answer(runner: LongCommands, command: Command) -> Mapping[str, object]:
+    """Raises PgctlError."""
+    own, body = runner.own.read(), command.body
+    if not renewal.has_ca(own) or own.source != admission.layout_of(own).configuration:
+        raise RequestRefused("it was not made by `pgctl setup` or `pgctl join`")
+    if not own.rest.administrator.password:  # or anybody could send a secret
+        raise RequestRefused("its file has no restapi.authentication")
+    step, kind = Step(str(body["step"])), Secret(str(body["secret"]))
+    secret = _Passwords(runner) if kind is Secret.PASSWORDS else _Authority(runner)
+    if step is Step.TAKE:
+        secret.take(body.get("new"), json_values.text(body.get("replaces")))
+        log.info("took a new secret beside the old one  secret=%s", kind)
+    elif step is not Step.REPORT and body.get("mark") != secret.progress().mark:
+        raise RequestRefused("another change is under way")
+    elif step is Step.SPREAD and body.get("to") == own.agent.name:  # a call would wait for this one to end
+        secret.take(secret.newest(), None)
+    elif step is Step.SPREAD:
+        _spread(runner, str(body.get("to")), {"secret": kind, "step": Step.TAKE, "new": secret.newest()})
+    elif step is Step.USE:
+        secret.use()
+    elif step is Step.FINISH:
+        secret.finish()
+        log.info("dropped the old secret  secret=%s", kind)
+    return secret.progress()._asdict()
+
+
+def _spread(runner: LongCommands, name: str, body: Mapping[str, object]) -> None:
+    """The client verifies the member's certificate before the secret is sent."""
+    cluster = runner.services.published_state.last_view.cluster
+    member, ctl = cluster.member(name) if cluster else None, runner.own.read().ctl
+    if member is None or not (member.api_url or "").startswith("https:") or ctl.insecure or not ctl.members_verify:
+        raise RequestRefused(f"{name} is not a running member whose certificate is verified")
+    call = ApiCall(name, member.api_url or "", "POST", schema.ROTATE, body)
+    reply = runner.services.client.call(call, budget=_TAKEN_WITHIN)
+    if reply.status != 200:
+        raise PgctlError(f"{name} has not taken it", detail=reply.text)
+
+
+class _Host:
+    def __init__(self, runner: LongCommands) -> None:
+        self._runner, self._own = runner, runner.own.read()
+        self._layout = admission.layout_of(self._own)
+
+    def _wait(self, problem: Callable[[], str | None]) -> None:
+        clock = self._runner.clock
+        deadline = clock.now() + _IN_EFFECT_WITHIN
+        while (found := problem()) is not None:
+            if clock.now() > deadline or self._runner.stopped():
+                raise PgctlError(found, hint="On that host: journalctl -u pgctl-agent -u pgctl-proxy.")
+            clock.sleep(_PAUSE)
+
+    def _reload(self, holds: Callable[[Configuration], bool] = lambda _: True) -> None:
+        """Waits until the agent, and with it the server, has read its files again."""
+        own, before = self._runner.own, self._runner.own.read()
+        own.ask_reload()
+        self._wait(lambda: None if own.read() is not before and holds(own.read()) else "the agent does not apply its file")
+
+
+class _Passwords(_Host):
+    def _text(self) -> str:
+        return host.required_text(self._layout.configuration)
+
+    def progress(self) -> Progress:
+        return passwords.progress(self._text())
+
+    def newest(self) -> object:
+        return passwords.current(self._text())
+
+    def take(self, new: object, replaces: str | None) -> None:
+        given = {key: value for key, value in json_values.fields(new).items() if isinstance(value, str) and value}
+
+        def change(text: str) -> str:
+            changed = passwords.with_new(text, given)
+            progress.check_take(passwords.progress(text), passwords.progress(changed).mark, replaces)
+            return changed
+
+        self._apply(change)
+
+    def use(self) -> None:
+        """The roles have just changed. pgctl-proxy.service would tell the pooler too, but only seconds later."""
+        role = self._own.postgres.superuser
+        if os.path.exists(programs.users_file(self._layout)):
+            number = host.main_process(programs.PGBOUNCER.unit)
+            with host.locked(self._layout):
+                host.Worker(self._layout).run([programs.users(self._layout, (role.username, role.password))])
+            if number:
+                with suppress(ProcessLookupError):
+                    os.kill(number, signal.SIGHUP)
+
+    def finish(self) -> None:
+        self._apply(passwords.without_previous)
+
+    def _apply(self, change: Callable[[str], str]) -> None:
+        """A password from the environment would override the file's, so the running agent must show each."""
+        admission.change_file(self._layout, change)
+        wanted = {(each.username, each.password, each.previous) for each in passwords.accounts(self._text())}
+
+        def holds(own: Configuration) -> bool:
+            used = (own.postgres.superuser, own.postgres.replication, own.rest.administrator)
+            return all((each.username, each.password, each.previous_password) in wanted for each in used if each.password)
+
+        self._reload(holds)
+
+
+class _Authority(_Host):
+    def progress(self) -> Progress:
+        return authority.read(self._layout)
+
+    def newest(self) -> object:
+        return host.required_text(self._layout.ca_key)
+
+    def take(self, new: object, replaces: str | None) -> None:
+        authority.take(self._layout, self._own.agent.name, str(new), replaces, self._runner.clock.wall())
+        self._reload()
+
+    def use(self) -> None:
+        """Waits for the programs that need a reload. The agent and etcd read the files for each connection."""
+        self._wait(lambda: next(filter(None, map(self._outdated, self._listeners())), None))
+
+    def _listeners(self) -> Iterator[Listener]:
+        address, port = addresses.split(self._own.postgres.connect_address, 5432) or ("localhost", 5432)
+        yield Listener("PostgreSQL", address, port, presented.POSTGRES)
+        if os.path.exists(programs.HAPROXY.path):
+            yield Listener("HAProxy", address, MEMBER_PORT, presented.PROXY)
+        if os.path.exists(programs.PGBOUNCER.path):
+            yield Listener("PgBouncer", address, POOLER_PORT, presented.POSTGRES)
+
+    def _outdated(self, listener: Listener) -> str | None:
+        """A program that does not run reads the new files when it starts. One with the user's own certificate keeps it."""
+        try:
+            shown = presented.certificate(listener, self._layout)
+        except ConnectionRefusedError:
+            return None
+        except OSError as error:
+            return f"{listener.name} does not answer on port {listener.port}: {error}"
+        old = shown is not None and any(ca.is_issued_by(shown, each) for each in authority.previous(self._layout))
+        return f"{listener.name} still presents a certificate of the old CA" if old else None
+
+    def finish(self) -> None:
+        authority.drop_previous(self._layout)
+        self._reload()
+        if self.progress().pending and (
+            problem := etcd_program.restart(self._own, self._runner.clock, dry_run=False).problem
+        ):
+            raise PgctlError("its etcd cannot restart now", detail=problem)
