@@ -6,7 +6,7 @@ strict: true
 exclude_docs: pgctl.1
 not_in_nav: /*.md                 # addresses that earlier releases print
 validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
-hooks: [scripts/site_menu.py]
+hooks: [scripts/site_hooks.py]
 extra_css: [images/site.css]
 
 theme:

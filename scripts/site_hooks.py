@@ -1,12 +1,18 @@
-"""A hook of MkDocs: the site's menu is the lists of docs/index.md, so that there is one table of contents."""
+"""Hooks of MkDocs, for `make docs-site`."""
 
 import re
 from pathlib import Path
 
 
 def on_config(config):
+    """The menu is the lists of docs/index.md, so that there is one table of contents."""
     _, *parts = re.split(r"^## ", (Path(config.docs_dir) / "index.md").read_text(), flags=re.MULTILINE)
     config.nav = [{"Contents": "index.md"}, *({part.partition("\n")[0]: _entries(part)} for part in parts)]
+
+
+def on_page_content(html, **_):
+    """Pygments takes a line with the prompt `db1#` for output."""
+    return re.sub(r'<span class="go">(\w+# )(.*?)</span>', r'<span class="gp">\1</span><b>\2</b>', html)
 
 
 def _entries(part):
