@@ -4,7 +4,7 @@ import json
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from threading import Event
 
@@ -93,11 +93,8 @@ def test_a_pooler_with_the_previous_password_is_paused_too(cluster: Cluster, poo
 def test_no_pooler_stays_paused_when_the_agent_that_did_it_is_killed(cluster: Cluster, pooler: Pooler) -> None:
     """A transaction that goes on keeps the pause from being complete, and so the agent in the middle of it."""
     leader = cluster.wait_leader()
-    with ExitStack() as later:
-        with unfinished_transaction(pooler):  # one that is open now ends before the pause
-            assert cluster.pgctl("switchover", "--force", "--no-wait").returncode == 0
-            cluster.wait("it is waited for", lambda: "open transactions" in cluster.pgctl("explain", leader).stdout)
-            later.enter_context(unfinished_transaction(pooler))
+    with unfinished_transaction(pooler, "pgctl heartbeat"):  # the one name that is not terminated before the pause
+        assert cluster.pgctl("switchover", "--force", "--no-wait").returncode == 0
         cluster.wait("the pooler is paused", pooler.paused)
         cluster.kill_agent(leader)
         assert pooler.paused()
@@ -115,8 +112,8 @@ def test_a_long_transaction_is_named_and_holds_nobody_up_for_ever(cluster: Clust
 
 
 @contextmanager
-def unfinished_transaction(pooler: Pooler) -> Iterator[None]:
+def unfinished_transaction(pooler: Pooler, application: str = "e2e") -> Iterator[None]:
     with closing(pooler.connect()) as session, session.cursor() as cursor:
         cursor.execute("BEGIN")
-        cursor.execute("INSERT INTO pooled VALUES (2)")
+        cursor.execute("SET LOCAL application_name = %s; INSERT INTO pooled VALUES (2)", (application,))
         yield
