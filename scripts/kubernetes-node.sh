@@ -7,7 +7,6 @@
 #   load IMAGE       in place of `kind load docker-image IMAGE`
 #   kubectl ARGS     as the administrator
 #   beside COMMAND   runs it in the node's network, where kubectl works, and Services and Pods answer. There is no DNS
-#   pid NS POD       prints the machine's process id of the Pod's first process
 #   down PART        kills a part, such as kube-apiserver or kubelet, and keeps it off until `up PART`
 #
 # Needs root, Debian, cgroup v1 and micromamba. The node and the outside cannot reach each other, and it changes no address,
@@ -75,12 +74,6 @@ load() { # IMAGE
     images push -q "$1" "docker-archive:$state/image.tar:$1"
     inside ctr --namespace k8s.io images import "$state/image.tar"
     rm "$state/image.tar"
-}
-
-pid() { # NAMESPACE POD
-    container=$(kube -n "$1" get pod "$2" -o 'jsonpath={.status.containerStatuses[0].containerID}')
-    processes=$(find "$(awk '$1 == "memory" { print $2 }' "$state/cgroups")" -path "*/${container##*/}/cgroup.procs" -exec cat {} +)
-    for each in $processes; do ! grep -qs '^NSpid:.*[[:space:]]1$' "/proc/$each/status" || echo "$each"; done
 }
 
 configure() {
@@ -261,7 +254,7 @@ stop() {
 [ "$(id -u)" = 0 ] || fail "only root can run a node" "Run it by sudo."
 command=${1:-} && shift $(($# > 0))
 case $command in
-start | stop | boot | install | load | pid) $command "$@" ;;
+start | stop | boot | install | load) $command "$@" ;;
 beside) exec nsenter --net="/run/netns/$name" -- "$@" ;;
 build) install && build "$@" ;;
 kubectl) kube "$@" ;;

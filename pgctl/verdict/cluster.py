@@ -2,14 +2,13 @@
 
 from collections.abc import Iterator
 
-from pgctl.model import election, forecast, health, inspection, restarts, settings, upgrade_status
+from pgctl.model import agent_advice, election, forecast, health, inspection, restarts, settings, upgrade_status
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Role, State, slot_name
 from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.units import show_bytes, show_seconds
-from pgctl.verdict.members import FIND_CAUSE
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
 
@@ -37,7 +36,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
         return f"wait: {' or '.join(able)} can take over. If it does not: {reading.command('explain', '-v')}"
     synchronous = (name for name in cluster.sync.standbys if cluster.synchronous and name in health.silent(cluster))
     complete = " or ".join((health.last_leader(cluster) or "the former primary", *synchronous))
-    back = f"start pgctl-agent on the host of {complete}, which loses nothing"
+    back = f"{agent_advice.start(cluster, complete)}, which loses nothing"
     forced = election.of_answers(cluster, reading.statuses, FailoverRequest(None, None))
     names = election.eligible(forced, election.candidates(cluster, reading.statuses))
     if not names:
@@ -49,27 +48,27 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
 
 def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns what to do about a member with a problem."""
-    member, logs = cluster.member(name), "journalctl -u pgctl-agent"
+    member, logs = cluster.member(name), agent_advice.log(cluster, name)
     if member is None:
         if name in reading.by_name and reading.by_name[name].body:
-            return f"on its host: {logs}: it says why the DCS cannot be reached from there"
+            return f"{logs} says why the DCS cannot be reached from there"
         lost = f". If the host is permanently lost: `{reading.command('forget', name)}`"
-        return f"{FIND_CAUSE}{'' if name == cluster.leader_name else lost}"
+        return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
     if member.failed_start is not None:
         return restarts.remedy(cluster, member.failed_start)
     if restarts.has_failed(member) and name != cluster.leader_name:  # a clone would get the same settings and binaries
         again = reading.command("reinit", name)
-        cause = f"on its host, `{logs}` and the server's log say why it does not start"
+        cause = f"{logs} and the server's log say why it does not start"
         return f"{cause}. Take back a setting that they name; only for damaged data: `{again}`"
     if name == cluster.leader_name or (member.problems and health.is_streaming(member)):
-        return f"on its host, `{logs}` and the server's log have the details"
+        return f"{logs} and the server's log have the details"
     if member.state == State.RUNNING and not any(map(_serves, reading.statuses.values())):
         return "nothing here: it follows the next leader by itself"
     if not health.is_streaming(member) and name in reading.by_name and inspection.of(reading.by_name[name]).new_binaries:
         return f"an update has replaced the binaries that its server runs: `{reading.command('restart', name)}`"
     if not health.is_streaming(member):
         again = reading.command("reinit", name)
-        return f"on its host, `{logs}` and the server's log say why. If it cannot catch up: `{again}`"
+        return f"{logs} and the server's log say why. If it cannot catch up: `{again}`"
     sending = reading.command("query", "-r", "leader", "-c", _SENDING)
     return f"check its network (write_lag) and its disk (flush_lag): `{sending}`"
 
@@ -117,7 +116,7 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     yield Fact(
         f"no member could take over from {cluster.leader_name}",
         "it is the only member" if alone else evidence or "no other member reports to the DCS",
-        "start pgctl-agent on another host" if alone else reading.command("explain", "-v"),
+        agent_advice.start(cluster) if alone else reading.command("explain", "-v"),
         severity=Severity.WARNING if alone else None,
     )
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-from pgctl.model import health
+from pgctl.model import agent_advice, health
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.upgrade import UpgradePlan
@@ -18,8 +18,6 @@ LOW_SPACE, NO_SPACE = 0.15, 0.05
 """The free fractions of a file system that cause a warning, and an error."""
 SEGMENT, LATE = 16 * 1024**2, 300.0
 """The replay lag in bytes, and in seconds. A busy standby normally stays below at least one of them."""
-FIND_CAUSE = "on its host: `systemctl start pgctl-agent`. If it runs or fails, `pgctl doctor` there and its journal say why"
-"""Not a restart: an agent that runs may be unable to start again, as with a certificate that does not fit its key."""
 
 _HOLDS_REPLAY = (
     "SELECT pid, usename, now() - xact_start AS since, left(query, 60) AS query FROM pg_stat_activity "
@@ -44,15 +42,15 @@ def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Fact]:
             yield Fact(
                 f"the agent of {answer.name} {does}",
                 answer.problem or "it has published no address of its API",
-                _agent_fix(answer),
+                _agent_fix(reading, answer),
                 answer.name,
             )
 
 
-def _agent_fix(answer: PeerStatus) -> str:
+def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
     """Returns the fix for an agent that does not answer with its member's state."""
     found = (remedy for words, remedy in _OF_AGENTS if words in answer.problem)
-    return next(found, FIND_CAUSE)
+    return next(found, agent_advice.find_cause(reading.known, answer.name))
 
 
 _OF_AGENTS = (

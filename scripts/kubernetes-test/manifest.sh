@@ -13,14 +13,16 @@ says "no pg_hba.conf entry" client "host=$(address prod) user=shop password=for-
 
 is "the dsn" "$(in_pod prod-0 pgctl dsn)" "host=prod.$namespace.svc port=5432"
 is "a reader's recovery state" "$(client "$(application_dsn -r replica)" "SELECT pg_is_in_recovery()")" t
-in_pod prod-0 pgctl doctor || true
+says "no errors" in_pod prod-0 pgctl doctor
+says "Pods have no major upgrade" in_pod prod-0 pgctl upgrade --check --to 19
 
 say "a standby's agent hangs"
-pod=$(standby) agent=$(node pid "$namespace" "$pod")
-kill -STOP "$agent"
+pod=$(standby)
+in_pod "$pod" sh -c 'read -r agent _ </proc/1/task/1/children; kill -STOP $agent'
 await says "kubectl -n $namespace .* $pod" in_pod "$(primary)" pgctl status
-kill -CONT "$agent" || true # the liveness probe may have ended it
 if grep "systemctl\|journalctl" "$place/output"; then fail "a Pod got advice for hosts" "See above."; fi
+# The liveness probe notices, but only the end of the grace period would end it.
+in_pod "$pod" sh -c 'read -r agent _ </proc/1/task/1/children; kill -CONT $agent'
 healthy
 
 scale() { pods=$1 && k scale statefulset prod --replicas "$1" >/dev/null; }

@@ -15,6 +15,8 @@ from pgctl.verdict.reading import Fact
 IN_PLACE_SPACE = 512 * 1024**2
 """Bytes for the new catalogs. The data itself is not copied."""
 _CATALOGS = "the new version's catalogs take up to"
+_ON_HOSTS = "install them on its host; if they are elsewhere, a link in one of these places will do"
+_IN_PODS = "Pods have no major upgrade: move the data to a new cluster, as docs/reference/kubernetes.md says"
 
 
 def unreachable(reading: Reading) -> Iterator[Fact]:
@@ -36,7 +38,7 @@ def binaries(reading: Reading) -> Iterator[Fact]:
             yield Fact(
                 f"{name} has no binaries of PostgreSQL {reading.to}",
                 f"looked in {', '.join(host.looked_in)}",
-                "install them on its host; if they are elsewhere, a link in one of these places will do",
+                _IN_PODS if reading.in_pods else _ON_HOSTS,
                 name,
             )
 

@@ -37,7 +37,7 @@ def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Re
     limits = {str(name): (int(str(value)), int(str(taken))) for name, value, taken in rows}
     return Reading(
         cluster.scope, to, leader, int(str(running)), str(wal_level), int(str(size)), databases, _texts(closed), slots,
-        read_hosts(context, cluster, to), _kept_slots(cluster, databases), limits,
+        read_hosts(context, cluster, to), _kept_slots(cluster, databases), limits, bool(cluster.pod_namespace),
     )  # fmt: skip
 
 

@@ -49,6 +49,7 @@ class Reading:
     """Logical slots that agents keep, also while they are not in use."""
     limits: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """Parameter → its value, and how much of it is in use."""
+    in_pods: bool = False
 
     @property
     def equipped(self) -> Mapping[str, HostReport]:
