@@ -54,15 +54,17 @@ class ExitSwitchover:
         """Requests the switchover, and returns the deadline for it."""
         log.info("this agent was asked to stop while its member is the leader: switching over first")
         until = Instant(now + LONGEST)
-        # A refusal would not save a logical slot: a failover would follow.
+        # A refusal would avert no harm: a failover would follow.
         last = self._services.published_state.read().view.last_read
         at_risk = last is None or any(member.unready_slots for member in last.members)
+        hazard = last is None or any(member.hazard for member in last.members)
+        allowed = {key: True for key, needed in (("allow_slot_loss", at_risk), ("allow_hazard", hazard)) if needed}
         self._services.command_queue.put(
             Command(
                 "POST",
                 schema.SWITCHOVER,
                 {},
-                {"leader": self._services.name, **({"allow_slot_loss": True} if at_risk else {})},
+                {"leader": self._services.name, **allowed},
                 "switchover",
                 self._on_reply,
                 until,

@@ -197,6 +197,7 @@ class Loop:
             logical=self._services.logical_slots.result(),
             config_request=self._executor.config_request,
             forgotten=self._executor.forgotten,
+            hazard=self._services.published_state.inspection.hazard,
             silent=self._services.hosts.silent,
         )
         steps = cycle.cycle(start, RULES)

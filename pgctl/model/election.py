@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pgctl.model import data_verdict, health, replay, states
+from pgctl.model import data_verdict, hazards, health, replay, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.data_verdict import DataState, Verdict
 from pgctl.model.failover_request import FailoverRequest
@@ -65,6 +65,7 @@ class Reason(Enum):
     TIMELINE = auto()
     NOT_STREAMING = auto()
     SLOT_NOT_READY = auto()
+    HAZARD = auto()
 
 
 _CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
@@ -110,7 +111,7 @@ class Blocker(NamedTuple):
 def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTHING) -> Blocker | None:
     """The first reason why that member cannot become the primary; None if it is eligible."""
     data = data_verdict.judge(election.cluster, member, election.leader)
-    found = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_slots(election, member))
+    found = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_harm(election, member))
     return next((each for each in found if each.reason not in assume.value), None)
 
 
@@ -125,20 +126,28 @@ def only_a_source(election: Election, member: PeerStatus) -> bool:
 
 
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
-    """The member with the highest rank goes first: by WAL, then by its logical slots, then by how soon it accepts writes,
-    then by failover_priority.
+    """The member with the highest rank goes first: by WAL, then without a hazard, then by its logical slots, then by how
+    soon it accepts writes, then by failover_priority.
     """
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
-    wal = (timeline, data_verdict.received(member, election.leader))
+    wal = (timeline, _stands_in(cluster, member), data_verdict.received(member, election.leader))
     replay_steps = replay.steps(member.lsn, member.replayed)
     # The former leader lets the others go first after a switchover, so they must not wait for its priority.
     priority = 0 if member.name == election.former_leader else member.tags.failover_priority
     # A leader that stops on request sends the rest of its WAL to every candidate.
     gets_all = election.request is not None and _is_led(election, member)
-    readiness = (-len(member.unready_slots), -replay_steps)
+    readiness = (not member.hazard, -len(member.unready_slots), -replay_steps)
     return (*readiness, *wal, priority) if gets_all else (*wal, *readiness, priority)
+
+
+def _stands_in(cluster: Cluster, member: PeerStatus) -> bool:
+    """Whether it goes before a synchronous standby with a hazard and more WAL: `/sync` says that both have every commit."""
+    sync = cluster.sync
+    if not cluster.synchronous or sync.quorum or cluster.local_commits or member.hazard or not sync.is_standby(member.name):
+        return False
+    return any(each.hazard and sync.is_standby(each.name) for each in cluster.members)
 
 
 def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:
@@ -203,6 +212,7 @@ def stored_status(member: Member) -> PeerStatus:
         timeline=member.timeline,
         tags=member.tags,
         unready_slots=member.unready_slots,
+        hazard=member.hazard,
         live=False,
         problem=f"its server {states.predicate(member.state)}",
     )
@@ -270,11 +280,15 @@ def _of_replication(election: Election, member: PeerStatus, data: Verdict) -> It
         yield from _of_streaming(cluster, primary, member)
 
 
-def _of_slots(election: Election, member: PeerStatus) -> Iterator[Blocker]:
-    """Only a leader that could stay refuses for the sake of a logical consumer. Without one, writes matter more."""
+def _of_harm(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Only a leader that could stay refuses for a hazard or a logical consumer. Without one, writes matter more."""
     request = election.request
-    careful = request is not None and request.switchover and not request.allow_slot_loss
-    if careful and member.unready_slots and _is_led(election, member):
+    if request is None or not request.switchover or not _is_led(election, member):
+        return
+    if member.hazard and not request.allow_hazard:
+        text = f"{hazards.describe(member.hazard)}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`"
+        yield Blocker(Reason.HAZARD, text)
+    if member.unready_slots and not request.allow_slot_loss:
         names = ", ".join(member.unready_slots)
         text = f"has logical slots that are not ready ({names}): let their consumers catch up, or use --allow-slot-loss"
         yield Blocker(Reason.SLOT_NOT_READY, text)

@@ -183,6 +183,8 @@ class Member(NamedTuple):
     """Weaknesses that break nothing: `pgctl list --check` shows them."""
     unready_slots: tuple[str, ...] = ()
     """Logical slots whose consumers could not continue if this standby were promoted now."""
+    hazard: str = ""
+    """The `hazards.Hazard` why this standby would be a bad primary with all WAL."""
     archive_problems: tuple[str, ...] = ()
     """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
     upgrade: UpgradeProgress | None = None

@@ -126,6 +126,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         watchdog_failed=json_values.flag(body.get("watchdog_failed")),
         withdrawn=json_values.text(own.get("withdrawn")) or "",
         unready_slots=json_values.texts(own.get("unready_slots")),
+        hazard=json_values.text(own.get("hazard")) or "",
         probe_failure=json_values.text(json_values.fields(own.get("probe")).get("failure")) or "",
         dcs_unseen_for=_seconds_since(json_values.integer(body.get("dcs_last_seen")), date),
         senders=tuple(map(_sender, json_values.rows(own["senders"]))) if "senders" in own else None,

@@ -173,7 +173,7 @@ def writes(reading: Reading) -> Writes:
     if _follows(reading):
         return Writes(False, "this cluster follows another one")
     if reading.listening:
-        return Writes(True, f"the agent of {leader} does not answer, and its server does")
+        return Writes(True, f"the agent of {leader} is unreachable, and its server answers")
     status = reading.statuses.get(leader)
     if status is None and reading.cluster is None and any(answer.failsafe for answer in reading.answers):
         return Writes(True, f"{leader} continues in failsafe mode")  # it has just asked this member
@@ -224,9 +224,11 @@ def failover(reading: Reading) -> Failover:
         return Failover("not possible: " + "; ".join(reasons))
     fetch = f" with the last WAL of {outcome.source}" if outcome.source else ""
     wait = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
-    ready, leader = f"ready, to {outcome.candidates[0]}{fetch}{wait}", reading.by_name.get(reading.last_leader)
+    ready, leader = f"ready, to {' or '.join(outcome.candidates)}{fetch}{wait}", reading.by_name.get(reading.last_leader)
     if outcome.lossless and leader and inspection.of(leader).subscriptions:
         return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
+    if outcome.lossless and leader and inspection.of(leader).unlogged_tables:
+        return Failover(f"{ready} (synchronous, but unlogged tables are emptied)", outcome.candidates)
     return Failover(f"{ready} ({_loss(cluster, outcome)})", outcome.candidates, outcome.lossless)
 
 

@@ -3,6 +3,7 @@
 replay blocked                                 after `server`: its replay waits for a query
 replay delayed 3600                            or for recovery_min_apply_delay
 replay stands 25                               for no reason, for so many seconds
+hazard b                                       after `member b` or `peer b`, or for the host: no proxy reaches it
 replay-hangs b                                 after `member b` or `peer b`: it says so
 commits wait  [remote_apply]                   after `server`: commits wait for a standby
 unconfirmed b  lsn 0/50  for 5                 b had not confirmed that position so many seconds ago
@@ -46,6 +47,16 @@ def replay_hangs(draft, words):
     draft.cluster = draft.cluster._replace(members=members)
     if draft.peers:
         _change_peer(draft, name, replay_hangs=True)
+
+
+def hazard(draft, words):
+    name = words.first()
+    members = tuple(each._replace(hazard="proxy") if each.name == name else each for each in draft.cluster.members)
+    draft.cluster = draft.cluster._replace(members=members)
+    if name == draft.host.name:
+        draft.hazard = "proxy"
+    elif draft.peers:
+        _change_peer(draft, name, hazard="proxy")
 
 
 def commits(draft, words):
@@ -134,6 +145,7 @@ def unanswered(draft, words):
 
 READERS = {
     "replay": replay,
+    "hazard": hazard,
     "replay-hangs": replay_hangs,
     "commits": commits,
     "unconfirmed": unconfirmed,

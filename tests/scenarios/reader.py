@@ -205,6 +205,7 @@ class Draft:
     job: JobState | None = None
     order: MemberRequest | None = None
     logical: LogicalResult | None = None
+    hazard: str = ""
     memory: Memory = Memory()
     silent: frozenset[str] = frozenset()
 
@@ -249,6 +250,7 @@ def read(lines: list[str]) -> View:
         job=draft.job,
         member_request=draft.order,
         logical=draft.logical,
+        hazard=draft.hazard,
         silent=draft.silent,
     )
 

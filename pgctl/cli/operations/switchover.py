@@ -221,8 +221,8 @@ def _send(
     at = request.scheduled_at
     fields = {"leader": request.leader, "candidate": request.candidate, "scheduled_at": at.isoformat() if at else None}
     body: dict[str, object] = {name: value for name, value in fields.items() if value is not None}
-    if request.allow_slot_loss:
-        body["allow_slot_loss"] = True
+    allowed = {"allow_slot_loss": request.allow_slot_loss, "allow_hazard": request.allow_hazard}
+    body |= {name: True for name, given in allowed.items() if given}
     answered = {name for name, status in statuses.items() if status.body}
     if request.restored_to:
         path, body["to"] = schema.RECOVER, request.restored_to

@@ -62,7 +62,7 @@ def render(reading: Reading, verdict: Verdict) -> CommandOutput:
     shown = verdict.needs_person[:_MOST_FINDINGS]
     rest = len(verdict.needs_person) + len(verdict.advice) - len(shown)
     more = [f"`{reading.command('doctor')}` has {show_count(rest, 'more finding' if shown else 'finding')}."] if rest else []
-    head = (verdict.headline, *(f"{label + ':':<11}{text}" for label, text in labelled))
+    head = (verdict.headline, *(f"{label + ':':<10} {text}" for label, text in labelled))
     pretty: tuple[Table | str, ...] = (*head, *table, *fixes(shown), *more)
     rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in found)
     value = judge.document(verdict) | {"members": [line._asdict() for line in found]}

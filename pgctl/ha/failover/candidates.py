@@ -112,8 +112,8 @@ def standing(view: ReadView) -> Standing:
     """This member's place in the automatic election."""
     own = own_status(view)
     if vacancy.duration(view) > RIVAL_GRACE:
-        # Patroni does not rank by logical slots, and may wait for this member. So they hold it back only for a moment.
-        own = replace(own, unready_slots=())
+        # Patroni does not rank by logical slots or hazards, and may wait for this member: they hold it back only briefly.
+        own = replace(own, unready_slots=(), hazard="")
     return failover_outcome.standing(election_for(view), own, view.peers or ())
 
 
@@ -124,6 +124,7 @@ def own_status(view: View) -> PeerStatus:
         withdrawn=withdrawn(view) or "",
         failsafe=failsafe.promised(view),
         unready_slots=logical_slots.unready(view),
+        hazard=view.hazard,
     )
 
 

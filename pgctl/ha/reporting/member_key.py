@@ -174,6 +174,7 @@ def member(view: ReadView) -> Member:
         unanswered=up and bool(server.problem),
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),
+        hazard=view.hazard,
         archive_problems=archive_problems(view),
         upgrade=view.running.upgrade if view.running else None,
         settings_copy=kept_settings.of_leader(view),

@@ -84,14 +84,14 @@ def _for_switchover(view: ReadView) -> tuple[str, ...]:
 
 
 def _usual(view: ReadView) -> tuple[str, ...]:
-    """Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those that cannot be promoted only to fill up,
-    or to stand in for slow ones.
+    """Priority mode: the best `synchronous_node_count`. Quorum mode: all, and those that cannot or should not be promoted
+    only to fill up, or to stand in for slow ones.
     """
     wanted = view.settings.synchronous_node_count
     found = _near_enough(view, eligible(view))
     if not quorum_mode(view):
         return tuple(member.name for member, _ in found[:wanted])
-    first = [member for member, _ in found if not member.tags.nofailover and not member.replay_hangs]
+    first = [member for member, _ in found if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
     more = [member for member, _ in found if member not in first]
     slower = slow.standbys(view)
     prompt = sum(member.name not in slower for member in first)
@@ -122,6 +122,7 @@ def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
             one[0].replay_hangs,
             one[0].name in slower,
             one[0].tags.nofailover,
+            bool(one[0].hazard),
             -one[0].tags.sync_priority,
             _RANK.get(one[1].sync_state, 2),
             not listed.is_standby(one[0].name),

@@ -181,6 +181,8 @@ class View:
     """Members that an operator has asked this leader to forget: it keeps nothing for them."""
     silent: frozenset[str] = frozenset()
     """Members whose hosts answer no probe: see `sync.host_loss`."""
+    hazard: str = ""
+    """The `hazards.Hazard` that the agent has found for this member."""
     lost_promotion: str = ""
     """The member whose promotion the DCS has lost. `cluster` is corrected for that: `replication.outdated_dcs`."""
     memory: Memory = Memory()

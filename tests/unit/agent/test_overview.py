@@ -118,7 +118,7 @@ def test_a_dead_agent_is_no_dead_server(agent: Agent) -> None:
     site.leader_lost(agent)
     agent.members.listening = True
     found = overview(agent)
-    assert found["writes"] == {"work": True, "why": "the agent of b does not answer, and its server does"}
+    assert found["writes"] == {"work": True, "why": "the agent of b is unreachable, and its server answers"}
     assert "within_s" not in found["takeover"]
 
 

@@ -11,7 +11,7 @@ from pgctl.model.election import Assume, Election, Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
-from pgctl.model.member import State, Tags
+from pgctl.model.member import Member, State, Tags
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import WalSender
 from pgctl.model.settings import Settings, SyncMode
@@ -155,3 +155,34 @@ def test_logical_slots_count_after_wal_and_before_priority():
     )
     assert election.eligible(ELECTIONS["automatic"], members) == ("b", "d", "c")
     assert election.eligible(Election(LED, FailoverRequest("a", allow_slot_loss=True)), members) == ("d", "b", "c")
+
+
+def test_a_hazard_blocks_only_a_leader_that_could_stay():
+    risky, held = member(hazard="proxy"), ELECTIONS["switchover"]
+    assert [reason(each, risky) for each in ELECTIONS.values()] == [None, Reason.HAZARD, None, None]
+    assert reason(held._replace(request=FailoverRequest("a", allow_hazard=True)), risky) is None
+
+
+def test_a_hazard_counts_after_wal_and_before_all_else():
+    members = (
+        member("b", hazard="collation"),
+        member("c", lsn=END - 1, hazard="proxy", tags=Tags(failover_priority=2)),
+        member("d", lsn=END - 1, unready_slots=("feed",)),
+    )
+    assert election.eligible(ELECTIONS["automatic"], members) == ("b", "d", "c")
+
+
+@pytest.mark.parametrize(
+    ("sync", "status", "first"),
+    [
+        (SyncState("a", ("b", "c")), Status(END), "c"),
+        (SyncState("a", ("b", "c"), 1), Status(END), "b"),
+        (SyncState("a", ("b", "c")), Status(END, local_commits="the role app"), "b"),
+        (SyncState("c", ("b",)), Status(END), "b"),
+    ],
+    ids=["both have every commit", "a quorum", "commits do not wait", "the former leader"],
+)
+def test_less_wal_goes_before_a_hazard_only_with_every_commit(sync, status, first):
+    stored = (Member("b", hazard="proxy"), Member("c"))
+    cluster = LEADERLESS._replace(settings=SYNC["settings"], sync=sync, status=status, members=stored)
+    assert election.ranked(Election(cluster), (member("b", hazard="proxy"), member("c", lsn=END - 1)))[0].name == first

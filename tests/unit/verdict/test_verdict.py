@@ -5,8 +5,10 @@ from dataclasses import replace
 import pytest
 
 from pgctl.cli.views import verdict as view
+from pgctl.model import forecast
 from pgctl.model.cluster import Status
 from pgctl.model.events import Event
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
 from pgctl.model.settings import Settings, StandbyCluster, SyncMode
 from pgctl.model.sync import SyncState
@@ -34,7 +36,7 @@ def with_body(reading, name, **fields):
 def test_a_healthy_cluster():
     verdict = judge.judge(read(healthy()))
     assert verdict.headline == "prod: healthy. Primary a for 62 min, timeline 3."
-    assert verdict.failover == ("ready, to b (asynchronous: the last commits may be lost)", ("b", "c"), False)
+    assert verdict.failover == ("ready, to b or c (asynchronous: the last commits may be lost)", ("b", "c"), False)
 
 
 def test_a_synchronous_standby_loses_nothing():
@@ -203,6 +205,27 @@ def test_a_subscription_that_waits_for_no_standby_is_reported_with_its_cure():
 def test_a_standby_that_sorts_differently_is_a_risk():
     own = {name: {"collations": {"de_DE": version}} for name, version in (("a", "2.36"), ("b", "2.41"))}
     assert checks(judge.judge(read(healthy(), own=own)).needs_person) == ["collation b"], "c has not said"
+
+
+def test_a_published_hazard_keeps_the_cluster_degraded_until_it_is_withdrawn():
+    verdict = judge.judge(read(healthy(), own={"b": {"hazard": "collation"}}))
+    assert (checks(verdict.needs_person), verdict.failover.candidates) == (["collation b"], ("c", "b"))
+
+
+def test_unlogged_tables_are_no_trouble_but_not_lossless():
+    own = {"a": {"unlogged_tables": ["shop.public.carts"]}}
+    reading = read(healthy(settings=SYNCHRONOUS, sync=SyncState("a", ("c",))), own=own)
+    verdict = judge.judge(with_body(reading, "a", replication=[{"application_name": "c", "sync_state": "sync"}]))
+    assert (verdict.level, verdict.failover.lossless) == (Level.HEALTHY, False) and "unlogged" in checks(verdict.advice)
+    told = forecast.of_switchover(reading.cluster, FailoverRequest("a"), reading.statuses)
+    assert told.loss == "the rows of unlogged tables (shop.public.carts), and no WAL"
+
+
+def test_a_standby_that_does_not_start_is_not_simply_cloned():
+    cluster = healthy()
+    failed = tuple(each._replace(state="start failed") if each.name == "b" else each for each in cluster.members)
+    (finding,) = judge.judge(read(cluster._replace(members=failed))).problems
+    assert "Take back a setting" in finding.remedy and "only for damaged data" in finding.remedy
 
 
 def test_two_writable_servers_are_a_problem():
