@@ -121,7 +121,7 @@ tcp-request inspect-delay 1s
     waiting = f"""\
 timeout connect 250ms
     retries 120
-    server _waiting {_SOCKETS}/none backup"""  # no member has such a name
+    server _waiting {_SOCKETS}/waiting backup"""  # no member has such a name
     return f"""\
 {_HEAD}global
     max-spread-checks 1ms
@@ -172,7 +172,7 @@ backend primary
     http-check expect error-status L7OKC status 200
     {hop} inter 250ms fall 10
     {checked}
-    # Without a primary a new client waits: this server does not exist, and is tried again after each timeout, which is
+    # Without a primary a new client waits: this server never answers, and is tried again after each timeout, which is
     # short so that no client waits long for a lost host.
     {waiting}
 
@@ -181,6 +181,12 @@ backend pooled
     {hop}
     {servers("track primary/{} tcp-ut 5s")}
     {waiting}
+
+# It must let the handshake time out: after an immediate error HAProxy uses up all retries at once.
+frontend waiting
+    bind {_SOCKETS}/waiting mode 600
+    tcp-request inspect-delay 1s
+    tcp-request content reject if WAIT_END
 
 backend standbys
     balance leastconn

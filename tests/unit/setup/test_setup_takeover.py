@@ -1,5 +1,8 @@
-"""A real HAProxy gives up the former primary as soon as another member answers as the primary, and no sooner."""
+"""A real HAProxy holds clients while there is no primary, and gives up the former one as soon as there is another."""
 
+import csv
+import getpass
+import re
 import select
 import signal
 import socket
@@ -9,7 +12,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from pgctl.setup.proxy import takeover
+from pgctl.config.layout import Layout
+from pgctl.model.values.proxy import Proxy
+from pgctl.setup import ca, host
+from pgctl.setup.proxy import programs, takeover
 from pgctl.setup.proxy.takeover import Server, Takeover
 from tests.balancer import HAPROXY, needs_haproxy
 from tests.contract.services import free_ports
@@ -83,3 +89,30 @@ def test_sessions_to_a_lost_primary_end_with_the_takeover_also_those_from_before
         assert until(lambda: watch.poll()[1]).startswith("b is the primary")
         assert [each.recv(1) for each in clients] == [b""] * 4
         assert watch.servers() == (Server("a", False, False), Server("b", True, True))
+
+
+@needs_haproxy
+def test_without_a_primary_a_new_client_is_held(tmp_path_factory):
+    place, ports = tmp_path_factory.mktemp("held"), free_ports(5)
+    layout, master = Layout(str(place), owner=getpass.getuser()), str(place / "m")
+    host.Worker(layout).run([ca.create(layout), *ca.certify(layout, "a", "127.0.0.1")])
+    site = programs.Site("a", "127.0.0.1/8", "", False, 5432, ("postgres", ""), (), rest_port=ports[4])
+    text = programs.files(programs.HAPROXY, Proxy({"a": "127.0.0.1"}), site, layout)[0].text
+    text = re.sub(r"(?:0\.0\.0\.0|127\.0\.0\.1):500(\d)", lambda found: f"127.0.0.1:{ports[int(found[1])]}", text)
+    text = re.sub(r" source .*", "", text).replace("/run/pgctl-haproxy", str(place))  # these need root
+    (place / "cfg").write_text(f"{text}resolvers default\n")
+
+    def retries():
+        with socket.socket(socket.AF_UNIX) as wire:
+            wire.connect(master)
+            wire.sendall(b"@1 show stat primary 2 -1\n")
+            wire.shutdown(socket.SHUT_WR)
+            with wire.makefile() as answer:
+                return int(next(csv.DictReader(answer))["wretr"])
+
+    with ExitStack() as stack:
+        stack.callback(stack.enter_context(subprocess.Popen([HAPROXY, "-W", "-f", place / "cfg", "-S", master])).terminate)
+        until(lambda: Takeover(master).servers() == (Server("a", False, False),))
+        client = stack.enter_context(socket.create_connection(("127.0.0.1", ports[0]), 60))
+        until(lambda: retries() >= 3)
+        assert select.select([client], [], [], 0)[0] == []
