@@ -13,7 +13,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.inspection import Inspection, ProxyProbe
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, Postmaster
-from pgctl.model.values.proxy import MEMBER_PORT, WRITE_PORT, Proxy
+from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, WRITE_PORT, Proxy
 from pgctl.postgresql.sql import connection, inspection
 from pgctl.primitives import net
 from pgctl.primitives.errors import ServerError
@@ -135,14 +135,20 @@ class Inspector:
         self._probed = now = probe(proxy, cluster.leader_name or "")
         if last.leader != now.leader:
             return None
-        dead = tuple(each for each in now.dead if each in last.dead)
-        return ProxyProbe(now.leader, dead, tuple(each for each in now.unreached if each in last.unreached))
+        twice = (tuple(each for each in new if each in old) for new, old in zip(now[1:], last[1:], strict=True))
+        return ProxyProbe(now.leader, *twice)
 
 
-def probe(proxy: Proxy, leader: str, write_port: int = WRITE_PORT, member_port: int = MEMBER_PORT) -> ProxyProbe:
+def probe(
+    proxy: Proxy, leader: str, write_port: int = WRITE_PORT, member_port: int = MEMBER_PORT, pooler_port: int = POOLER_PORT
+) -> ProxyProbe:
     """Takes a client's way as far as the primary's first answer, and knocks where the proxies reach each member."""
-    dead = (each for each in proxy.entries if not net.responds(each, write_port, _GSSENC_REQUEST, _WITHIN))
-    return ProxyProbe(leader, tuple(dead), tuple(name for name, at in proxy.hosts.items() if not _accepts(at, member_port)))
+
+    def dead(port: int) -> tuple[str, ...]:
+        return tuple(each for each in proxy.entries if not net.responds(each, port, _GSSENC_REQUEST, _WITHIN))
+
+    unreached = tuple(name for name, at in proxy.hosts.items() if not _accepts(at, member_port))
+    return ProxyProbe(leader, dead(write_port), unreached, dead(pooler_port) if proxy.pooler else ())
 
 
 def _accepts(host: str, port: int) -> bool:

@@ -23,6 +23,8 @@ class ProxyProbe(NamedTuple):
     """The clients' addresses whose port for writes leads to no server."""
     unreached: tuple[str, ...] = ()
     """The members whose port for the other hosts' proxies accepts no connection."""
+    dead_poolers: tuple[str, ...] = ()
+    """The clients' addresses at which no pooler answers, if the cluster has poolers."""
 
 
 class Inspection(NamedTuple):
@@ -65,11 +67,11 @@ def of(answer: PeerStatus) -> Inspection:
     """What a member has published."""
     own = json_values.fields(answer.body.get("pgctl"))
     proxy = json_values.fields(own.get("proxy"))
-    dead, unreached = (json_values.texts(proxy.get(key)) for key in ("dead", "unreached"))
+    failures = (json_values.texts(proxy.get(key)) for key in ProxyProbe._fields[1:])
     return Inspection(
         tuple(json_values.record(Subscription, each) for each in json_values.rows(own.get("async_subscriptions"))),
         {name: str(version) for name, version in json_values.fields(own.get("collations")).items()},
-        ProxyProbe(json_values.text(proxy.get("leader")) or "", dead, unreached) if proxy else None,
+        ProxyProbe(json_values.text(proxy.get("leader")) or "", *failures) if proxy else None,
         json_values.text(own.get("installed")) or "",
         json_values.flag(own.get("new_binaries")),
         json_values.texts(own.get("unlogged_tables")),

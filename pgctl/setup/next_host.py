@@ -124,7 +124,7 @@ def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
         for voter in etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN):
             if not voter.version:
                 raise PgctlError(
-                    f"etcd takes no new member while that of {voter.name} does not answer",
+                    f"etcd takes no new member while that of {voter.name} is unreachable",
                     detail=f"{voter.url}: {voter.problem}",
                     hint=f"If that host is permanently lost, run this on a member: pgctl forget {voter.name}. Otherwise "
                     f"bring it back. {_FIREWALL} Then run the same command again.",

@@ -3,18 +3,19 @@
 from collections.abc import Iterator, Mapping
 
 from pgctl.model import addresses, hazards, inspection
-from pgctl.model.values.proxy import MEMBER_PORT, WRITE_PORT
+from pgctl.model.values.proxy import MEMBER_PORT, POOLER_PORT, WRITE_PORT
 from pgctl.verdict.reading import Fact, Reading
 
 STATUS = "systemctl status pgctl-proxy pgctl-haproxy pgctl-pgbouncer pgctl-keepalived"
+_PORTS = (WRITE_PORT, POOLER_PORT)
 
 
-def _dead(reading: Reading) -> Mapping[str, list[str]]:
-    """Address → who has probed it, if it has led none of them to the present leader."""
+def _dead(reading: Reading, port: int) -> Mapping[str, list[str]]:
+    """Address → who has probed it, if that port has led none of them to the present leader."""
     probes = {each.name: inspection.of(each).proxy for each in reading.answers}
     current = {name: probe for name, probe in probes.items() if probe and probe.leader == reading.last_leader}
-    named = dict.fromkeys(address for probe in current.values() for address in probe.dead)
-    return {address: list(current) for address in named if all(address in probe.dead for probe in current.values())}
+    found = [probe.dead if port == WRITE_PORT else probe.dead_poolers for probe in current.values()]
+    return {address: list(current) for dead in found for address in dead if all(address in each for each in found)}
 
 
 def blocked(reading: Reading) -> str | None:
@@ -24,10 +25,11 @@ def blocked(reading: Reading) -> str | None:
         return None
     if reading.last_leader not in proxy.hosts:
         return f"no proxy reaches {reading.last_leader}"
-    places = ", ".join(addresses.join(each, WRITE_PORT) for each in proxy.entries)
-    return (
-        f"clients do not reach {reading.last_leader} through {places}" if _dead(reading).keys() >= {*proxy.entries} else None
-    )
+    for port in _PORTS:
+        if _dead(reading, port).keys() >= {*proxy.entries}:
+            places = ", ".join(addresses.join(each, port) for each in proxy.entries)
+            return f"clients do not reach {reading.last_leader} through {places}"
+    return None
 
 
 def unreached(reading: Reading) -> Iterator[Fact]:
@@ -51,8 +53,9 @@ def entries(reading: Reading) -> Iterator[Fact]:
     if proxy is None or leader is None or not leader.primary:
         return
     hosts = {address: name for name, address in proxy.hosts.items()}
-    for address, names in _dead(reading).items():
+    dead = {(address, port): names for port in _PORTS for address, names in _dead(reading, port).items()}
+    for (address, port), names in dead.items():
         host = hosts.get(address, "")
         if not host or (host in reading.statuses and reading.statuses[host].state):
-            problem = f"{addresses.join(address, WRITE_PORT)} does not lead to the primary"
+            problem = f"{addresses.join(address, port)} does not lead to the primary"
             yield Fact(problem, f"probed by {', '.join(names)}", f"on {host or 'each host'}: {STATUS}", host)

@@ -43,7 +43,7 @@ on 1 "! pgctl show-config | grep 'proxy\|6432\|192.0.0.8'"
 say "a host that is down follows when it is back"
 scripts/hosts.sh crash 3
 await on 1 "pgctl list | grep 'Sync Standby' | grep -v db3"
-on 1 "pgctl setup --yes --virtual-address $virtual --pooler" 2>&1 | grep -C 9 "db3 does not answer"
+on 1 "pgctl setup --yes --virtual-address $virtual --pooler" 2>&1 | grep -C 9 "db3 is unreachable"
 scripts/hosts.sh power 3
 await has 3 "$everything"
 await writes 3 6432

@@ -139,4 +139,5 @@ def test_an_inspection_finds_subscriptions_collations_and_dead_addresses(alpha: 
     assert (found.collations, found.unlogged_tables) == ({"sorted": icu[0][0]} if icu else {}, ("postgres.public.carts",))
 
     port = alpha.section.port
-    assert inspector.probe(Proxy({"a": "127.0.0.1", "b": "127.0.0.2"}), "a", port, port) == ("a", ("127.0.0.2",), ("b",))
+    proxy = Proxy({"a": "127.0.0.1", "b": "127.0.0.2"}, pooler=True)
+    assert inspector.probe(proxy, "a", port, port, port) == ("a", ("127.0.0.2",), ("b",), ("127.0.0.2",))

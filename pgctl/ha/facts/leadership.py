@@ -60,7 +60,7 @@ def _show_positions(view: View) -> str:
     """How far the WAL of each member goes, as it counts in a race."""
     if view.peers is None:
         return "no other member was asked"
-    others = (f"{each.name} {f'at {lsns.show(each.lsn)}' if each.lsn else 'does not answer'}" for each in view.peers)
+    others = (f"{each.name} {f'at {lsns.show(each.lsn)}' if each.lsn else 'is unreachable'}" for each in view.peers)
     own = lsns.show(view.server.lsn) if view.server.lsn is not None else "unknown"
     return f"{', '.join(others) or 'there is no other member'}; here {own}"
 

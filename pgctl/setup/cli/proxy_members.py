@@ -35,7 +35,7 @@ def check(context: CommandContext, cluster: Cluster, proxy: Proxy, own: str) -> 
     command = "pgctl setup --proxy" if proxy.hosts else "pgctl proxy remove"
     for name in (each.name for each in health.with_silent(cluster) if each.name != own):
         if name not in found:
-            context.warn(f"{name} does not answer. It follows when it is back{needs}")
+            context.warn(f"{name} is unreachable. It follows when it is back{needs}")
         elif found[name].abstains:
             context.warn(f"{name} {found[name].abstains}, and is not waited for. On its host: {command}")
     return tuple(each for each in cluster.members if each.name in found.keys() - {own} and not found[each.name].abstains)

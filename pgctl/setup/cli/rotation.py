@@ -44,7 +44,7 @@ class Rotation:
             if not status.body:
                 hint = _LOST.format(status.name)
                 why = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
-                raise RequestRefused(f"{status.name} does not answer", detail=why, hint=hint)
+                raise RequestRefused(f"{status.name} is unreachable", detail=why, hint=hint)
         self._found = self._ask(Step.REPORT, *self.members)
         self.holder = progress.holder(self._found)
         """The member that has the secret of an unfinished change."""
@@ -135,7 +135,7 @@ class Rotation:
         for each in voters:
             if each.problem:
                 raise RequestRefused(
-                    f"etcd on {each.name} does not answer", detail=each.problem, hint=_LOST.format(each.name)
+                    f"etcd on {each.name} is unreachable", detail=each.problem, hint=_LOST.format(each.name)
                 )
         return voters
 
@@ -144,7 +144,7 @@ class Rotation:
         try:
             shown = presented.certificate(Listener(name, *place), hosts.LAYOUT) or ""
         except OSError as error:
-            raise PgctlError(f"etcd on {name} does not answer", detail=str(error)) from error
+            raise PgctlError(f"etcd on {name} is unreachable", detail=str(error)) from error
         if not ca.is_issued_by(shown, authority.anchor_of(hosts.LAYOUT)):
             member, token = hosts.new_token(self._context).split()[-2:]
             hint = f"Run this on {name}: pgctl rotate ca --witness {member} {token} ."
@@ -167,7 +167,7 @@ def _progress(result: MemberResult) -> Progress:
         hint = "Install this release on every host, and run `pgctl upgrade`."
         raise RequestRefused(f"the agent of {result.member} is too old for this", hint=hint)
     if result.status is None:
-        raise PgctlError(f"{result.member} does not answer", detail=result.text, hint=_LOST.format(result.member))
+        raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST.format(result.member))
     message, _, hint = result.body.strip().partition("  hint: ")
     raise PgctlError(f"{result.member}: {message}", hint=hint)
 

@@ -55,7 +55,7 @@ def test_the_contrary_has_the_words_of_its_own_answer() -> None:
         ("lease_nearly_out", "the lease is not about to end: it lasts 20s more"),
         (
             "outvoted",
-            "no member that answers is ahead, and no vote is missing: c at 0/5000000, d does not answer; here 0/5000060",
+            "no member that answers is ahead, and no vote is missing: c at 0/5000000, d is unreachable; here 0/5000060",
         ),
         ("asked_to_lead", "this member is not asked to take over: the request is from a to c"),
         (

@@ -250,6 +250,13 @@ def test_writes_work_only_if_they_work_through_the_proxies():
     assert behind(Proxy({"b": "10.0.0.2"})).headline == "prod: down. No writes: no proxy reaches a."
 
 
+def test_a_pooler_is_part_of_the_clients_path():
+    proxy = Proxy(HOSTS, pooler=True)
+    assert checks(behind(proxy, a={"dead_poolers": ["10.0.0.2"]}).risks) == ["proxy b"]
+    verdict = behind(proxy, a={"dead_poolers": list(HOSTS.values())})
+    assert verdict.level is Level.DOWN and "through 10.0.0.1:6432" in verdict.summary
+
+
 def test_one_dead_proxy_of_three_and_a_standby_that_none_reaches_are_risks():
     for verdict in (behind(Proxy(HOSTS), a={"dead": ["10.0.0.2"]}), behind(Proxy(HOSTS), a={"unreached": ["b"]})):
         assert (verdict.level, checks(verdict.risks)) == (Level.DEGRADED, ["proxy b"])

@@ -109,7 +109,7 @@ def _witness(context: CommandContext, text: str, member: str, token: str) -> Non
     store, own = configuration.section(text, "etcd3"), configuration.own_store_host(host.required_text(LAYOUT.etcd))
     for each in etcd_members.read_voting_members(store, context.clock, Seconds(5.0)):
         if each.problem and each.name != name:
-            raise RequestRefused(f"etcd on {each.name} does not answer, so this one may not restart", detail=each.problem)
+            raise RequestRefused(f"etcd on {each.name} is unreachable, so this one may not restart", detail=each.problem)
     anchor, asked = contact.find_ca(member, fingerprint), host.required_text(LAYOUT.request)
     request = Request(secret, name, contact.place_of(own)[0], asked, context.clock.wall(), True, host.own_addresses())
     answer = contact.ask(member, request, LAYOUT.ca_certificate, context.clock)
