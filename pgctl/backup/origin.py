@@ -6,12 +6,14 @@ from datetime import UTC, datetime
 from pathlib import PurePath
 from typing import NamedTuple
 
-from pgctl.backup import contents, continuity, repository
+from pgctl.backup import contents, continuity, repository, service
 from pgctl.backup.contents import Archive, Ask, Contents, Stored
 from pgctl.backup.continuity import Range
 from pgctl.model.timeline import TimelineHistory
 from pgctl.primitives.errors import PgctlError
 
+METHOD = "from_backup"
+"""The name of the bootstrap method that `pgctl setup` writes."""
 FORMER = ("patroni.dynamic.json", "pg_hba.conf")
 """The backup's files with the lost cluster's settings. The agent replaces them, so they are copied first."""
 _PROMOTED = "no recovery target specified"
@@ -26,6 +28,8 @@ class Origin(NamedTuple):
     stored: Stored
     to: datetime | None
     current: str
+    sealed: str = ""
+    """The cluster's last settings, for `service.unseal`. Earlier releases stored none."""
 
     @property
     def until(self) -> float:
@@ -46,7 +50,8 @@ def choose(ask: Ask, to: datetime | None, label: str | None) -> Origin:
                 if label in (None, each.label) and (to is None or each.ended <= to.timestamp())
             ]
             if backups and (to is None or to.timestamp() <= found.until(period)):
-                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier)
+                sealed = next(reversed(service.annotations(archives).values()), "")
+                return Origin(found, period, archive.of(backups[-1]), to, archives[-1].identifier, sealed)
     if not periods:
         raise PgctlError("the repository has no backup that can be restored", hint="Check its bucket and its path.")
     what = " ".join((*([f"from {label}"] if label else []), *([f"to {_text(to.timestamp())}"] if to else [])))

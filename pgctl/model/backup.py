@@ -83,6 +83,8 @@ class BackupState(NamedTuple):
     """A salted hash of the repository's options and secrets. A member accepts no others."""
     proposed: str = ""
     """The same for those that `pgctl backup enable` is checking."""
+    settings_error: str = ""
+    """Why the repository lacks the cluster's last settings, CA or passwords."""
 
     @property
     def problems(self) -> tuple[Problem, ...]:
@@ -91,7 +93,7 @@ class BackupState(NamedTuple):
             f"the last {what} failed on {run.member}: {run.error}" if run is not None and run.error else ""
             for what, run in (("backup", self.last_attempt), ("restore test", self.last_test))
         )
-        texts = (self.repository_error, self.archiving_error, self.hole, *failed)
+        texts = (self.repository_error or self.settings_error, self.archiving_error, self.hole, *failed)
         return tuple(Problem(kind, text) for kind, text in zip(PROBLEM_KINDS, texts, strict=True) if text)
 
 

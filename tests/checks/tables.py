@@ -75,7 +75,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("secrets", "uuid.uuid1", "uuid.uuid4"),
-        ("cli/demo/*", "setup/cli/*", "agent/main.py", "backup/cli/*"),
+        ("cli/demo/*", "setup/cli/*", "agent/main.py", "backup/cli/*", "backup/cipher.py"),
         "what is set up gets passwords and tokens of its own; nothing that decides is random",
     ),
     Restricted(
@@ -147,7 +147,9 @@ RESTRICTED = (
     Restricted(("consul",), ("dcs/consul/client.py",), "a store's client library is used by its backend alone"),
     Restricted(("kazoo",), ("dcs/zookeeper/*",), "a store's client library is used by its backend alone"),
     Restricted(("sqlite3",), ("dcs/sqlite/*",), "a store's client library is used by its backend alone"),
-    Restricted(("cryptography",), ("setup/x509.py",), "it is large, and is loaded only to create or sign a certificate"),
+    Restricted(
+        ("cryptography",), ("setup/x509.py", "backup/cipher.py"), "it is large, and is loaded only to sign or to encrypt"
+    ),
     Restricted(("click",), ("cli/*", "*/cli/*"), "the agent does not need what the command line needs"),
     Restricted(("prettytable",), ("cli/output/formats.py",), "a formatter is imported when its format is asked for"),
 )
@@ -216,6 +218,7 @@ PURE = (
 
 HIDDEN_IMPORTS = {
     "setup/ca.py": "an idle agent would keep `cryptography` in memory, which only admits a host or renews a certificate",
+    "backup/service.py": "only a primary with backups needs `cryptography`",
     "agent/main.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "primitives/linux.py": "the fence would keep ctypes in memory, which few Pythons need",
     "primitives/spelling.py": "help and agents would load what compares names, for a name that hardly anybody mistypes",

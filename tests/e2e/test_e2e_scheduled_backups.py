@@ -13,8 +13,9 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from pgctl.backup import origin
+from pgctl.backup import contents, origin
 from pgctl.backup import repository as repositories
+from pgctl.backup import service as services
 from pgctl.model.backup import pgbackrest_needed
 from pgctl.postgresql.config import own_file
 from tests.e2e import s3
@@ -88,6 +89,18 @@ def restored_as_by_setup(own, data):
     return data
 
 
+def stored_services(own, passphrase):
+    """Label → what `setup --from-backup` would find there."""
+
+    def ask(words, _seconds):
+        return subprocess.check_output([*repositories.program(own, stanza=False), *words], text=True).splitlines()
+
+    return {
+        label: services.unseal(value, passphrase)
+        for label, value in services.annotations(contents.read_archives(ask)).items()
+    }
+
+
 @pytest.fixture
 def repository(tmp_path):
     (tmp_path / "repository").mkdir()
@@ -100,6 +113,12 @@ def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, reposi
     told = backup(cluster, "enable", repository)
     passphrase = re.search(r"\n    (\S{43})\n", told)[1]
     assert "The full backup" in told
+    (kept,) = stored_services(own_directory(cluster, standby), passphrase).values()
+    assert kept.settings["restore_test_interval"] == 0 and "postgresql.authentication.superuser" in kept.accounts
+    assert cluster.pgctl("edit-config", "--force", "-s", "backup_offset=7").returncode == 0
+    cluster.wait("the change is stored", lambda: cluster.log(leader).count("stored the settings") == 2)
+    (kept,) = stored_services(own_directory(cluster, standby), passphrase).values()
+    assert kept.settings["backup_offset"] == 7
     archive_all(cluster), archive_all(cluster)
     assert f"checked on {standby}" in backup(cluster, "verify")
     assert not (own_directory(cluster, standby) / "scratch").exists()
@@ -131,7 +150,7 @@ def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, reposi
 def test_a_backup_holds_up_no_failover_and_the_next_primary_makes_up_for_it(build, repository):
     cluster = build(nodes=2, settings=settings()).start()
     leader, (standby,) = cluster.leader(), cluster.replicas()
-    backup(cluster, "enable", repository)
+    passphrase = re.search(r"\n    (\S{43})\n", backup(cluster, "enable", repository))[1]
     # A backup begins with a checkpoint, so it stands still with the checkpointer.
     ((checkpointer,),) = cluster.query(leader, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
     os.kill(checkpointer, signal.SIGSTOP)
@@ -148,6 +167,7 @@ def test_a_backup_holds_up_no_failover_and_the_next_primary_makes_up_for_it(buil
     assert command.returncode == 0 and f"{standby}: full backup" in out, (out, errors, cluster.last_words())
     found = listing(cluster)
     assert [each["kind"] for each in found["backups"]] == ["full", "full"] and not found["problems"]
+    assert list(stored_services(own_directory(cluster, standby), passphrase)) == [state(cluster).last_backup.label]
 
 
 @pytest.mark.slow

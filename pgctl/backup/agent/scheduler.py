@@ -12,6 +12,7 @@ from typing import TypeGuard
 
 from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.backup import contents, repository, schedule
+from pgctl.backup.agent.service_copy import ServiceCopy
 from pgctl.backup.contents import Archive
 from pgctl.backup.postgresql import archive_holes, pgbackrest, replay
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
@@ -209,6 +210,7 @@ class Runs:
         self._runner = runner
         self._cleared = False
         self._not_before, self._refusals = 0.0, 0
+        self._copy = ServiceCopy(runner.own.read, lambda: PgBackRest.of(instance_of(runner)), runner.clock)
 
     def tick(self) -> None:
         runner, view = self._runner, view_of(self._runner)
@@ -219,11 +221,22 @@ class Runs:
         cluster, wall = view.cluster, runner.clock.wall
         state = cluster.backup
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
+            self._keep_service(view)
             if is_primary(view) and schedule.backup_due(state, view.settings, wall()):
                 if self._has_keys(state) and self._archives(view):
                     self._back_up(view)
             elif schedule.begin_test(state, cluster, view.me, wall()) != state and self._has_keys(state):
                 self._test(view)
+
+    def _keep_service(self, view: View) -> None:
+        """Raises StoreUnreachable, OutcomeUnknown."""
+        copy = self._copy
+        if not is_primary(view):
+            copy.forget()
+        elif self._has_keys(view.cluster.backup):
+            copy.keep(view.cluster)
+            if copy.error != view.cluster.backup.settings_error:
+                update(self._runner, lambda state: state._replace(settings_error=copy.error))
 
     def _clear(self) -> None:
         self._cleared, instance = True, instance_of(self._runner)
@@ -270,6 +283,8 @@ class Runs:
             log.info("the backup was cut short, and the next primary repeats it")
             return
         _log_end(run, "backup")
+        self._copy.forget()
+        self._insist(lambda: self._keep_service(view_of(runner)))  # before a command says that the backup is done
         self._insist(lambda: check(runner, view))
         self._insist(lambda: update(runner, lambda state: schedule.end_backup(state, run)))
 

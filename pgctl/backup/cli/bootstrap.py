@@ -1,5 +1,6 @@
 """`pgctl backup bootstrap`: the bootstrap method by which a cluster begins with a backup where `pgctl setup` cannot run."""
 
+import re
 import shlex
 import tempfile
 from collections.abc import Mapping
@@ -8,7 +9,7 @@ from typing import Any
 
 import click
 
-from pgctl.backup import origin, repository
+from pgctl.backup import former, origin, repository
 from pgctl.backup.cli import from_backup, questions
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
@@ -20,6 +21,10 @@ from pgctl.primitives.errors import PgctlError, RequestRefused, explained
 from pgctl.setup import host
 
 _RESTORED_WITHIN = 7 * 86400.0
+_OF_THIS_HOST = (
+    r"ssl.*|archive_(mode|command|library)|log_(directory|filename)|shared_buffers|effective_cache_size|huge_pages"
+)
+_SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
 
 
 @options.command("bootstrap", formatted=False)
@@ -60,5 +65,18 @@ def _restore(method: Mapping[str, object], data_dir: Path) -> None:
 def _keep_former_settings(directory: Path, data_dir: Path) -> None:
     """Leaves a file for `pgctl edit-config --apply` beside the data."""
     settings, rules = (files.read_text(directory / f"former-{name}") or "" for name in origin.FORMER)
-    patch = from_backup.former_settings(json_values.fields(json_values.load(settings)), rules, {})
+    patch = former_settings(former.with_rules(json_values.fields(json_values.load(settings)), rules))
     files.write(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch), 0o600)
+
+
+def former_settings(before: Mapping[str, object]) -> dict[str, object]:
+    """The patch with what applications rely on, and the schedule. Other settings name hosts and programs that are gone."""
+    section = json_values.fields(before.get("postgresql"))
+    parameters = json_values.fields(section.get("parameters")).items()
+    return {
+        **{name: value for name, value in before.items() if re.fullmatch(_SCHEDULE, name)},
+        "postgresql": {
+            "parameters": {name: value for name, value in parameters if not re.fullmatch(_OF_THIS_HOST, name)},
+            "pg_hba": list(json_values.texts(section.get("pg_hba"))),
+        },
+    }

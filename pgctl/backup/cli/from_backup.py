@@ -5,7 +5,7 @@ import re
 import secrets
 import shutil
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -15,10 +15,10 @@ import click
 
 from pgctl.backup import contents, origin, repository
 from pgctl.backup.cli import enable, questions
+from pgctl.backup.cli.former_service import FormerService
 from pgctl.backup.repository import Repository
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
-from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.output import times
 from pgctl.config import distribution
 from pgctl.model import health
@@ -31,16 +31,13 @@ from pgctl.rest import schema
 from pgctl.setup import configuration, defaults, host, yaml_edit
 from pgctl.setup.cli import hosts
 from pgctl.setup.cli.origin import Origin
+from pgctl.setup.cli.proxies import Wanted
 from pgctl.setup.configuration import Member
 from pgctl.setup.steps import Command, File, Step, systemctl
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_METHOD = ("bootstrap", "from_backup")
-_OF_THIS_HOST = (
-    r"ssl.*|archive_(mode|command|library)|log_(directory|filename)|shared_buffers|effective_cache_size|huge_pages"
-)
-_SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
+_METHOD = ("bootstrap", origin.METHOD)
 _SILENT_FOR = 120.0
 
 
@@ -48,7 +45,7 @@ def options(command: F) -> F:
     """Adds the options that `take` reads."""
     command = questions.repository_options(command)
     for option in (
-        click.option("--copy", is_flag=True, help="The backed-up cluster still runs: write nothing to its repository."),
+        click.option("--copy", is_flag=True, help="The old cluster still runs: keep off its repository, address and CA."),
         click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]"),
         click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]"),
         click.option("--from-backup", metavar="REPOSITORY", help="Restore a lost cluster from its backups."),
@@ -116,13 +113,19 @@ class FromBackup(Origin):
         self._context, self._repository, self._to, self._label, self._copy = context, source, to, label, copy
         self._chosen: origin.Origin
         self._member: Member
+        self._service: FormerService
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """Reads the repository. The cluster's name and the version of PostgreSQL follow from it."""
         context = self._context
         if text and not configuration.section(text, "bootstrap").get(_METHOD[1]):
             raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
+        if text and _is_copy(text) != self._copy:
+            began = "as a copy" if _is_copy(text) else "without --copy"
+            raise UsageError(f"this restore began {began}", hint="Continue it so, or start over after `pgctl leave`.")
         self._chosen = chosen = find(context, self._repository, self._to, self._label)
+        overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
+        self._service = FormerService(context, chosen.sealed, self._repository.passphrase, overrides, copy=self._copy)
         backup, major = chosen.stored.backup, chosen.found.archive.major
         if wanted["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
@@ -136,6 +139,9 @@ class FromBackup(Origin):
             raise ConfigError(
                 f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."
             )
+
+    def check_proxies(self, wanted: Wanted, *, new_cluster: bool) -> None:
+        self._service.check_proxies(wanted, new_cluster=new_cluster)
 
     def member(self, member: Member) -> Member:
         """The agent logs in by the superuser that the backup has."""
@@ -151,7 +157,7 @@ class FromBackup(Origin):
         self._member = member
         method = origin.bootstrap_method(self._chosen, self._directory, Path(member.data_dir))
         text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), _METHOD[1]), _METHOD, method)
-        section = ("bootstrap", "dcs", "postgresql")
+        text, section = self._service.configure(text), ("bootstrap", "dcs", "postgresql")
         patch = {} if self._copy else repository.enabling(self._repository.location, {})
         for name, value in json_values.fields(patch.pop("parameters", {})).items():
             text = yaml_edit.put(text, (*section, "parameters", name), value)
@@ -165,26 +171,23 @@ class FromBackup(Origin):
         texts = repository.files(self._repository, self._directory, server)
         own = (File(str(self._directory / name), "(secret)" if shown else text) for name, text in texts.items())
         make = Command(("mkdir", "-p", "-m", "700", str(self._directory)))
-        return (make, *own, *steps[:-1], systemctl("try-reload-or-restart", "pgctl-agent"), steps[-1])
+        first = (each for step in steps[:-1] for each in self._service.steps(step, shown=shown))
+        return (make, *own, *first, systemctl("try-reload-or-restart", "pgctl-agent"), steps[-1])
 
     def finish(self) -> None:
         context, chosen = self._context, self._chosen
-        cluster = self._wait()
-        self._take_former_settings(cluster)
+        cluster, text = self._wait(), host.required_text(hosts.LAYOUT.configuration)
+        report = self._service.finish(self._directory, text)
         if self._copy:
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
             changed = {"configuration": self._repository.digest, "identifier": chosen.current, "requested": INCREMENTAL}
             enable.update(context, cluster.scope, lambda state: state._replace(**changed))  # type: ignore[arg-type]
         # Were the data and the DCS lost again, the agent would go back to this same backup.
-        text = host.required_text(hosts.LAYOUT.configuration)
         text = yaml_edit.put(yaml_edit.put(text, _METHOD, None), ("bootstrap", "method"), None)
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
         member_operations.send(context, cluster.members, "POST", schema.RELOAD)
-        context.print_message(
-            f"The data are restored. Roles have their passwords, but for {self._member.superuser} and replicator: their new "
-            f"ones are in {hosts.LAYOUT.configuration}."
-        )
+        context.print_message(*report)
 
     def _wait(self) -> Cluster:
         """Waits for as long as the agent restores. Raises PgctlError when that fails."""
@@ -204,18 +207,10 @@ class FromBackup(Origin):
             context.clock.sleep(Seconds(0.5))
         raise _failed("the agent does not answer")
 
-    def _take_former_settings(self, cluster: Cluster) -> None:
-        context = self._context
-        settings, rules = (host.text_of(str(self._directory / f"former-{name}")) or "" for name in origin.FORMER)
-        patch = former_settings(json_values.fields(json_values.load(settings)), rules, cluster.settings.postgresql)
-        try:
-            settings_operations.change(context, cluster, patch, "the former settings")
-        except PgctlError as error:
-            context.warn(f"the lost cluster's parameters and pg_hba were not taken over: {error}")
-        if not self._copy:
-            context.print_message(
-                f"Its parameters, pg_hba and schedule are taken over; all settings: {self._directory}/former-*"
-            )
+
+def _is_copy(text: str) -> bool:
+    first = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
+    return repository.SETTING not in json_values.fields(first.get("postgresql"))
 
 
 def _failed(why: str) -> PgctlError:
@@ -227,21 +222,3 @@ def _failed(why: str) -> PgctlError:
         "`journalctl -u pgctl-agent` has more. Run the command again, if need be with an earlier --backup or another --to."
     )
     return PgctlError("the restore failed", detail=why, hint=hint)
-
-
-def former_settings(former: Mapping[str, object], pg_hba: str, own: Mapping[str, object]) -> dict[str, object]:
-    """The patch with what applications rely on, and the schedule. Other settings name hosts and programs that are gone."""
-    section = json_values.fields(former.get("postgresql"))
-    parameters = json_values.fields(section.get("parameters")).items()
-    lines = (" ".join(line.partition("#")[0].split()) for line in pg_hba.splitlines())
-    rules = (
-        *json_values.texts(own.get("pg_hba")),
-        *(tuple(filter(None, lines)) or json_values.texts(section.get("pg_hba"))),
-    )
-    return {
-        **{name: value for name, value in former.items() if re.fullmatch(_SCHEDULE, name)},
-        "postgresql": {
-            "parameters": {name: value for name, value in parameters if not re.fullmatch(_OF_THIS_HOST, name)},
-            "pg_hba": list(dict.fromkeys(rules)),
-        },
-    }

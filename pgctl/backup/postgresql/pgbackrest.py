@@ -130,6 +130,11 @@ class PgBackRest:
         ]
         self._on_server([*words, "--log-level-console=detail", "backup"], None, self.scratch)
 
+    def annotate(self, label: str, name: str, value: str) -> None:
+        """An empty value removes the annotation. It fails while a backup runs on this host."""
+        words = [contents.QUICKLY, f"--set={label}", f"--annotation={name}={value}", "annotate"]
+        self._run([*repository.program(self.directory), *words], contents.ANSWER_WITHIN)
+
     def restore(self, label: str, place: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
         words = [f"--set={label}", *repository.AS_BACKED_UP, f"--pg1-path={place}", *options, "--log-level-console=detail"]

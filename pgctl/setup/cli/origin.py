@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+from pgctl.setup.cli.proxies import Wanted
 from pgctl.setup.configuration import Member
 from pgctl.setup.steps import Step
 
@@ -12,6 +13,9 @@ class Origin:
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """May change the command's options. `text` is the configuration of an earlier run."""
+
+    def check_proxies(self, wanted: Wanted, *, new_cluster: bool) -> None:
+        """Takes note of the command's options. Raises ConfigError if the host cannot run the proxies that it brings."""
 
     def member(self, member: Member) -> Member:
         return member

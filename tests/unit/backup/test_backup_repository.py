@@ -8,7 +8,7 @@ from pathlib import PurePath
 import pytest
 
 from pgctl.backup import contents, origin, repository, tuning
-from pgctl.backup.cli import from_backup
+from pgctl.backup.cli import bootstrap
 from pgctl.backup.repository import Repository
 from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import PgctlError, UsageError
@@ -163,8 +163,12 @@ def test_an_earlier_backup_may_be_named():
 
 def test_a_restored_cluster_takes_over_what_applications_need():
     parameters = {"work_mem": "9MB", "shared_buffers": "90GB", "ssl_key_file": "/gone", "archive_command": "x"}
-    former = {"pause": True, "backup_retention": 9, "postgresql": {"parameters": parameters, "callbacks": {}}}
-    assert from_backup.former_settings(former, "# a\nhost  a a all md5\nown\n", {"pg_hba": ["own"]}) == {
+    former = {
+        "pause": True,
         "backup_retention": 9,
-        "postgresql": {"parameters": {"work_mem": "9MB"}, "pg_hba": ["own", "host a a all md5"]},
+        "postgresql": {"parameters": parameters, "callbacks": {}, "pg_hba": ["a"]},
+    }
+    assert bootstrap.former_settings(former) == {
+        "backup_retention": 9,
+        "postgresql": {"parameters": {"work_mem": "9MB"}, "pg_hba": ["a"]},
     }

@@ -87,6 +87,7 @@ def setup(
     if text and (wanted["version"] or wanted["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
     origin.choose(wanted, text)
+    origin.check_proxies(front, new_cluster=text is None)
     if text:
         member = first_host.read_member(text)
         text = configuration.without_secrets(text) if dry_run else text

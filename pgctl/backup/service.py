@@ -1,0 +1,86 @@
+"""What a lost cluster needs besides its data to serve again, and how the repository keeps that. Reads and writes no file.
+
+It is an annotation of the newest backup: pgBackRest has no other public way to store a document. pgBackRest encrypts its
+annotations, but takes them on its command line and shows them to whatever monitors `info`. So this one is encrypted too.
+"""
+
+import base64
+import json
+import zlib
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from pgctl.backup.contents import Archive
+from pgctl.config.sections import Configuration
+from pgctl.model.member import nothing
+from pgctl.model.values import json_values
+from pgctl.primitives.errors import PgctlError
+
+ANNOTATION = "pgctl-service"
+_FORMAT = "1"
+
+
+class Service(NamedTuple):
+    settings: Mapping[str, object]
+    """The cluster's `/config`."""
+    accounts: Mapping[str, object] = nothing()
+    """Place in the agent's file, such as `restapi.reader` → its username and password."""
+    ca_certificate: str = ""
+    ca_key: str = ""
+    """Both are empty unless `pgctl setup` made the cluster."""
+
+    def __repr__(self) -> str:
+        return "Service(...)"
+
+
+def of(settings: Mapping[str, object], own: Configuration, ca_certificate: str = "", ca_key: str = "") -> Service:
+    """As the primary has it. Its own lines for pg_hba.conf and pg_ident.conf take the place of the cluster's."""
+    local = {
+        key: lines for key, lines in own.postgres.local.items() if str(key).startswith(("pg_hba", "pg_ident")) and lines
+    }
+    section = {**json_values.fields(settings.get("postgresql")), **local}
+    accounts = {
+        "restapi.authentication": own.rest.administrator,
+        "restapi.operator": own.rest.operator,
+        "restapi.reader": own.rest.reader,
+        "postgresql.authentication.superuser": own.postgres.superuser,
+        "postgresql.authentication.replication": own.postgres.replication,
+    }
+    known = {at: {"username": each.username, "password": each.password} for at, each in accounts.items() if each.password}
+    return Service({**settings, "postgresql": section}, known, ca_certificate, ca_key)
+
+
+def dump(service: Service) -> str:
+    """Equal services give equal texts."""
+    return json.dumps(json_values.load(json_values.dump(service._asdict())), sort_keys=True)
+
+
+def seal(service: Service, passphrase: str) -> str:
+    """The annotation's value: the format, a dot, and base64url without padding."""
+    from pgctl.backup import cipher
+
+    sealed = cipher.encrypt(zlib.compress(dump(service).encode()), passphrase)
+    return f"{_FORMAT}.{base64.urlsafe_b64encode(sealed).decode().rstrip('=')}"
+
+
+def unseal(value: str, passphrase: str) -> Service:
+    """The reverse of `seal`. Raises PgctlError."""
+    from pgctl.backup import cipher
+
+    version, _, text = value.partition(".")
+    if version != _FORMAT:
+        raise PgctlError("the settings in the repository were written by a later release of pgctl", hint="Update pgctl.")
+    try:
+        found = json_values.fields(
+            json.loads(zlib.decompress(cipher.decrypt(base64.urlsafe_b64decode(f"{text}=="), passphrase)))
+        )
+    except (ValueError, zlib.error) as error:
+        raise PgctlError("the settings in the repository are damaged", detail=str(error)) from error
+    settings, accounts = (json_values.fields(found.get(name)) for name in ("settings", "accounts"))
+    return Service(settings, accounts, str(found.get("ca_certificate") or ""), str(found.get("ca_key") or ""))
+
+
+def annotations(archives: Sequence[Archive]) -> dict[str, str]:
+    """Label → value, of the backups that have the annotation; the one in effect is the last."""
+    stored = (each for archive in archives for each in archive.stored)
+    return {each.backup.label: str(each.notes[ANNOTATION]) for each in stored if each.notes.get(ANNOTATION)}
