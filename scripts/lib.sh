@@ -102,6 +102,31 @@ debian_archive() {
         grep -E '/debian/?$' | head -n 1
 }
 
+debian_suite() { # NUMBER
+    case $1 in
+    12) echo bookworm ;;
+    13) echo trixie ;;
+    *) fail "the name of Debian $1 is not known" "Add it to debian_suite in scripts/lib.sh." ;;
+    esac
+}
+
+# apt_of SUITE STATE PROGRAM WORD...: apt-get or apt-cache as on a bare Debian of that release; `apt-get update` comes first. Its
+# lists are in the directory STATE, so the system's are not touched. The archive and its keys are the system's.
+apt_of() (
+    suite=$1 state=$2 program=$3 keys=/usr/share/keyrings/debian-archive-keyring.gpg uri=$(debian_archive)
+    shift 3
+    [ -r "$keys" ] || fail "there are no keys of Debian's archive in $keys" "On Debian: apt-get install debian-archive-keyring."
+    [ -n "$uri" ] || fail "no source of apt names an archive of Debian" "Add one, or bring the program in another way."
+    mkdir -p "$state/lists/partial" "$state/cache/archives/partial"
+    [ -e "$state/status" ] || : >"$state/status"
+    [ "$suite" != experimental ] || suite="sid experimental" # it holds only what differs
+    for each in $suite; do echo "deb [signed-by=$keys] $uri $each main"; done >"$state/sources.list.new"
+    _same "$state/sources.list.new" "$state/sources.list" || mv "$state/sources.list.new" "$state/sources.list"
+    "$program" -o Dir::Etc::SourceList="$state/sources.list" -o Dir::Etc::SourceParts=/nonexistent -o Dir::State::Lists="$state/lists" \
+        -o Dir::State::status="$state/status" -o Dir::Cache="$state/cache" -o Dir::Cache::pkgcache=pkgcache.bin \
+        -o APT::Default-Release="${suite##* }" -o APT::Sandbox::User="$(id -un)" -o Acquire::Languages=none -o Acquire::Retries=3 "$@" </dev/null
+)
+
 # Debian's PostgreSQL makes a cluster and starts it on port 5432; it is not needed here. The file is read when a
 # server is installed, and is gone again afterwards. (Releases too old to read it make their cluster; it is in no one's way.)
 _no_cluster=/etc/postgresql-common/createcluster.d/pgctl.conf
@@ -191,6 +216,11 @@ need_balancers() { PATH=$PATH:/usr/sbin; { command -v haproxy && command -v pgbo
 
 # What people restore from. Neither package starts a server.
 need_backups() { { command -v pgbackrest && command -v barman; } >/dev/null || install_packages pgbackrest barman; }
+# Beside the installed one, for pgBackRest changes what it accepts.
+need_newest_pgbackrest() (
+    bin=$(scripts/program.sh pgbackrest newest) || exit
+    ln -sfn "$bin/pgbackrest" "$(cache_directory)/pgbackrest-newest"
+)
 # An S3 server for the tests of backups. Debian's rclone is too old to be one.
 need_s3() (
     prefix=$(conda_environment s3 rclone) || exit

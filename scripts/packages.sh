@@ -1,7 +1,7 @@
 #!/bin/sh
-# packages.sh [NAME...]: PostgreSQL, etcd (this release's, and 3.5), Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest, Barman,
-# Prometheus, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from conda-forge, and Patroni
-# from PyPI. Starts no server of its own.
+# packages.sh [NAME...]: PostgreSQL, etcd (this release's, and 3.5), Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest (and the
+# newest), Barman, Prometheus, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from conda-forge,
+# and Patroni from PyPI. Starts no server of its own.
 # kube-apiserver is in no package of Debian: it comes from conda-forge when it is named, and else taken only if it is at hand.
 #
 # Says at the end what is there and what is missing, with the command that brings it. What cannot be had does not keep the
@@ -20,6 +20,7 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_zookeeper) || failed=1
 (need_balancers) || failed=1
 (need_backups) || failed=1
+(need_newest_pgbackrest) || say "going on without the newest pgBackRest"
 (need_s3) || say "going on without an S3 server"
 (need_prometheus >/dev/null) || say "going on without Prometheus"
 patroni=$(scripts/peer.sh) || say "going on without Patroni"
@@ -52,6 +53,7 @@ tell ZooKeeper "$zookeeper" 'apt-get install zookeeper'
 tell HAProxy "$(command -v haproxy || true)" 'apt-get install haproxy'
 tell PgBouncer "$(command -v pgbouncer || true)" 'apt-get install pgbouncer'
 tell pgBackRest "$(command -v pgbackrest || true)" 'apt-get install pgbackrest'
+tell 'the newest one' "$(command -v pgbackrest-newest || true)" 'make services'
 tell 'an S3 server' "$(command -v rclone || true)" 'make services, with micromamba in PATH'
 tell Barman "$(command -v barman || true)" 'apt-get install barman'
 tell promtool "$(command -v promtool || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/promtool'

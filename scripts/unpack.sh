@@ -25,11 +25,6 @@ fi
 
 command -v apt-get >/dev/null && command -v dpkg >/dev/null ||
     fail "$package is missing, and this machine has no apt-get" "Put the program ${program##*/} into PATH, then try again."
-keys=/usr/share/keyrings/debian-archive-keyring.gpg
-[ -r "$keys" ] || fail "there are no keys of Debian's archive in $keys" "On Debian: apt-get install debian-archive-keyring."
-
-uri=$(debian_archive)
-[ -n "$uri" ] || fail "no source of apt names an archive of Debian" "Put the program ${program##*/} into PATH, then try again."
 
 say "unpacking $package of $suite"
 umask 022
@@ -38,14 +33,10 @@ state=$(mktemp -d "$cache/unpack-XXXXXX")
 trap 'rm -rf "$state"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
-mkdir -p "$state/lists/partial" "$state/cache/archives/partial" "$state/root"
-: >"$state/status"
-printf 'deb [signed-by=%s] %s %s main\n' "$keys" "$uri" "$suite" >"$state/sources.list"
+mkdir -p "$state/root"
 
 apt() {
-    output=$(cd "$state" && apt-get -q -o Dir::Etc::SourceList="$state/sources.list" -o Dir::Etc::SourceParts=/nonexistent \
-        -o Dir::State::Lists="$state/lists" -o Dir::State::status="$state/status" -o Dir::Cache="$state/cache" \
-        -o APT::Sandbox::User="$(id -un)" -o Acquire::Languages=none -o Acquire::Retries=3 "$@" </dev/null 2>&1) || {
+    output=$(cd "$state" && apt_of "$suite" "$state" apt-get -q "$@" 2>&1) || {
         printf '%s\n' "$output" | tail -n 15 >&2
         fail "apt-get could not fetch $package of $suite" "Its reason stands above. Or put the program ${program##*/} into PATH."
     }
