@@ -3,13 +3,18 @@
 #
 # A part that passes is recorded in build/release-check, for this state of the source. So a run that was interrupted, or that
 # had a failure, continues with what is left. Each part's output is kept there too. Needs root, and `make services`.
+# Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. PYTEST_ARGS narrows the tests of a part,
+# which is then not recorded.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-all="lowest slow e2e upgrades patroni deb hosts chaos"
+# The parts deb and hosts try this machine's own Debian.
+ends=$(awk -F ' *[|] *' '$3 ~ /^[0-9.]+$/ { print tolower($2) "-" $3; print tolower($2) "-" $4 }' docs/reference/versions.md |
+    uniq | grep -vx "debian-$(. /etc/os-release && echo "${VERSION_ID:-}")" | xargs)
+all="lowest slow e2e upgrades patroni deb hosts chaos $ends"
 
-pytest() { make -s test PYTEST_ARGS="-ra $*"; }
+pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
 part_e2e() { pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
@@ -32,11 +37,45 @@ part_lowest() (
         tests/contract/test_contract_store.py tests/e2e/test_e2e_stores.py::test_switchover_under_load
 )
 
+# with NAME VERSION TEST...: these tests, also the slow ones, find that version of the program first.
+with() (
+    bin=$(scripts/program.sh "$1" "$2") || exit
+    [ "$1" != postgresql ] || export PGCTL_PG_BINDIR="$bin"
+    shift 2
+    PATH=$bin:$PATH pytest --slow "$@"
+)
+
+part_postgresql() {
+    with postgresql "$1" -m "'not slow and (pg or e2e)'" tests/unit tests/contract \
+        tests/e2e/test_e2e_life.py tests/e2e/test_e2e_data.py tests/e2e/test_e2e_synchronous.py tests/e2e/test_e2e_slots.py
+}
+part_etcd() { with etcd "$1" -k etcd tests/contract tests/e2e/test_e2e_stores.py tests/e2e/test_e2e_emptied_dcs.py; }
+# shellcheck disable=SC2046
+part_pgbackrest() { with pgbackrest "$1" $(grep -l 'which("pgbackrest")' tests/e2e/test_*.py); }
+part_haproxy() { with haproxy "$1" tests/e2e/test_e2e_haproxy.py tests/e2e/test_e2e_pgbouncer.py; }
+part_pgbouncer() { with pgbouncer "$1" tests/e2e/test_e2e_pgbouncer.py; }
+
+# In a copy of the checkout, which gets a virtual environment of its own.
+part_python() (
+    bin=$(scripts/program.sh python "$1") && place=$(mktemp -d) || exit
+    trap 'rm -rf "$place"' EXIT
+    chmod 755 "$place"
+    git ls-files -z | xargs -0 cp --parents -t "$place" && cd "$place" || exit
+    PYTHON=$bin/python3 pytest tests/unit tests/scenarios tests/contract/test_contract_fence.py tests/e2e/test_e2e_life.py
+)
+
+part_kubernetes() { scripts/kubernetes-test.sh; }
+
+part_debian() (
+    SUITE=$(debian_suite "$1") && export SUITE && package=$(scripts/hosts-deb.sh) || exit
+    scripts/deb-test.sh "$package" && IP=4 scripts/hosts-test.sh "$package" faults rehearsal
+)
+
 for part; do
     case " $all " in *" $part "*) ;; *) fail "there is no part \"$part\"" "The parts are: $all." ;; esac
 done
 [ "$(id -u)" = 0 ] || [ $# -gt 0 ] || fail "only root can make the hosts that some parts need" "Run it by sudo, or name parts."
-results=build/release-check/$(fingerprint pgctl tests scripts systemd setup.cfg)
+results=build/release-check/$(fingerprint pgctl tests scripts systemd kubernetes setup.cfg)
 mkdir -p "$results"
 trap 'exit 130' INT
 failed=
@@ -48,8 +87,9 @@ for part in ${*:-$all}; do
     say "release-check: $part"
     begun=$(date +%s)
     rm -f "$results/$part.passed"
-    { "part_$part" && : >"$results/$part.passed"; } 2>&1 | tee "$results/$part.log"
+    { "part_${part%-*}" "${part#*-}" && : >"$results/$part.passed"; } 2>&1 | tee "$results/$part.log"
     if [ -e "$results/$part.passed" ]; then result=passed; else result=failed failed="$failed $part"; fi
+    [ -z "${PYTEST_ARGS:-}" ] || rm -f "$results/$part.passed"
     say "release-check: $part $result after $(($(date +%s) - begun)) s"
 done
 [ -z "$failed" ] || fail "these parts failed:$failed" "Their output is in $results."
