@@ -16,6 +16,8 @@ log = logging.getLogger(__name__)
 
 _EVERY = 30.0
 """Seconds between two checks of this host."""
+_CERTIFICATE_EVERY = 5.0
+"""Seconds for which a host stays shut out after its clock was far ahead."""
 _VOTES_WITHIN = Seconds(2.0)
 
 
@@ -38,6 +40,7 @@ class HostCare:
         self._repair()
         self._renew()
         runner.repeat(_EVERY, self._check)
+        runner.repeat(_CERTIFICATE_EVERY, self._renew)
         if self._has_etcd():
             runner.repeat(etcd_leader.EVERY, self._place_etcd_leader)
 
@@ -49,7 +52,6 @@ class HostCare:
             with suppress(StoreUnreachable, OutcomeUnknown):  # the last list stays published
                 self._state.votes = etcd_members.read_voting_members(self._own().store.options, self._clock, _VOTES_WITHIN)
                 admission.name_etcd_hosts(self._own(), self._state.votes)
-        self._renew()
         self._repair()
 
     def _renew(self) -> None:
