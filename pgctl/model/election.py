@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pgctl.model import data_verdict, hazards, health, replay, states
+from pgctl.model import data_assessment, hazards, health, replay, states
 from pgctl.model.cluster import Cluster
-from pgctl.model.data_verdict import DataState, Verdict
+from pgctl.model.data_assessment import Assessment, DataState
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, State
 from pgctl.model.peer_status import PeerStatus
@@ -110,7 +110,7 @@ class Blocker(NamedTuple):
 
 def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTHING) -> Blocker | None:
     """The first reason why that member cannot become the primary; None if it is eligible."""
-    data = data_verdict.judge(election.cluster, member, election.leader)
+    data = data_assessment.judge(election.cluster, member, election.leader)
     found = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_harm(election, member))
     return next((each for each in found if each.reason not in assume.value), None)
 
@@ -132,7 +132,7 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
-    wal = (timeline, _stands_in(cluster, member), data_verdict.received(member, election.leader))
+    wal = (timeline, _stands_in(cluster, member), data_assessment.received(member, election.leader))
     replay_steps = replay.steps(member.lsn, member.replayed)
     # The former leader lets the others go first after a switchover, so they must not wait for its priority.
     priority = 0 if member.name == election.former_leader else member.tags.failover_priority
@@ -218,7 +218,7 @@ def stored_status(member: Member) -> PeerStatus:
     )
 
 
-def _of_member(election: Election, member: PeerStatus, data: Verdict) -> Iterator[Blocker]:
+def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """What keeps a member out however much WAL it has."""
     cluster, recovery_target = election.cluster, election.request.restored_to if election.request else ""
     if not member.reachable and _switching_primary(election) and member.state in (State.STARTING, State.RESTARTING):
@@ -251,7 +251,7 @@ def _of_member(election: Election, member: PeerStatus, data: Verdict) -> Iterato
         )
 
 
-def _of_replication(election: Election, member: PeerStatus, data: Verdict) -> Iterator[Blocker]:
+def _of_replication(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """What could lose commits, or keep the new primary from accepting them."""
     cluster, settings, led = election.cluster, election.cluster.settings, _is_led(election, member)
     if election.request is not None and election.request.restored_to:
@@ -317,7 +317,7 @@ def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
     if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
         return False
     proven = (each for each in election.sources if each.final and cluster.sync.is_standby(each.name))
-    complete = (each for each in proven if not data_verdict.lost_wal(cluster, each))
+    complete = (each for each in proven if not data_assessment.lost_wal(cluster, each))
     return any(each.timeline == member.timeline and each.lsn and each.lsn <= member.position for each in complete)
 
 

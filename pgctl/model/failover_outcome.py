@@ -21,7 +21,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.model import data_verdict, election, health
+from pgctl.model import data_assessment, election, health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume, Blocker, Election, Reason
@@ -143,7 +143,7 @@ def _settled(held: Election, member: PeerStatus) -> PeerStatus:
     cluster = held.cluster
     confirmed = cluster.status.slots.get(slot_name(member.name), 0) if cluster.leader and not member.primary else 0
     streams = (stored := cluster.member(member.name)) is not None and health.is_streaming(stored)
-    lsn = max(data_verdict.received(member, held.leader), confirmed if streams else 0)
+    lsn = max(data_assessment.received(member, held.leader), confirmed if streams else 0)
     return replace(member, lsn=Lsn(lsn), up_to_date=True, final=True, detached=True)
 
 
@@ -161,7 +161,7 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     position on an earlier one; an unknown timeline counts as equal.
     """
     heard = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
-    sound = not data_verdict.is_foreign(cluster, voter.identifier) and not data_verdict.lost_wal(cluster, voter)
+    sound = not data_assessment.is_foreign(cluster, voter.identifier) and not data_assessment.lost_wal(cluster, voter)
     known = voter.timeline is not None and member.timeline is not None
     return heard and sound and (_end(voter) <= _end(member) if known else voter.position <= member.position)
 

@@ -85,7 +85,7 @@ def _parameters(dynamic: Mapping[str, object], local: Mapping[str, object]) -> d
 
 
 def _joined(value: object) -> object:
-    """A list of plain values as the text that the server reads. Other lists stay, for `verdict.misread` to report."""
+    """A list of plain values as the text that the server reads. Other lists stay, for `rejections.misread` to report."""
     if isinstance(value, (list, tuple)) and all(isinstance(each, (str, int, float)) for each in value):
         return ",".join(map(str, value))
     return value

@@ -16,7 +16,7 @@ from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.model import addresses
 from pgctl.model.values import json_values
-from pgctl.model.values.etcd_status import EtcdStatus, verdict
+from pgctl.model.values.etcd_status import EtcdStatus, tolerance
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -194,4 +194,4 @@ def _status(answer: CallResult) -> EtcdStatus:
 
 def fault_tolerance(members: tuple[EtcdMember, ...]) -> str:
     """Says how many members may fail."""
-    return verdict([EtcdStatus(member.name, "") for member in members if not member.learner])
+    return tolerance([EtcdStatus(member.name, "") for member in members if not member.learner])

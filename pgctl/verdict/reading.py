@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
-from pgctl.model import data_verdict, election, failover_outcome, health
+from pgctl.model import data_assessment, election, failover_outcome, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.member import Member
@@ -127,7 +127,7 @@ class Reading:
         answers, leader = self.by_name, self.by_name.get(cluster.leader_name or "")
 
         def advanced(member: Member) -> Member:
-            now = data_verdict.received(answers.get(member.name) or PeerStatus(member.name, False), leader)
+            now = data_assessment.received(answers.get(member.name) or PeerStatus(member.name, False), leader)
             return member._replace(receive_lsn=max(now, member.receive_lsn)) if member.receive_lsn else member
 
         return cluster._replace(members=tuple(map(advanced, cluster.members)))

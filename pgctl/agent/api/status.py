@@ -227,7 +227,7 @@ def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
 def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
     """Why this member does what it does: the last rule, what made it hold, and what was passed over before it."""
     view, decision = snapshot.view, snapshot.decision
-    waited, data = view.recall(Vacancy).since, own_data.verdict(snapshot.decided_view or view)
+    waited, data = view.recall(Vacancy).since, own_data.assessment(snapshot.decided_view or view)
     return {
         "name": view.me,
         "scope": snapshot.scope,

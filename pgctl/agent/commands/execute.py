@@ -292,11 +292,11 @@ class CommandExecutor:
         self._restore_schedule(view)
         if self.scheduled is None or self.current_request is not None:
             return
-        verdict = scheduled_restart.verdict(self.scheduled, view, self._clock.wall())
-        if verdict is scheduled_restart.Turn.WAITS:
+        turn = scheduled_restart.turn(self.scheduled, view, self._clock.wall())
+        if turn is scheduled_restart.Turn.WAITS:
             return
-        if isinstance(verdict, scheduled_restart.Dropped):
-            log.warning("the scheduled restart is dropped: %s", verdict.why)
+        if isinstance(turn, scheduled_restart.Dropped):
+            log.warning("the scheduled restart is dropped: %s", turn.why)
         else:
             until = Instant(self._clock.now() + scheduled_restart.STALE * view.settings.loop_wait)
             self._give_request(RestartRequest(self.next_id, self.scheduled.timeout, by=self._scheduled_by), until)

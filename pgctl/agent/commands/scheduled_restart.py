@@ -58,7 +58,7 @@ def blocker(restart: ScheduledRestart, view: View) -> str | None:
     return restarts.blocker(view.cluster, apart_from=view.me) if view.cluster is not None else None
 
 
-def verdict(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
+def turn(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
     """What becomes of a scheduled restart now. In maintenance mode it waits until it is too late."""
     late = wall - instant(restart)
     if replaced(restart, view.server):

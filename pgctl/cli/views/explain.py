@@ -101,9 +101,9 @@ def in_full(explanation: Explanation, *, earlier: bool) -> tuple[str, ...]:
     )
 
 
-def _data(verdict: Explanation) -> str:
-    evidence = text(verdict, "evidence")
-    return text(verdict, "verdict") + (f": it {evidence}" if evidence else "")
+def _data(data: Explanation) -> str:
+    evidence = text(data, "evidence")
+    return text(data, "verdict") + (f": it {evidence}" if evidence else "")
 
 
 def _earlier_rules(explanation: Explanation) -> list[str]:

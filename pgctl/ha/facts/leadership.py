@@ -285,7 +285,7 @@ def sync_names_another_leader(view: ReadView) -> bool:
 @fact("another member was promoted meanwhile", "no other member was promoted meanwhile", _show_timelines)
 def cluster_moved_on(view: ReadView) -> bool:
     """The history has a later timeline than the server here, or `/sync` names another leader."""
-    return own_data.verdict(view).on_old_timeline or sync_names_another_leader(view)
+    return own_data.assessment(view).on_old_timeline or sync_names_another_leader(view)
 
 
 @fact(

@@ -17,7 +17,7 @@ from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import health
-from pgctl.model.data_verdict import DataState
+from pgctl.model.data_assessment import DataState
 from pgctl.model.server import Phase
 from pgctl.model.values.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.primitives.units import show_seconds
@@ -326,7 +326,7 @@ def unverified_standby(view: ReadView) -> bool:
 
 @fact("the data has diverged from its upstream's", "the data is not known to have diverged", show_divergence)
 def diverged(view: View) -> bool:
-    return own_data.verdict(view).state is DataState.DIVERGED
+    return own_data.assessment(view).state is DataState.DIVERGED
 
 
 @fact(

@@ -114,4 +114,4 @@ def why_give_way(view: ReadView) -> str | None:
         return "it did not come up in time"
     if not own_data.overtaken(view):
         return None
-    return f"it {own_data.verdict(view).evidence}" if own_data.stale(view) else "it lacks WAL of the last primary"
+    return f"it {own_data.assessment(view).evidence}" if own_data.stale(view) else "it lacks WAL of the last primary"

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model import data_verdict
+from pgctl.model import data_assessment
 from pgctl.model.history import History, TimelineClaim, updated_history
 from pgctl.model.server import Phase
 from pgctl.model.sync import SyncState
@@ -63,7 +63,7 @@ def corrected(view: View) -> View:
         (server.system_identifier, server.last_promotion),
         *((each.identifier, each.last_promotion) for each in view.peers or ()),
     ]
-    ours = (history for identifier, history in told if not data_verdict.is_foreign(cluster, identifier))
+    ours = (history for identifier, history in told if not data_assessment.is_foreign(cluster, identifier))
     last = max(ours, key=lambda history: history.timeline, default=History())
     won = view.leads and view.lease.held and server.phase in (Phase.PRIMARY, Phase.STANDBY)
     recorded = max(cluster.history.timeline, cluster.timeline_claim.timeline, 1)

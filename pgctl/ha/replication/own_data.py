@@ -1,6 +1,6 @@
-"""The verdict on the data here. Pure.
+"""The assessment of the data here. Pure.
 
-It begins with what every member could work out (`model.data_verdict`), and adds what only this one knows: its files, its
+It begins with what every member could work out (`model.data_assessment`), and adds what only this one knows: its files, its
 upstream's timeline history, and whether it lacks WAL that it wrote as the primary.
 """
 
@@ -8,9 +8,9 @@ from pgctl.ha.derived import derived
 from pgctl.ha.replication import divergence, foreign_timeline, remote_primary, replay_progress
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import ReadView, View, as_last_read
-from pgctl.model import data_verdict
+from pgctl.model import data_assessment
 from pgctl.model import lsn as lsns
-from pgctl.model.data_verdict import DataState, Verdict
+from pgctl.model.data_assessment import Assessment, DataState
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role
 from pgctl.model.peer_status import PeerStatus
@@ -18,14 +18,14 @@ from pgctl.model.server import UNKNOWN_END, Phase, WalEnd
 
 
 @derived
-def verdict(view: View) -> Verdict:
+def assessment(view: View) -> Assessment:
     """Worked out once for each view. While the DCS is unreachable, its last reading counts."""
     known = as_last_read(view)
-    return Verdict(DataState.UNKNOWN, "cannot be judged before the DCS was read") if known is None else _verdict(known)
+    return Assessment(DataState.UNKNOWN, "cannot be judged before the DCS was read") if known is None else _assess(known)
 
 
-def _verdict(view: ReadView) -> Verdict:
-    found = data_verdict.judge(view.cluster, status(view))
+def _assess(view: ReadView) -> Assessment:
+    found = data_assessment.judge(view.cluster, status(view))
     if found.state is DataState.FOREIGN:
         return found
     if foreign := foreign_timeline.why(view):
@@ -76,7 +76,7 @@ def status(view: View) -> PeerStatus:
 def stale(view: View) -> bool:
     """Whether this member was promoted last, and lacks WAL that it had then."""
     known = as_last_read(view)
-    return known is not None and verdict(view).state is DataState.STALE and _promoted_last(known)
+    return known is not None and assessment(view).state is DataState.STALE and _promoted_last(known)
 
 
 def unverified(view: ReadView) -> bool:

@@ -106,7 +106,7 @@ def _of_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
 def _fills_disk(view: ReadView, slot: Slot) -> bool:
     """Whether a member's slot retains more WAL than there is free space. That leaves room until the next checkpoint.
 
-    The position of a synchronous standby's slot says what it has confirmed (`data_verdict`), so that one is not moved.
+    The position of a synchronous standby's slot says what it has confirmed (`data_assessment`), so that one is not moved.
     """
     disk, sync = view.server.disk, view.cluster.sync
     if disk is None or slot.restart_lsn is None:

@@ -44,7 +44,7 @@ class EtcdHost(NamedTuple):
         return self.running != self.installed or self.reconfigured
 
 
-def verdict(members: Sequence[EtcdStatus]) -> str:
+def tolerance(members: Sequence[EtcdStatus]) -> str:
     """Says how many members may fail, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
     spare = (len(members) - 1) // 2 - len(unreachable)
@@ -55,10 +55,10 @@ def verdict(members: Sequence[EtcdStatus]) -> str:
 
 
 def describe(members: Sequence[EtcdStatus]) -> str:
-    """The verdict, with the running versions and the size of the data."""
+    """How many may fail, with the running versions and the size of the data."""
     versions = " and ".join(sorted({member.version for member in members if member.version}))
     grown = f"; {show_bytes(largest(members))} of data" if largest(members) else ""
-    return f"etcd {versions}".rstrip() + f": {verdict(members)}{grown}"
+    return f"etcd {versions}".rstrip() + f": {tolerance(members)}{grown}"
 
 
 def largest(members: Sequence[EtcdStatus]) -> int:

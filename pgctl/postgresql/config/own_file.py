@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from pgctl.model.member import RejectedParameter
 from pgctl.postgresql import files
+from pgctl.postgresql.config import rejections
 from pgctl.postgresql.config import text as config_text
-from pgctl.postgresql.config import verdict
 from pgctl.primitives.errors import ServerError, explained
 
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_][\w$.]*)(?:\s*=\s*|\s+)('(?:[^'\\]|\\.|'')*'|[^\s'#]+)\s*(?:#.*)?\Z")
@@ -46,7 +46,7 @@ def lines(path: Path, depth: int = 0) -> Iterator[Line]:
         raise ServerError(f'there is no file "{path}"')
     for number, written in enumerate(text.split("\n"), 1):
         line = read_line(written, path, number)
-        if line.name in verdict.INCLUDES:
+        if line.name in rejections.INCLUDES:
             yield from _included(line, depth + 1)
         else:
             yield line
@@ -112,10 +112,10 @@ def faults(output: Sequence[str], of: Sequence[Line], left: Sequence[int]) -> di
     for message in output:
         if (place := _PLACE.search(message)) and (index := int(place[1]) - 1) in left:
             unknown = "unrecognized configuration parameter" in message
-            found[index] = of[index].rejected(verdict.UNKNOWN if unknown else "syntax error")
+            found[index] = of[index].rejected(rejections.UNKNOWN if unknown else "syntax error")
     if found:
         return found
     in_force = {of[index].name: index for index in left if of[index].name}
-    for each in verdict.read(output, {name: of[index].value for name, index in in_force.items()}):
+    for each in rejections.read(output, {name: of[index].value for name, index in in_force.items()}):
         found[in_force[each.name]] = of[in_force[each.name]].rejected(each.reason, each.used)
     return found

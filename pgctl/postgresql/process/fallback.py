@@ -29,7 +29,7 @@ def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant
         _start(instance, conf, deadline, [])
     except ServerError as error:
         changes = last.changes(now)
-        if not changes or _is_no_verdict(instance, error) or start_errors.HBA_FAULT in error.message:
+        if not changes or _proves_nothing(instance, error) or start_errors.HBA_FAULT in error.message:
             raise
         log.error("%s; it is tried with the values that it last ran with for %s", error, ", ".join(changes))
         reason = error.detail or error.message
@@ -50,7 +50,7 @@ def _fall_back(instance: Instance, conf: ServerConfig, deadline: Instant, failed
         raise
 
 
-def _is_no_verdict(instance: Instance, error: ServerError) -> bool:
+def _proves_nothing(instance: Instance, error: ServerError) -> bool:
     return isinstance(error, StillStarting | StillEnding) or instance.cancelled()
 
 

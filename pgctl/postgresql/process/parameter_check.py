@@ -19,7 +19,7 @@ from pgctl.model.member import RejectedParameter
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import files, programs
 from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import own_file, paths, requirements, verdict
+from pgctl.postgresql.config import own_file, paths, rejections, requirements
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.config.own_file import Line
 from pgctl.postgresql.instance import Instance
@@ -45,14 +45,14 @@ def accepted(instance: Instance) -> tuple[Options, tuple[RejectedParameter, ...]
     until = instance.after(_WITHIN)
     found = {
         name: rejected(instance, section, until, managed=name == "parameters")
-        for name, section in verdict.sections(instance.options).items()
+        for name, section in rejections.sections(instance.options).items()
     }
-    taken = verdict.apply(instance.options, found)
+    taken = rejections.apply(instance.options, found)
     unmet = (
         *requirements.unmet_by_slots(instance.data_dir, taken),
         *missing_libraries(replace(instance, options=taken), until),
     )
-    taken = replace(taken, parameters=verdict.corrected(taken.parameters, unmet))
+    taken = replace(taken, parameters=rejections.corrected(taken.parameters, unmet))
     return taken, tuple(dict.fromkeys([*(each for section in found.values() for each in section), *unmet]))
 
 
@@ -94,8 +94,8 @@ def rejected(
     instance: Instance, section: Mapping[str, object], until: Instant, *, managed: bool = False
 ) -> tuple[RejectedParameter, ...]:
     """The parameters of the section that the server rejects. `managed` adds a cluster's limits. Raises ServerError."""
-    misread = verdict.misread(section, managed=managed)
-    asked = verdict.texts(section, {each.name for each in misread})
+    misread = rejections.misread(section, managed=managed)
+    asked = rejections.texts(section, {each.name for each in misread})
     lines = [Line(config_text.assignments({name: value}).strip(), name=name, value=value) for name, value in asked.items()]
     return suggest(instance, (*misread, *faults(instance, lines, until).values()), until)
 
@@ -152,7 +152,7 @@ def forget() -> None:
 def suggest(instance: Instance, rejected: Iterable[RejectedParameter], until: Instant) -> tuple[RejectedParameter, ...]:
     """The rejected parameters, with the nearest name of this version for each unknown one."""
     found = tuple(rejected)
-    return verdict.with_suggestions(found, _names(instance, until)) if any(map(verdict.is_unknown, found)) else found
+    return rejections.with_suggestions(found, _names(instance, until)) if any(map(rejections.is_unknown, found)) else found
 
 
 def _names(instance: Instance, until: Instant) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from pgctl.model.member import RejectedParameter, nothing
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import files as config_files
-from pgctl.postgresql.config import lockout, requirements, verdict
+from pgctl.postgresql.config import lockout, rejections, requirements
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
 from pgctl.postgresql.process import dry_run, parameter_check
@@ -81,9 +81,9 @@ class Configuration:
         """
         local = self.bare.section.local if with_own else nothing()
         options = pg_options.merge(local, document)
-        asked = {name for section in verdict.sections(options).values() for name in section}
-        named = verdict.includes(pg_options.merge(nothing(), document))
-        options = verdict.apply(options, dict.fromkeys(verdict.sections(options), named))
+        asked = {name for section in rejections.sections(options).values() for name in section}
+        named = rejections.includes(pg_options.merge(nothing(), document))
+        options = rejections.apply(options, dict.fromkeys(rejections.sections(options), named))
         rejected = parameter_check.accepted(replace(self.bare, options=options))[1]
         return (*named, *(each for each in rejected if each.name in asked), *(() if with_own else self._unfit(options)))
 

@@ -17,13 +17,15 @@ SECRET = RestSection(administrator=Credentials("admin", "p:ä"))
 GOOD = "Basic " + base64.b64encode("admin:p:ä".encode()).decode()
 
 
-def verdict(section: RestSection, requester: Requester, members: frozenset[str] = NOBODY, *, failsafe: bool = False) -> int:
+def answer_to(
+    section: RestSection, requester: Requester, members: frozenset[str] = NOBODY, *, failsafe: bool = False
+) -> int:
     refusal = Access(section).refusal(requester, lambda: members, failsafe=failsafe)
     return refusal.status if refusal else 200
 
 
 def test_without_any_rule_everybody_may() -> None:
-    assert verdict(RestSection(), Requester("203.0.113.5")) == 200
+    assert answer_to(RestSection(), Requester("203.0.113.5")) == 200
 
 
 @pytest.mark.parametrize(
@@ -43,7 +45,7 @@ def test_without_any_rule_everybody_may() -> None:
 )
 def test_allowlist_of_addresses_and_networks(address: str, status: int) -> None:
     section = RestSection(allowlist=("10.1.0.0/16", "192.0.2.7", "2001:db8::/32", "fe80::1"))
-    assert verdict(section, Requester(address)) == status
+    assert answer_to(section, Requester(address)) == status
 
 
 ACCOUNTS = RestSection(administrator=Credentials("a", "a"), operator=Credentials("o", "o"), reader=Credentials("r", "r"))
@@ -96,25 +98,25 @@ def test_who_is_on_this_host(peer: str, own: str, local: bool) -> None:
 
 
 def test_a_host_name_is_resolved_when_the_settings_are_loaded() -> None:
-    assert verdict(RestSection(allowlist=("localhost",)), Requester("127.0.0.1")) == 200
+    assert answer_to(RestSection(allowlist=("localhost",)), Requester("127.0.0.1")) == 200
 
 
 def test_a_list_of_unusable_entries_allows_nobody(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING):
-        assert verdict(RestSection(allowlist=("no such host.invalid",)), Requester("127.0.0.1")) == 403
+        assert answer_to(RestSection(allowlist=("no such host.invalid",)), Requester("127.0.0.1")) == 403
     assert "no such host.invalid" in caplog.text
 
 
 def test_members_are_allowed_where_that_is_configured() -> None:
     section, member = RestSection(allowlist_include_members=True), Requester("10.0.0.2")
-    assert verdict(section, member) == 403, "without a reading of the store nobody is a member"
-    assert verdict(section, member, frozenset({"10.0.0.2"})) == 200
-    assert verdict(RestSection(allowlist=("192.0.2.1",)), member, frozenset({"10.0.0.2"})) == 403
+    assert answer_to(section, member) == 403, "without a reading of the store nobody is a member"
+    assert answer_to(section, member, frozenset({"10.0.0.2"})) == 200
+    assert answer_to(RestSection(allowlist=("192.0.2.1",)), member, frozenset({"10.0.0.2"})) == 403
 
 
 def test_failsafe_pings_do_not_need_to_be_members_but_obey_the_list() -> None:
-    assert verdict(RestSection(allowlist_include_members=True), Requester("10.0.0.9"), failsafe=True) == 200
-    assert verdict(RestSection(allowlist=("192.0.2.1",)), Requester("10.0.0.9"), failsafe=True) == 403
+    assert answer_to(RestSection(allowlist_include_members=True), Requester("10.0.0.9"), failsafe=True) == 200
+    assert answer_to(RestSection(allowlist=("192.0.2.1",)), Requester("10.0.0.9"), failsafe=True) == 403
 
 
 @pytest.mark.parametrize(
@@ -136,14 +138,14 @@ def test_wrong_credentials(authorization: str, status: int, text: str) -> None:
 
 
 def test_right_credentials() -> None:
-    assert verdict(SECRET, Requester("10.0.0.9", GOOD)) == 200
+    assert answer_to(SECRET, Requester("10.0.0.9", GOOD)) == 200
 
 
 @pytest.mark.parametrize(("verify", "status"), [("none", 200), ("optional", 403), ("REQUIRED", 403), ("typo", 200)])
 def test_a_client_certificate_is_wanted_where_they_are_verified(verify: str, status: int) -> None:
     section = RestSection(certfile="server.pem", verify_client=verify)
-    assert verdict(section, Requester("10.0.0.9")) == status
-    assert verdict(section, Requester("10.0.0.9", has_certificate=True)) == 200
+    assert answer_to(section, Requester("10.0.0.9")) == status
+    assert answer_to(section, Requester("10.0.0.9", has_certificate=True)) == 200
 
 
 def test_checks_come_in_order_address_certificate_password() -> None:
@@ -182,7 +184,7 @@ def test_a_page_of_another_site_is_known_by_what_browsers_say(origin: str, host:
 @pytest.mark.parametrize(("allowed", "status"), [("", 403), ("*", 200), ("http://b", 200), ("http://c", 403)])
 def test_a_page_of_another_site_gives_no_orders_by_its_readers_password(allowed: str, status: int) -> None:
     section = replace(SECRET, http_extra_headers={"access-control-allow-origin": allowed})
-    assert verdict(section, Requester("10.0.0.1", GOOD, foreign_page="http://b")) == status
+    assert answer_to(section, Requester("10.0.0.1", GOOD, foreign_page="http://b")) == status
 
 
 @pytest.mark.parametrize(

@@ -526,8 +526,8 @@ FAILURE = FailedStart((PendingParameter("huge_pages", "", "on"),), "no memory")
 def test_no_pending_restart_follows_a_failed_start(here: bool) -> None:
     other = Member(MemberName("z"), failed_start=None if here else FAILURE)
     seen = view(server=replace(PENDING, failed_start=FAILURE if here else None), cluster=Cluster("prod", members=(other,)))
-    assert isinstance(scheduled_restart.verdict(planned(restart_pending=True), seen, FakeClock().wall()), Dropped)
-    assert scheduled_restart.verdict(planned(), seen, FakeClock().wall()) is Turn.DUE
+    assert isinstance(scheduled_restart.turn(planned(restart_pending=True), seen, FakeClock().wall()), Dropped)
+    assert scheduled_restart.turn(planned(), seen, FakeClock().wall()) is Turn.DUE
     assert "huge_pages = on" in scheduled_restart.blocker(planned(restart_pending=True), seen)
 
 
@@ -569,7 +569,7 @@ REPLACED = view(server=ServerState(Phase.PRIMARY, Postmaster(8, 2.0, "2026-01-02
     ],
 )
 def test_when_a_scheduled_restart_begins(late: float, seen: View, why: Turn | Dropped) -> None:
-    assert scheduled_restart.verdict(planned(), seen, type(seen.wall)(FakeClock().wall() + late)) == why
+    assert scheduled_restart.turn(planned(), seen, type(seen.wall)(FakeClock().wall() + late)) == why
 
 
 def test_versions_as_numbers() -> None:

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.model import data_verdict, election
+from pgctl.model import data_assessment, election
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
-from pgctl.model.data_verdict import DataState
+from pgctl.model.data_assessment import DataState
 from pgctl.model.election import Assume, Election, Reason
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.history import History, HistoryLine
@@ -89,7 +89,7 @@ def test_what_a_synchronous_standby_lacks_was_never_acknowledged_unless_it_had_c
     cluster = LEADERLESS._replace(**SYNC)
     assert reason(Election(cluster), member(lsn=FAR)) is None
     confirmed = cluster._replace(status=Status(END, {"b": END}))
-    assert data_verdict.judge(confirmed, member(lsn=FAR)).state is DataState.STALE
+    assert data_assessment.judge(confirmed, member(lsn=FAR)).state is DataState.STALE
     assert reason(Election(confirmed), member(lsn=FAR)) is Reason.STALE
 
 

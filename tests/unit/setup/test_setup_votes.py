@@ -8,7 +8,7 @@ import pytest
 from pgctl.cli.doctor import checks
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName
-from pgctl.model.values.etcd_status import EtcdStatus, describe, host_report, verdict
+from pgctl.model.values.etcd_status import EtcdStatus, describe, host_report, tolerance
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict.reading import Certificate, Host, Reading
 
@@ -33,7 +33,7 @@ def votes(count, silent=0):
     ],
 )
 def test_more_than_half_have_to_answer(count, silent, text):
-    assert verdict(votes(count, silent)) == text
+    assert tolerance(votes(count, silent)) == text
 
 
 def test_what_runs_there_is_told_with_the_votes():

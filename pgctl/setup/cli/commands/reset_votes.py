@@ -9,7 +9,7 @@ from pgctl.cli.operations import switchover
 from pgctl.cli.output import prompt
 from pgctl.model import failover_outcome, health
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.values.etcd_status import EtcdStatus, verdict
+from pgctl.model.values.etcd_status import EtcdStatus, tolerance
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, plan
@@ -64,7 +64,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
         "If `pgctl list` gets no answer, run the same command again. If it shows no leader: pgctl failover."
     )
     host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout, answers))
-    context.print_message(f"etcd: {verdict((EtcdStatus(name, own),))}")
+    context.print_message(f"etcd: {tolerance((EtcdStatus(name, own),))}")
     if configuration.section(text, "postgresql"):
         hosts.use_file_of_agent(context)
         leader = _await_primary(context, name)

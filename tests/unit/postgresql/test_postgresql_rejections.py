@@ -4,13 +4,13 @@ import pytest
 
 from pgctl.model.member import RejectedParameter
 from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import verdict
+from pgctl.postgresql.config import rejections
 
 
 @pytest.mark.parametrize(
     ("output", "reason", "used"),
     [
-        ('LOG:  unrecognized configuration parameter "X" in file "/a" line 5', verdict.UNKNOWN, ""),
+        ('LOG:  unrecognized configuration parameter "X" in file "/a" line 5', rejections.UNKNOWN, ""),
         ('2026 [7] LOG:  10 s is outside the valid range for parameter "x" (30 .. 86400)',
          "10 s is outside the valid range (30 .. 86400)", "30"),
         ('LOG:  90000 s is outside the valid range for parameter "x" (30 s .. 86400 s)',
@@ -23,13 +23,13 @@ from pgctl.postgresql.config import verdict
 )  # fmt: skip
 def test_a_message_is_read(output: str, reason: str, used: str) -> None:
     text = 'LOG:  skipping missing configuration file "/y"\n' + output + '\nFATAL:  configuration file "/a" contains errors'
-    assert verdict.read(text.splitlines(), {"x": "v", "y": "1"}) == (RejectedParameter("x", "v", reason, used),)
+    assert rejections.read(text.splitlines(), {"x": "v", "y": "1"}) == (RejectedParameter("x", "v", reason, used),)
 
 
 def test_an_unknown_name_gets_the_nearest_but_not_a_far_one() -> None:
-    rejected = [RejectedParameter(name, "1", verdict.UNKNOWN) for name in ("work_men", "stats_temp_directory")]
-    reasons = [each.reason for each in verdict.with_suggestions(rejected, ("work_mem", "data_directory"))]
-    assert reasons == [f'{verdict.UNKNOWN} (did you mean "work_mem"?)', verdict.UNKNOWN]
+    rejected = [RejectedParameter(name, "1", rejections.UNKNOWN) for name in ("work_men", "stats_temp_directory")]
+    reasons = [each.reason for each in rejections.with_suggestions(rejected, ("work_mem", "data_directory"))]
+    assert reasons == [f'{rejections.UNKNOWN} (did you mean "work_mem"?)', rejections.UNKNOWN]
 
 
 def test_what_needs_no_server_to_tell() -> None:
@@ -41,7 +41,7 @@ def test_what_needs_no_server_to_tell() -> None:
         "search_path": ["a", "b"],
         "work mem": 3,
     }
-    found = verdict.misread(pg_options.merge({}, {"parameters": given}).parameters, managed=True)
+    found = rejections.misread(pg_options.merge({}, {"parameters": given}).parameters, managed=True)
     assert [f"{each}, {each.used}" for each in found] == [
         'log_line_prefix = "db=%d:": YAML took it apart: write the value in quotes, ',
         'work mem = "3": no name that PostgreSQL can read, ',
@@ -52,7 +52,7 @@ def test_what_needs_no_server_to_tell() -> None:
 
 def test_what_may_hold_a_secret_is_not_told() -> None:
     """Members publish what they reject."""
-    (found,) = verdict.misread({"archive_command": {"push --password": "hush"}}, managed=False)
+    (found,) = rejections.misread({"archive_command": {"push --password": "hush"}}, managed=False)
     assert str(found) == "archive_command = (hidden): YAML took it apart: write the value in quotes"
 
 
@@ -60,6 +60,6 @@ def test_a_set_of_parameters_is_corrected_by_itself() -> None:
     """What a replica's own value is does not touch the one for all."""
     options = pg_options.merge({}, {"parameters": {"a": 1, "b": 2, "c": 3}, "parameters_replica": {"b": 9}})
     rejected = {"parameters": (RejectedParameter("a", "1", ""), RejectedParameter("b", "2", "", "5"))}
-    found = verdict.apply(options, rejected)
+    found = rejections.apply(options, rejected)
     assert found.parameters == {"b": "5", "c": 3}
     assert found.role_parameters["replica"] == {"b": 9}

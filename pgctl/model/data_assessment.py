@@ -1,4 +1,4 @@
-"""The verdict on a member's data, from the DCS and from what members publish. Pure.
+"""The assessment of a member's data, from the DCS and from what members publish. Pure.
 
 A member knows more of its own data than it publishes: `ha.replication.own_data` adds that.
 """
@@ -24,7 +24,7 @@ class DataState(StrEnum):
     UNKNOWN = "unknown"
 
 
-class Verdict(NamedTuple):
+class Assessment(NamedTuple):
     """`evidence` follows the member's name in a sentence. `lag` and `on_old_timeline` are set in every state."""
 
     state: DataState
@@ -34,8 +34,8 @@ class Verdict(NamedTuple):
     on_old_timeline: bool = False
 
 
-def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Verdict:
-    """The verdict on that member's data. The status of a running `leader` is more recent than the DCS."""
+def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Assessment:
+    """The assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
     written = (leader.lsn if leader else 0) or cluster.status.optime
     lag = lsns.lag(written, received(member, leader)) if not member.reachable or member.lacks(written) else 0
     timeline = max(cluster.history.timeline, (leader.timeline if leader else 0) or 0)
@@ -55,7 +55,7 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
         state, evidence = DataState.BEHIND, f"is {show_bytes(lag)} behind"
     else:
         state, evidence = DataState.CURRENT, ""
-    return Verdict(state, evidence, lag, old)
+    return Assessment(state, evidence, lag, old)
 
 
 def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
