@@ -92,6 +92,13 @@ def request_for(key: str, name: str) -> str:
     return x509.request_for(key, name)
 
 
+def mark(certificate: str) -> str:
+    """The same for a CA's certificate and for those that are cross-signed from it. Raises PgctlError."""
+    from pgctl.setup import x509
+
+    return digest(x509.identity(certificate))
+
+
 def is_issued_by(certificate: str, issuer: str) -> bool:
     from pgctl.setup import x509
 

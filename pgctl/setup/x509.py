@@ -117,6 +117,13 @@ def levels(certificate: str) -> float:
     return math.inf if basic.path_length is None else basic.path_length + 1
 
 
+def identity(certificate: str) -> str:
+    """Its key and its expiry, which stay when it is cross-signed. Raises PgctlError."""
+    with _explained("cannot read a certificate"):
+        found = _certificate(certificate)
+        return f"{x509.SubjectKeyIdentifier.from_public_key(found.public_key()).digest.hex()} {found.not_valid_after_utc}"
+
+
 def subject_of(certificate: str) -> str:
     """Such as CN=pgctl. Raises PgctlError."""
     with _explained("cannot read a certificate"):
@@ -196,7 +203,7 @@ def _builder(
         .issuer_name(issuer)
         .serial_number(x509.random_serial_number())
         .not_valid_before(start)
-        .not_valid_after(start + timedelta(days=days))
+        .not_valid_after(start + timedelta(seconds=round(days * 86400)))
     )
 
 

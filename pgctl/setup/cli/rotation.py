@@ -50,6 +50,10 @@ class Rotation:
         """The member that has the secret of an unfinished change."""
         self._voters()
 
+    def has(self, mark: str) -> bool:
+        """Whether this is the secret of the unfinished change or, without one, that of all members."""
+        return all(each.mark == mark for name, each in self._found.items() if self.holder in (None, name))
+
     def run(self, make: Callable[[], object]) -> None:
         """`make` returns the new secret, and is not called to finish a change."""
         first, self._context.if_interrupted = self.holder or next(iter(self.members)), hosts.CONTINUE

@@ -26,7 +26,7 @@ def anchor_of(layout: Layout) -> str:
 
 def read(layout: Layout) -> Progress:
     pending = bool(previous(layout)) or host.text_of(layout.etcd_changed) == _FOR_THE_CA
-    return Progress(ca.fingerprint(anchor_of(layout)), pending)
+    return Progress(ca.mark(anchor_of(layout)), pending)
 
 
 def previous(layout: Layout) -> tuple[str, ...]:
@@ -41,7 +41,7 @@ def take(layout: Layout, name: str, key: str, replaces: str | None, now: Wall) -
     """Trusts the CA in `key` too, and gets a certificate from it. `ca.key` comes first, as it marks the change."""
     with host.locked(layout):
         trusted, anchor = host.required_text(layout.ca_certificate), ca.chain("", key)[-1]
-        progress.check_take(read(layout), ca.fingerprint(anchor), replaces)
+        progress.check_take(read(layout), ca.mark(anchor), replaces)
         certificate = host.required_text(layout.certificate)
         if certificates.split(certificate)[1:] != ca.chain("", key):  # each new one makes the proxies reload
             certificate = renewal.signed(layout, key, name, (), now)

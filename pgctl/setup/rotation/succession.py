@@ -56,9 +56,3 @@ def successor(key: str, given: str, ca_certificate: str, ca_key: str, now: Wall)
     as_it_is = len(found) == 1 and x509.levels(found[0]) == math.inf  # a limit would keep it from signing its own successor
     anchor = found[0] if as_it_is else x509.cross_sign(found[0], found[0], key, start)
     return "".join((x509.plain_key(key), *found[:-1], crossed, anchor))
-
-
-def is_from(ca_certificate: str, ca_key: str, key: str, given: str) -> bool:
-    """Whether the present two files were made of this CA. Raises PgctlError."""
-    anchor = ca.chain(ca_certificate, ca_key)[-1]
-    return x509.has_key(anchor, key) and certificates.ends(anchor)[0] == certificates.ends(given)[0]

@@ -93,11 +93,10 @@ def test_clients_with_the_previous_ca_keep_working_and_the_members_drop_it(hosts
 @pytest.mark.parametrize(("limit", "key"), [("", "rsa:2048"), (",pathlen:0", EC)])
 def test_the_root_of_an_organisation(hosts, tmp_path, limit, key):
     given = organisation(tmp_path, "root", extensions=IS_CA.format(limit), key=key)
-    files = read(hosts[0].ca_certificate), read(hosts[0].ca_key)
-    assert not succession.is_from(*files, *given)
+    assert authority.read(hosts[0]).mark != ca.mark(given[1])
     change(hosts, given)
     assert accepts(tmp_path / "root.crt", hosts[0]) and accepts(tmp_path / "old.crt", hosts[0])
-    assert succession.is_from(read(hosts[0].ca_certificate), read(hosts[0].ca_key), *given)
+    assert authority.read(hosts[0]).mark == ca.mark(given[1])
     change(hosts)
 
 
@@ -117,7 +116,7 @@ def test_a_ca_whose_certificate_is_extended_keeps_its_key(hosts, tmp_path):
     change(hosts, (key, read(tmp_path / "root.crt")))
     openssl(tmp_path, "x509 -in root.crt -key root.key -days 900 -out longer.crt")
     longer = read(tmp_path / "longer.crt")
-    assert not succession.is_from(read(hosts[0].ca_certificate), read(hosts[0].ca_key), key, longer)
+    assert authority.read(hosts[0]).mark != ca.mark(longer)
     change(hosts, (key, longer))
     assert read(hosts[0].ca_certificate) == longer
 

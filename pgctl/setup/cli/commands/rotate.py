@@ -7,7 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.primitives.errors import ConfigError, RequestRefused, UsageError
 from pgctl.primitives.units import Seconds
-from pgctl.setup import configuration, contact, etcd_members, host, next_host, x509
+from pgctl.setup import ca, configuration, contact, etcd_members, host, next_host, x509
 from pgctl.setup.admission import Request
 from pgctl.setup.cli import hosts, rotation
 from pgctl.setup.cli.hosts import LAYOUT
@@ -81,7 +81,7 @@ def _passwords(context: CommandContext, text: str, *, yes: bool) -> None:
 def _ca(context: CommandContext, given: tuple[str, str] | None, *, yes: bool) -> None:
     change = Rotation(context, Secret.CA)
     files = host.required_text(LAYOUT.ca_certificate), host.required_text(LAYOUT.ca_key)
-    has_it = given is not None and succession.is_from(*files, *given)
+    has_it = given is not None and change.has(ca.mark(given[1]))
     if has_it and change.holder is None:
         context.print_message("The cluster has this CA already.")
         return

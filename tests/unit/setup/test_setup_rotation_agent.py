@@ -1,0 +1,65 @@
+"""What a member does and refuses when `pgctl rotate` asks, with its real file and a loop that reloads at once."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from pgctl.agent.workers.long_commands import OwnConfiguration
+from pgctl.config import build
+from pgctl.config.reader import Reader
+from pgctl.primitives.errors import RequestRefused
+from pgctl.setup import host, yaml_edit
+from pgctl.setup.agent import rotation
+from tests.unit.setup.test_setup_admission import FirstHost
+
+NEW = {"role postgres": "a", "role replicator": "b", "api pgctl": "c", "api reader": "d"}
+
+
+class Agent:
+    def __init__(self, root):
+        self.host = FirstHost(root)
+        self.running, self.clock = self.host.own, self.host.clock
+        self.own = OwnConfiguration(lambda: self.running, self._reload)
+
+    def _reload(self):
+        path = self.host.layout.configuration
+        reader = Reader(yaml_edit.read(host.text_of(path)))
+        self.running = build.configuration(reader, source=path, run_dir=lambda named, _: named, home="")
+
+    def ask(self, step, **more):
+        return rotation.answer(self, SimpleNamespace(body={"secret": "passwords", "step": step, **more}))
+
+    @property
+    def passwords(self):
+        return self.running.postgres.superuser.password, self.running.postgres.superuser.previous_password
+
+
+@pytest.fixture
+def agent(tmp_path):
+    return Agent(tmp_path)
+
+
+def test_each_step_is_in_effect_when_it_is_answered(agent):
+    before = agent.ask("report")
+    taken = agent.ask("take", new=NEW, replaces=before["mark"])
+    assert taken["pending"] and agent.passwords == ("a", "secret")
+    agent.running = agent.host.own  # as if the run had stopped before the reload
+    assert agent.ask("spread", to="db1", mark=taken["mark"]) == taken and agent.passwords == ("a", "secret")
+    assert agent.ask("finish", mark=taken["mark"]) == {**taken, "pending": False} and agent.passwords == ("a", "")
+
+
+def test_the_steps_of_another_change_are_refused(agent):
+    before = agent.ask("report")
+    agent.ask("take", new=NEW)
+    for step, more in (("take", {"new": {"role postgres": "other"}}), ("finish", {"mark": before["mark"]})):
+        with pytest.raises(RequestRefused, match="another change"):
+            agent.ask(step, **more)
+    assert agent.passwords == ("a", "secret")
+
+
+def test_a_member_that_lets_anybody_in_takes_no_secret(agent):
+    rest = agent.running.rest
+    agent.running = agent.running._replace(rest=replace(rest, administrator=rest.administrator._replace(password="")))
+    with pytest.raises(RequestRefused, match=r"no restapi\.authentication"):
+        agent.ask("take", new=NEW)
