@@ -75,7 +75,11 @@ def _blockers(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
         restart = "systemctl restart pgctl-agent" if installed.agents else "pgctl restart"
         found.append(f"there is no standby that could take over: `{restart}` stops the server for some seconds")
     for name, host in installed.hosts.items():
-        if isinstance(host, str):
+        if isinstance(host, str) and name in installed.agents and installed.agents[name].before_1:
+            found.append(
+                f"the agent of {name} runs an earlier release, and fails to name its binaries: restart it on its host"
+            )
+        elif isinstance(host, str):
             found.append(f"{name} does not say which binaries it has: {host}")
         elif not host.bin_dir:
             found.append(

@@ -12,7 +12,9 @@ import pgctl
 from pgctl.agent.system import updates
 from pgctl.rest import schema
 from pgctl.upgrade.agent import own_restart
+from pgctl.upgrade.cli import minor
 from pgctl.upgrade.outdated import AgentRelease
+from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.upgrade.cli.test_cli_upgrade import installed, restarts
 
@@ -83,6 +85,13 @@ def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod:
     done = updated(prod, "b", problem="its unit lacks Restart=always")
     result = prod.run("upgrade", "--force")
     assert not done and "b: the agent runs pgctl 1.0.0" in result.stdout and "lacks Restart=always" in result.stdout
+
+
+def test_an_agent_from_before_1_that_pgctl_cannot_restart_is_no_internal_error() -> None:
+    hosts = {"b": "internal error"}
+    found = minor.Installed(hosts, {"b": AgentRelease("0.1.0", problem="systemd does not run it")})
+    blocker = minor.make_plan(site.cluster("a", "b", leader="a"), found).blockers[-1]
+    assert blocker.endswith("restart it on its host") and "internal" not in blocker
 
 
 @pytest.mark.parametrize(
