@@ -50,14 +50,16 @@ def login(context: CommandContext, username: str | None, password: str | None, d
     environment = load.environment()
     agent = agent_login(context, database or environment.get("PGDATABASE", "postgres"))
     if username or password or not agent.username or environment.get("PGUSER") or environment.get("PGSERVICE"):
-        return Login(username, password, database, agent.options)
-    return Login(database=database, options=agent.options, fallback=agent)
+        return Login(username, password, database, host_certificate(context))
+    return Login(database=database, options=host_certificate(context), fallback=agent)
 
 
 def agent_login(context: CommandContext, database: str) -> Login:
     """Returns the login of this host's agent, without a role if there is no agent here."""
     name, password = context.configuration().superuser
-    return Login(name or None, password or None, database, host_certificate(context))
+    certificate, key = context.configuration().superuser_certificate
+    own = {"sslcert": certificate, "sslkey": key} if certificate and os.access(key, os.R_OK) else {}
+    return Login(name or None, password or None, database, own or host_certificate(context))
 
 
 def host_certificate(context: CommandContext) -> dict[str, str]:

@@ -98,6 +98,7 @@ def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
         source,
         _api_url(reader),
         (reader.text(f"{superuser}.username"), reader.text(f"{superuser}.password")),
+        (reader.text(f"{superuser}.sslcert"), reader.text(f"{superuser}.sslkey")),
     )
 
 

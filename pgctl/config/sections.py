@@ -213,6 +213,8 @@ class CtlConfiguration(NamedTuple):
     """The API of this host's agent, if the file is an agent's. It is asked when the DCS does not answer."""
     superuser: tuple[str, str] = ("", "")
     """The name and password with which that agent logs in to PostgreSQL."""
+    superuser_certificate: tuple[str, str] = ("", "")
+    """The files of its certificate and key for that."""
 
     def __repr__(self) -> str:
         return f"CtlConfiguration({self.source})"

@@ -8,7 +8,7 @@ k() { node kubectl --namespace "$namespace" "$@"; }
 in_pod() { where=$1 && shift && k exec "$where" -- "$@"; }
 primary() { k get pods -l role=primary -o 'jsonpath={.items[*].metadata.name}'; }
 standby() { k get pods -l role=replica -o 'jsonpath={.items[0].metadata.name}'; }
-sql() { in_pod "$1" psql -XAtq -v ON_ERROR_STOP=1 -d "${3:-shop}" -c "$2"; } # POD STATEMENT [DATABASE]
+sql() { in_pod "$1" psql -XAtq -v ON_ERROR_STOP=1 -d shop -c "$2"; } # POD STATEMENT
 address() { k get service "$1" -o 'jsonpath={.spec.clusterIP}'; }
 secret() { k get secret "$1" -o "jsonpath={.data.$2}" | base64 -d; }
 
@@ -58,8 +58,7 @@ make_cluster() {
     new_namespace
     apply
     healthy
-    sql "$(primary)" "CREATE ROLE shop LOGIN PASSWORD 'for-trials'" postgres
-    sql "$(primary)" "CREATE DATABASE shop OWNER shop" postgres
+    echo "CREATE ROLE shop LOGIN PASSWORD 'for-trials'; CREATE DATABASE shop OWNER shop" | k exec -i "$(standby)" -- pgctl psql
     sql "$(primary)" "SET ROLE shop; CREATE TABLE written (n bigint PRIMARY KEY)"
 }
 

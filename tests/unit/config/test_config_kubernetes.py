@@ -55,6 +55,13 @@ def test_a_pod_of_the_manifest_has_all_it_needs(tmp_path: Path, way: str, option
     }
 
 
+def test_a_command_in_a_pod_knows_the_superusers_certificate(tmp_path: Path) -> None:
+    text, environment = parts("configmaps")
+    (tmp_path / "pgctl.yaml").write_text(text, encoding="utf-8")
+    found = load.load_ctl(str(tmp_path / "pgctl.yaml"), environment=environment)
+    assert found.superuser_certificate == ("/etc/pgctl-tls/tls.crt", "/etc/pgctl-tls/tls.key")
+
+
 def test_what_a_platform_tells_makes_no_dcs(tmp_path: Path) -> None:
     file = tmp_path / "one.yaml"
     file.write_text("scope: prod\netcd3: {host: 'h:2379'}\n", encoding="utf-8")
