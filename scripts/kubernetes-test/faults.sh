@@ -63,7 +63,7 @@ api_server_lost_in_failsafe_mode() {
 
 copy() {
     k debug "$pod" --image=pgctl --image-pull-policy=Never --profile=restricted --copy-to=copy -- sleep 600 >/dev/null
-    await says "uses\|in use" k logs copy -c pgctl
+    await says "another agent looks after the data directory" k logs copy -c pgctl
     k delete pod copy --grace-period=3 >/dev/null
 }
 
