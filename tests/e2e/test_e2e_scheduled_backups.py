@@ -130,6 +130,13 @@ def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, reposi
     assert (first / "backup_label").exists() and not list(first.glob("*.signal"))
     assert not own_file.values(first / "postgresql.auto.conf"), "nothing overrides the agent's recovery settings"
 
+    in_pod, passphrase_file = repository.with_name("in-pod"), repository.with_name("passphrase")
+    passphrase_file.write_text(passphrase)
+    backup(cluster, "bootstrap", repository, "--passphrase-file", passphrase_file, "--datadir", in_pod)
+    keys = re.search(r"--config=(\S+)/pgbackrest.conf", (in_pod / "postgresql.auto.conf").read_text())[1]
+    shutil.rmtree(keys)
+    assert [path.name for path in in_pod.glob("*.signal")] == ["recovery.signal"]
+
     cluster.lose_host(standby)
     cluster.end_lease(standby)
     shutil.rmtree(data_dir(cluster, standby))

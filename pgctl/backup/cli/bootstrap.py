@@ -60,6 +60,7 @@ def _restore(method: Mapping[str, object], data_dir: Path) -> None:
     recovery = {name: str(value) for name, value in json_values.fields(method["recovery_conf"]).items()}
     path = data_dir / "postgresql.auto.conf"
     files.write(path, (files.read_text(path) or "") + config_text.assignments(recovery))
+    files.write(data_dir / "recovery.signal", "")
 
 
 def _keep_former_settings(directory: Path, data_dir: Path) -> None:
