@@ -234,8 +234,9 @@ def _store_wiped(cluster: HostsCluster, _: str) -> Iterator[Taken]:
     yield ()
 
 
+POWER_CUT = Fault("power cut of one host", 6, _power_cut(1))
 FAULTS: Sequence[Fault] = (
-    Fault("power cut of one host", 6, _power_cut(1)),
+    POWER_CUT,
     Fault("power cut of two hosts", 2, _power_cut(2)),
     Fault("power cut of all hosts", 3, _power_cut(3)),
     Fault("power cut, and a slow recovery", 3, _slow_recovery),

@@ -48,7 +48,7 @@ class Taken:
 
 
 @dataclass(frozen=True)
-class Verdict:
+class Violation:
     """What went wrong, and whose logs tell more; `void` when the machine stood still just then."""
 
     what: str
@@ -56,23 +56,23 @@ class Verdict:
     void: bool = False
 
 
-def everybody_streams(astray: Callable[[], Collection[str]], timer: Timer) -> Iterable[Verdict]:
+def everybody_streams(astray: Callable[[], Collection[str]], timer: Timer) -> Iterable[Violation]:
     """Within two minutes of the last fault, which `timer` counts; waits as long."""
     while names := astray():
         if max(timer.own, timer.real / 1.5) > HEALED:
-            yield Verdict(f"{' and '.join(names)} do not stream {timer.real:.0f} s after the last fault", tuple(names))
+            yield Violation(f"{' and '.join(names)} do not stream {timer.real:.0f} s after the last fault", tuple(names))
             return
         time.sleep(0.2)
 
 
-def one_writer(spans: Sequence[Span], stalls: Iterable[tuple[float, float]], ttl: float) -> Iterable[Verdict]:
+def one_writer(spans: Sequence[Span], stalls: Iterable[tuple[float, float]], ttl: float) -> Iterable[Violation]:
     """Never two writable servers."""
     pauses = tuple(stalls)
     for both in overlaps(spans):
         names = (both.first.member, both.second.member)
         begin, end = max(both.first.begin, both.second.begin), min(both.first.end, both.second.end)
         void = any(since < end and until > begin - ttl for since, until in pauses)
-        yield Verdict(f"{' and '.join(names)} were writable at once for {both.seconds:.2f} s", names, void)
+        yield Violation(f"{' and '.join(names)} were writable at once for {both.seconds:.2f} s", names, void)
 
 
 def no_row_lost(
@@ -82,7 +82,7 @@ def no_row_lost(
     data_lost: Sequence[tuple[str, float]],
     *,
     synchronous: bool,
-) -> Iterable[Verdict]:
+) -> Iterable[Violation]:
     """With synchronous replication no acknowledged row is lost; without it none that a host still had which could be asked
 
     when the next leader was promoted. A primary that has no standby goes on alone: what it alone had goes with its data.
@@ -106,13 +106,13 @@ def no_row_lost(
                 if not any(one.member == name and one.begin < promoted.begin < one.end + REACHED for one in taken):
                     found.setdefault((name, f"{name} had them when {promoted.member} was promoted"), []).append(row.id)
     for (name, why), rows in found.items():
-        yield Verdict(f"{len(rows)} acknowledged rows are lost, {rows[0]} to {rows[-1]}: {why}", (name,))
+        yield Violation(f"{len(rows)} acknowledged rows are lost, {rows[0]} to {rows[-1]}: {why}", (name,))
 
 
-def no_gap(owed: Set[int], received: Set[int], leader: str) -> Iterable[Verdict]:
+def no_gap(owed: Set[int], received: Set[int], leader: str) -> Iterable[Violation]:
     """A logical consumer gets every change or an error. This one has caught up, so no error stands in its way."""
     if missed := sorted(owed - received):
-        yield Verdict(
+        yield Violation(
             f"the logical consumer got no error, and missed {len(missed)} rows, {missed[0]} to {missed[-1]}", (leader,)
         )
 
@@ -122,7 +122,7 @@ def true_downtime(
     outages: Sequence[Outage],
     taken: Sequence[Taken],
     stalls: Sequence[tuple[float, float]],
-) -> Iterable[Verdict]:
+) -> Iterable[Violation]:
     """A reported downtime is within a second of what a client measured, or is a range that contains that.
 
     Each event comes with its time by the client's clock, and is compared with the longest outage in the time that it names.
@@ -145,4 +145,4 @@ def true_downtime(
             void = any(since < outage.end and end > at - max(least, longest) for since, end in stalls)
             said = f"{least} s" if least == most else f"{least} to {most} s"
             what = f"the {event.what} at {event.at} reports {said} of write downtime, and a client measured {longest:.1f} s"
-            yield Verdict(what, (event.member,), void)
+            yield Violation(what, (event.member,), void)

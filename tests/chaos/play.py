@@ -14,14 +14,15 @@ from typing import Self
 import psycopg2
 
 from pgctl.model import events as event_history
-from tests.chaos import clients, laws
+from tests.chaos import clients, laws, status
 from tests.chaos.clients import Consumer, Pulse
 from tests.chaos.cluster import HostsCluster
-from tests.chaos.faults import Fault
+from tests.chaos.faults import POWER_CUT, Fault, again_and_again
 from tests.chaos.hosts import STORE, lay_cables
-from tests.chaos.laws import Taken, Verdict, Watch
-from tests.chaos.script import Event, round_of
+from tests.chaos.laws import Taken, Violation, Watch
+from tests.chaos.script import Event, round_of, trouble_of
 from tests.chaos.stalls import Stalls
+from tests.chaos.status import Status
 from tests.chaos.timing import Timer
 from tests.contract.launchers import LAUNCHERS
 from tests.contract.proxy import Proxy
@@ -51,8 +52,10 @@ class Judge:
         self._cluster, self._synchronous = cluster, synchronous
         self._stack = ExitStack()
         self._taken: list[Taken] = []
-        self._told: set[Verdict] = set()
+        self._told: set[Violation] = set()
         self._pulse = Pulse()
+        self._statuses: list[Status] = []
+        """Those that were taken while no client could commit."""
         self._given_up = 0.0
         """What was acknowledged before may be lost: a person has said so."""
 
@@ -62,6 +65,7 @@ class Judge:
         self._stalls = self._stack.enter_context(Stalls())
         self._stack.enter_context(clients.in_sessions(self._cluster, self._pulse.beat, Pulse.PAUSE))
         self._stack.enter_context(clients.in_sessions(self._cluster, self._cluster.consumer.read, Consumer.PAUSE))
+        self._stack.enter_context(again_and_again(self._take_status, 1.0))
         self._gaps()
         return self
 
@@ -76,7 +80,35 @@ class Judge:
             yield
         self._taken += [Taken(each, begin, time.monotonic()) for each in taken]
 
-    def calm(self) -> Sequence[Verdict]:
+    def _take_status(self) -> None:
+        if time.monotonic() - self._writer.acknowledged[-1].at > status.NOTICED_WITHIN:
+            self._statuses.append(status.take(self._cluster))
+
+    def prediction(self, trouble: Sequence[tuple[Fault, int]]) -> Sequence[Violation]:
+        """Lets lasting trouble befall these standbys of a calm cluster, takes the verdict, and cuts the leader's power."""
+        cluster, leader, ttl = self._cluster, self._cluster.wait_leader(), SETTINGS["ttl"]
+        standbys, first = cluster.replicas(), len(self._writer.acknowledged)
+        with ExitStack() as stack:
+            for fault, place in trouble:
+                say(f"  {fault.name}: {standbys[place]}")
+                stack.enter_context(self.taking(fault, standbys[place]))
+            time.sleep(2 * ttl if trouble else 0)
+            said = status.take(cluster)
+            if cluster.leader() != leader:
+                return [Violation(f"{leader} has lost the leader lock by a fault of a standby", (leader,))]
+            stack.enter_context(self.taking(POWER_CUT, leader))
+            cut, timer, promoted = time.monotonic(), Timer(), ""
+            while not promoted and timer.own < 2 * ttl + status.PROMOTED_WITHIN:
+                time.sleep(0.2)
+                promoted = next(
+                    (each.member for each in self._watch.spans if each.begin > cut and each.member != leader), ""
+                )
+            rows = {row.id for row in self._writer.acknowledged[first:]}
+            lost = len(rows & self._lost()) if promoted else 0
+            say(f'  failover was "{said.failover}"; without {leader}, {promoted or "nobody"} is promoted; {lost} rows lost')
+        return [*status.as_predicted(said, leader, promoted, lost), *self.calm()]
+
+    def calm(self) -> Sequence[Violation]:
         """Waits until everybody streams again, and names the laws that were broken since the last time."""
         self._cluster.settle()
         timer = Timer()
@@ -92,7 +124,11 @@ class Judge:
             found += self._gaps()
             found += self._untrue_downtimes()
         found += laws.one_writer(self._watch.spans, self._stalls.seen, SETTINGS["ttl"])
-        new = [verdict for verdict in found if verdict not in self._told]
+        found += status.healthy_means_commits(
+            self._statuses, self._writer.acknowledged, self._stalls.seen, self._cluster.names
+        )
+        say(f"  {len(self._statuses)} verdicts in an outage so far")
+        new = [violation for violation in found if violation not in self._told]
         self._told.update(new)
         return new
 
@@ -108,7 +144,7 @@ class Judge:
             self._cluster.pgctl("failover", "--candidate", candidate, "--force")
         return astray
 
-    def _gaps(self) -> Sequence[Verdict]:
+    def _gaps(self) -> Sequence[Violation]:
         """Waits until the consumer has caught up. If its slot is lost, it begins again first, as the documentation asks."""
         cluster, consumer, known = self._cluster, self._cluster.consumer, len(self._writer.acknowledged)
 
@@ -138,7 +174,7 @@ class Judge:
         if cluster.consumer.since is None and cluster.query(leader, clients.SOUND) == [(True,)]:
             cluster.consumer.since = self._writer.acknowledged[-1].id + 1  # that one may be under way
 
-    def _untrue_downtimes(self) -> Sequence[Verdict]:
+    def _untrue_downtimes(self) -> Sequence[Violation]:
         shown = self._cluster.pgctl("history", "--events", "-f", "json").stdout
         offset = time.time() - time.monotonic()
         events = [
@@ -219,21 +255,23 @@ def play(directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *,
                 faults += len(events)
                 try:
                     play_round(judge, cluster, events)
-                    verdicts = judge.calm()
+                    violations = judge.calm()
+                    if not violations and (trouble := trouble_of(seed, number)) is not None:
+                        violations = judge.prediction(trouble)
                 except AssertionError as error:  # somebody waited in vain
-                    verdicts = [Verdict(str(error), cluster.names)]
-                if report(cluster, verdicts):
+                    violations = [Violation(str(error), cluster.names)]
+                if report(cluster, violations):
                     broken += 1
                     break
     say(f"seed {seed}, {dcs}: {faults} faults, and {broken} times a law was broken")
     return int(broken > 0)
 
 
-def report(cluster: HostsCluster, verdicts: Sequence[Verdict]) -> bool:
+def report(cluster: HostsCluster, violations: Sequence[Violation]) -> bool:
     """Says what went wrong, and what the members have logged, those who broke a law first; whether one was broken."""
-    for verdict in verdicts:
-        say(f"{'void, for the machine stood still' if verdict.void else 'BROKEN LAW'}: {verdict.what}")
-    guilty = {name for verdict in verdicts if not verdict.void for name in verdict.members}
+    for violation in violations:
+        say(f"{'void, for the machine stood still' if violation.void else 'BROKEN LAW'}: {violation.what}")
+    guilty = {name for violation in violations if not violation.void for name in violation.members}
     for name in sorted(cluster.names, key=lambda name: name not in guilty) if guilty else ():
         sys.stdout.write(f"--- {name}, since the last moment of calm\n{cluster.new_log(name)}\n")
     sys.stdout.flush()

@@ -36,3 +36,16 @@ def round_of(seed: int, number: int) -> Sequence[Event]:
             yield Event(fault, random.random() < 0.5, random.randrange(3), begin, begin + random.uniform(1, 12))
 
     return tuple(events())
+
+
+_LASTING = ("power cut of one host", "agent frozen", "host cut off", "host cut off from the store only")
+"""Faults of a standby that last, and whose whole effect shows in a verdict."""
+
+
+def trouble_of(seed: int, number: int) -> Sequence[tuple[Fault, int]] | None:
+    """After every other round the verdict's prediction is tried: with which faults, and on which of the two standbys."""
+    if number % 2:
+        return None
+    random = Random(f"{seed}/{number}/prediction")
+    lasting = [fault for fault in FAULTS if fault.name in _LASTING]
+    return tuple((random.choice(lasting), place) for place in random.sample(range(2), random.randint(0, 2)))

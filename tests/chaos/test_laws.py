@@ -8,9 +8,10 @@ import psycopg2
 import pytest
 
 from pgctl.model.events import Event, Refused
-from tests.chaos import laws
+from tests.chaos import laws, status
 from tests.chaos.clients import Outage
 from tests.chaos.laws import Taken, Watch
+from tests.chaos.status import Status
 from tests.contract.pg_fixtures import PASSWORDS, member
 from tests.e2e.witness import Span
 from tests.e2e.writer import TABLE, Acknowledged
@@ -47,8 +48,8 @@ def test_a_second_writer_made_by_hand_is_seen(tmp_path, pg_bindir):
 
 def test_two_writers_on_a_machine_that_stood_still_prove_nothing():
     spans = (Span("a", "1", 0.0, 11.0), Span("b", "1", 10.0, 40.0))
-    assert [verdict.void for verdict in laws.one_writer(spans, [(4.0, 6.0)], 5.0)] == [True]
-    assert [verdict.void for verdict in laws.one_writer(spans, [(1.0, 2.0)], 5.0)] == [False]
+    assert [violation.void for violation in laws.one_writer(spans, [(4.0, 6.0)], 5.0)] == [True]
+    assert [violation.void for violation in laws.one_writer(spans, [(1.0, 2.0)], 5.0)] == [False]
 
 
 def judged(rows, *, taken=(), spans=LATER, data_lost=(), synchronous=False):
@@ -56,7 +57,7 @@ def judged(rows, *, taken=(), spans=LATER, data_lost=(), synchronous=False):
     watch = Watch(SimpleNamespace(names=tuple(rows)))
     watch.rows = {name: [(9.0, last)] for name, last in rows.items()}
     watch._spans = {(span.member, span.life): span for span in spans}
-    return [verdict.members for verdict in laws.no_row_lost([ROW], watch, taken, data_lost, synchronous=synchronous)]
+    return [violation.members for violation in laws.no_row_lost([ROW], watch, taken, data_lost, synchronous=synchronous)]
 
 
 def test_no_row_may_be_lost_with_synchronous_replication():
@@ -105,22 +106,22 @@ def test_a_cluster_that_does_not_heal_is_told(real, own, broken):
     """What others cost this machine is left out, up to a third of all."""
     looks = iter([["b"], []])
     found = list(laws.everybody_streams(lambda: next(looks), SimpleNamespace(real=real, own=own)))
-    assert [verdict.members for verdict in found] == [("b",)] * broken
+    assert [violation.members for violation in found] == [("b",)] * broken
 
 
 def test_a_consumer_that_has_caught_up_may_lack_no_row():
     assert list(laws.no_gap({1, 2, 3}, {1, 2, 3, 4}, "a")) == []
-    assert [verdict.what[-14:] for verdict in laws.no_gap({1, 2, 3, 4}, {1, 4}, "a")] == ["2 rows, 2 to 3"]
+    assert [violation.what[-14:] for violation in laws.no_gap({1, 2, 3, 4}, {1, 4}, "a")] == ["2 rows, 2 to 3"]
 
 
 def untrue(reported, measured, *, at=100.0, taken=(), stalls=()):
-    """Whether each verdict is void, on an event at `at` about an outage that ended at 100."""
+    """Whether each violation is void, on an event at `at` about an outage that ended at 100."""
     outages = [
         Outage(100.0 - measured, 99.9, 100.0),
         *(Outage(100 + n / 10, 100 + n / 10, 100.1 + n / 10) for n in range(99)),
     ]
     events = [(at, Event("", "failover", "b", refused=Refused(*reported)))]
-    return [verdict.void for verdict in laws.true_downtime(events, outages, taken, stalls)]
+    return [violation.void for violation in laws.true_downtime(events, outages, taken, stalls)]
 
 
 @pytest.mark.parametrize(("reported", "measured"), [((1.2, 4.7), 9.3), ((1.0, 1.0), 17.7), ((2.5, 2.5), 33), ((9, None), 2)])
@@ -145,3 +146,22 @@ def test_only_a_fault_on_its_member_excuses_an_event_at_another_time():
     for at, reported in (95.0, (4, 4)), (105.0, (14, 14)):
         assert untrue(reported, 9, at=at) == [False]
         assert untrue(reported, 9, at=at, taken=[Taken("b", 94.0, 105.0)]) == []
+
+
+@pytest.mark.parametrize(
+    ("level", "at", "resumed", "violated"),
+    [("healthy", 30, 60, True), ("degraded", 30, 60, False), ("healthy", 20, 60, False), ("healthy", 30, 32, False)],
+)
+def test_a_cluster_is_not_healthy_long_after_the_last_commit(level, at, resumed, violated):
+    rows = (ROW, Acknowledged(8, resumed, resumed + 0.1, "b"))
+    assert bool(list(status.healthy_means_commits([Status(at, at + 1, level)], rows, (), "ab"))) is violated
+
+
+@pytest.mark.parametrize(
+    ("candidates", "lossless", "promoted", "lost", "violated"),
+    [("b", True, "b", 0, False), ("bc", False, "c", 3, False), ("", False, "", 0, False),
+     ("b", False, "c", 0, True), ("b", False, "", 0, True), ("", False, "b", 0, True), ("b", True, "b", 1, True)],
+)  # fmt: skip
+def test_a_failover_is_compared_with_its_prediction(candidates, lossless, promoted, lost, violated):
+    said = Status(0, 1, "healthy", "", tuple(candidates), lossless)
+    assert bool(list(status.as_predicted(said, "a", promoted, lost))) is violated

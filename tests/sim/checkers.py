@@ -24,6 +24,7 @@ from tests.sim.checks import (
     requests,
     slots,
     standby,
+    status,
     sync_writes,
     synchrony,
     upgrades,
@@ -34,11 +35,11 @@ from tests.sim.record import Record
 LAWS: tuple[Law, ...] = (
     *lease.LAWS, *data.LAWS, *synchrony.LAWS, *failsafe.LAWS, *slots.LAWS, *pause.LAWS, *requests.LAWS, *liveness.LAWS,
     *journal.LAWS, *agents.LAWS, *bootstrap.LAWS, *recovery.LAWS, *sync_writes.LAWS, *standby.LAWS, *outages.LAWS,
-    *guards.LAWS, *upgrades.LAWS, *choice.LAWS,
+    *guards.LAWS, *upgrades.LAWS, *choice.LAWS, *status.LAWS,
 )  # fmt: skip
 
 
-class Verdict(Enum):
+class Result(Enum):
     YES = "yes"
     NO = "no"
     UNKNOWN = "unknown"
@@ -48,7 +49,7 @@ class Verdict(Enum):
 
     @property
     def passes(self) -> bool:
-        return self in (Verdict.YES, Verdict.UNTRIED)
+        return self in (Result.YES, Result.UNTRIED)
 
 
 @dataclass(frozen=True)
@@ -56,11 +57,11 @@ class Finding:
     """`seen` is empty for yes and untried."""
 
     law: str
-    verdict: Verdict
+    result: Result
     seen: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        return f"{self.law}: {self.verdict.value}: {'; '.join(self.seen)}"
+        return f"{self.law}: {self.result.value}: {'; '.join(self.seen)}"
 
 
 def check(record: Record) -> list[Finding]:
@@ -70,11 +71,11 @@ def check(record: Record) -> list[Finding]:
 
 def _judge(law: Law, record: Record) -> Finding:
     if law.end and record.end is None:
-        return Finding(law.name, Verdict.UNKNOWN, ("the history has no end",))
+        return Finding(law.name, Result.UNKNOWN, ("the history has no end",))
     if not record.acknowledged:
-        return Finding(law.name, Verdict.UNKNOWN, ("nothing was ever written",))
+        return Finding(law.name, Result.UNKNOWN, ("nothing was ever written",))
     if law.end and record.end is not None and record.end.stranded and not law.stranded:
-        return Finding(law.name, Verdict.UNTRIED)
+        return Finding(law.name, Result.UNTRIED)
     seen = tuple(dict.fromkeys(law.seen(record)))
     wrong = tuple(each for each in seen if each)[:5]
-    return Finding(law.name, Verdict.NO if wrong else Verdict.YES if seen else Verdict.UNTRIED, wrong)
+    return Finding(law.name, Result.NO if wrong else Result.YES if seen else Result.UNTRIED, wrong)

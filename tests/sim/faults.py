@@ -12,7 +12,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, WriteSync
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Seconds
-from tests.sim import generators, modes, stored
+from tests.sim import generators, modes, status_model, stored
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
@@ -81,6 +81,8 @@ class Injector:
         def strike() -> None:
             node = self._member(act)
             until = self._world.now + max(act.lasts, act.due_in)
+            if act.kind == "lose host" and self._world.record.asks_status:
+                status_model.take(node)
             self._world.note(ActBegan(self._world.now, act.kind, node.name, until, act.order))
             self._world.tell(f"{'ORDER' if act.order else 'FAULT'} {str(act).strip()} {node.name}")
             if self._strikes(act, node)[act.kind]() is False:

@@ -73,6 +73,8 @@ class Plan:
     """More tags: member, name and value."""
     probes: bool = False
     """Whether hosts are probed."""
+    asks_status: bool = False
+    """Whether `pgctl status` is taken and judged. That costs time, and changes nothing in the history."""
 
     @property
     def rows(self) -> list[modes.Row]:

@@ -66,7 +66,7 @@ def run(seed: int, plan: Plan | None = None, mutation: Mutation = SOUND, mode: M
     settled = _settle(world, admin, 2 * ttl + 45, steady=ttl + 15)
     world.record.end = _with_stranded(world, nodes, _end(world, admin, settled))
     findings = checkers.check(world.record)
-    found = [finding for finding in findings if not finding.verdict.passes]
+    found = [finding for finding in findings if not finding.result.passes]
     for finding in found:
         world.tell(f"VIOLATION {finding}")
     return Outcome(seed, drawn, world.record, found, findings, world.story, mutation)
@@ -83,7 +83,7 @@ def _settle(world: World, admin: ClusterStore, within: float, *, steady: float) 
 
 
 def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
-    document = plan.document
+    document, world.record.asks_status = plan.document, plan.asks_status
     world.record.mode, world.record.count, world.record.primary_start_timeout = (
         plan.mode,
         max(1, plan.count),

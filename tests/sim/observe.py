@@ -18,6 +18,7 @@ from tests.sim.record_agents import (
     SyncWriteSent,
     WritesWithoutKey,
 )
+from tests.sim.status_model import StatusModel
 
 STOPPING = (Stop, Restart, Rebuild, Rewind)
 AGAIN_EVERY = 16
@@ -32,6 +33,7 @@ class Observer:
         self._said: tuple[str, bool] | None = None
         self._paused: bool | None = None
         self._cycles = 0
+        self.status = StatusModel(agent)
         self._refused: list[str] | None = None
         """Effects of this cycle since a write of `/sync` was not applied."""
 
@@ -39,6 +41,7 @@ class Observer:
         """After each cycle."""
         now, name = self._world.now, self._node.name
         self._cycles += 1
+        self.status.publish(view, decision)
         if self._refused is not None:
             self._world.note(SyncWriteRefused(now, name, tuple(self._refused)))
             self._refused = None

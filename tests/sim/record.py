@@ -357,6 +357,7 @@ class Record:
     """How many synchronous standbys are asked for."""
     primary_start_timeout: float = 300.0
     """primary_start_timeout in seconds."""
+    asks_status: bool = False
     beside: frozenset[Mode] = frozenset()
     """Modes whose settings are in force as well."""
     nosync: frozenset[str] = frozenset()

@@ -202,6 +202,19 @@ class ActWithoutEffect:
     member: str
 
 
+@dataclass(frozen=True, slots=True)
+class StatusTaken:
+    """What `pgctl status` says: the level, the leader, and of a failover the text, the candidates and "no data loss"."""
+
+    at: float
+    level: str
+    leader: str = ""
+    failover: str = ""
+    candidates: tuple[str, ...] = ()
+    lossless: bool = False
+    ttl: float = 5.0
+
+
 AgentEvent = (
     AgentBegan
     | HostLost
@@ -223,4 +236,5 @@ AgentEvent = (
     | SlotMoved
     | WatchdogChanged
     | ActWithoutEffect
+    | StatusTaken
 )

@@ -21,7 +21,7 @@ _CACHED = (
     *(
         (cluster_documents, name, lru_cache(2000)(reader))
         for name, reader in inspect.getmembers(cluster_documents, inspect.isfunction)
-        if name.startswith(("read_", "is_")) and name != "read_config"  # a dictionary, which may be changed
+        if name.startswith(("read_", "is_")) and name not in ("read_config", "read_promotion")  # they handle dictionaries
     ),
 )
 

@@ -8,6 +8,7 @@ import logging
 import multiprocessing
 import sys
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from itertools import product
 
 from pgctl.primitives.clock import SystemClock
@@ -27,7 +28,7 @@ Played = tuple[str, Tally]
 def play(task: Task) -> Played:
     """The story of one seed in one mode, if it breaks a law, else nothing; and what happened in it."""
     seed, mode, more = task
-    outcome = run(seed, swarm.plan(seed, mode, more), mode=mode)
+    outcome = run(seed, replace(swarm.plan(seed, mode, more), asks_status=True), mode=mode)
     tally = Tally()
     tally.add(outcome.record.events, outcome.findings)
     return shorter(outcome) if outcome.violations else "", tally

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from tests.sim.checkers import LAWS, Finding, Verdict
+from tests.sim.checkers import LAWS, Finding, Result
 from tests.sim.modes import Mode, drawable
 from tests.sim.record import ActBegan, Event
 from tests.sim.record_agents import ActWithoutEffect
@@ -20,7 +20,7 @@ class Tally:
     begun: Counter[str] = field(default_factory=Counter)
     without_effect: Counter[str] = field(default_factory=Counter)
     """Of those, the ones that had no effect."""
-    laws: Counter[tuple[str, Verdict]] = field(default_factory=Counter)
+    laws: Counter[tuple[str, Result]] = field(default_factory=Counter)
 
     def add(self, events: Iterable[Event], findings: Iterable[Finding]) -> None:
         for event in events:
@@ -31,7 +31,7 @@ class Tally:
                     self.without_effect[kind] += 1
                 case _:
                     pass
-        self.laws.update((each.law, each.verdict) for each in findings)
+        self.laws.update((each.law, each.result) for each in findings)
 
     def merge(self, other: "Tally") -> None:
         self.begun.update(other.begun)
@@ -46,6 +46,6 @@ class Tally:
             made = self.begun[kind] - nothing
             yield f"{kind:36} made {made:6}   to no effect {nothing:6}{'   NEVER MADE' if not made else ''}\n"
         for law in sorted(law.name for law in LAWS if law.modes & chosen):
-            held, broken, untried = (self.laws[law, each] for each in (Verdict.YES, Verdict.NO, Verdict.UNTRIED))
+            held, broken, untried = (self.laws[law, each] for each in (Result.YES, Result.NO, Result.UNTRIED))
             never = "" if held or broken else "   NEVER TRIED"
             yield f"{law:36} held {held:6}   broken {broken:6}   untried {untried:6}{never}\n"

@@ -8,7 +8,7 @@ from pgctl.model import events as journal
 from pgctl.model.events import Journal
 from pgctl.model.sync import SyncState
 from tests.sim import checkers
-from tests.sim.checkers import Verdict
+from tests.sim.checkers import Result
 from tests.sim.checks import liveness, slots, standby
 from tests.sim.checks.law import Law
 from tests.sim.modes import Mode
@@ -76,12 +76,12 @@ def ended(**changes: object) -> Record:
     return replace(found, end=replace(found.end, servers=(replace(a, **mine), b), **rest))
 
 
-def verdicts(found: Record) -> dict[str, Verdict]:
-    return {finding.law: finding.verdict for finding in checkers.check(found)}
+def results(found: Record) -> dict[str, Result]:
+    return {finding.law: finding.result for finding in checkers.check(found)}
 
 
 def broken(found: Record) -> set[str]:
-    return {law for law, verdict in verdicts(found).items() if not verdict.passes}
+    return {law for law, result in results(found).items() if not result.passes}
 
 
 @pytest.mark.parametrize("how", ["stopped", "fence"])
@@ -317,15 +317,15 @@ def test_a_law_says_untried_where_nothing_tries_it(law: Law) -> None:
     """Those of the end are tried by any end."""
     if not law.end and law.name not in ("only the key's holder confirms", "settings written after bootstrap"):
         quiet = replace(record(), mode=min(law.modes), acknowledged=[(2.0, 1, "a")], events=[])
-        assert verdicts(quiet)[law.name] is Verdict.UNTRIED
+        assert results(quiet)[law.name] is Result.UNTRIED
 
 
 def test_what_cannot_be_judged_does_not_pass() -> None:
     cut_short = record(*A_LEADS)
     cut_short.end = None
-    found = verdicts(cut_short)
-    assert {found[law.name] for law in checkers.LAWS if law.end and law.name in found} == {Verdict.UNKNOWN}
-    assert set(verdicts(Record()).values()) == {Verdict.UNKNOWN}
+    found = results(cut_short)
+    assert {found[law.name] for law in checkers.LAWS if law.end and law.name in found} == {Result.UNKNOWN}
+    assert set(results(Record()).values()) == {Result.UNKNOWN}
 
 
 @pytest.mark.parametrize("mode", list(Mode))

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.model.sync import SyncState
-from tests.sim.checkers import Verdict
+from tests.sim.checkers import Result
 from tests.sim.modes import GONE, KEPT, STRAY, Mode
 from tests.sim.record import (
     ActBegan,
@@ -43,7 +43,7 @@ from tests.sim.record_agents import (
     WatchdogChanged,
     WritesWithoutKey,
 )
-from tests.sim.test_checkers import A_LEADS, FAILOVER, broken, ended, record, verdicts
+from tests.sim.test_checkers import A_LEADS, FAILOVER, broken, ended, record, results
 
 BEGAN = tuple(AgentBegan(0.0, name) for name in "abc")
 CLONE = JobStarted(7, "a", "Clone", "empty.40", False)
@@ -264,8 +264,8 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
 @pytest.mark.parametrize(("law", "mode", "tried", "breaking"), CASES)
 def test_a_law_holds_and_breaks(law: str, mode: Mode, tried: tuple[Event, ...], breaking: tuple[Event, ...]) -> None:
     """What puts it to the test and keeps it is a yes; with the event that breaks it besides, a no."""
-    assert verdicts(case(mode, *tried))[law] is Verdict.YES
-    assert verdicts(case(mode, *tried, *breaking))[law] is Verdict.NO
+    assert results(case(mode, *tried))[law] is Result.YES
+    assert results(case(mode, *tried, *breaking))[law] is Result.NO
 
 
 def test_whoever_does_not_hear_that_a_pause_is_over_needs_no_watchdog_yet() -> None:
@@ -276,14 +276,14 @@ def test_whoever_does_not_hear_that_a_pause_is_over_needs_no_watchdog_yet() -> N
         ConfigSet(5, False),
     )
 
-    def verdict(*events: Event) -> Verdict:
+    def result(*events: Event) -> Result:
         made = record(*A_LEADS, WatchdogChanged(0.6, "a", True), *paused, *events, KeySet(30, "a"))
-        return verdicts(replace(made, mode=Mode.WATCHED, acknowledged=[(2, 1, "a"), (20, 2, "a")]))["required watchdog runs"]
+        return results(replace(made, mode=Mode.WATCHED, acknowledged=[(2, 1, "a"), (20, 2, "a")]))["required watchdog runs"]
 
-    assert verdict() is not Verdict.NO
-    assert verdict(PauseSeen(18, "a", False)) is not Verdict.NO
-    assert verdict(PauseSeen(14, "a", False)) is Verdict.NO
-    assert verdict(PauseSeen(14, "a", False), WatchdogChanged(15, "a", True)) is not Verdict.NO
+    assert result() is not Result.NO
+    assert result(PauseSeen(18, "a", False)) is not Result.NO
+    assert result(PauseSeen(14, "a", False)) is Result.NO
+    assert result(PauseSeen(14, "a", False), WatchdogChanged(15, "a", True)) is not Result.NO
 
 
 def test_nobody_has_to_lead_whose_server_becomes_one_of_a_new_version() -> None:
@@ -292,76 +292,76 @@ def test_nobody_has_to_lead_whose_server_becomes_one_of_a_new_version() -> None:
     upgrading = JobStarted(30, "c", "BuildUpgrade", "follow.85", False)
     begun = (*BEGAN, InitializeSet(0.4, "1"), *A_LEADS)
 
-    def verdict(*events: Event) -> Verdict:
+    def result(*events: Event) -> Result:
         found = record(*begun, *events, *free)
-        return verdicts(replace(found, mode=Mode.UPGRADE, nofailover=frozenset("b")))[law]
+        return results(replace(found, mode=Mode.UPGRADE, nofailover=frozenset("b")))[law]
 
-    assert verdict() is Verdict.NO
-    assert verdict(upgrading) is Verdict.UNTRIED
+    assert result() is Result.NO
+    assert result(upgrading) is Result.UNTRIED
 
 
 def test_a_holder_that_cannot_come_back_frees_the_key() -> None:
     law = "key released when start fails"
 
-    def verdict(*events: Event, primary_start_timeout: float = 5.0) -> Verdict:
-        return verdicts(replace(record(*BEGAN, *events), primary_start_timeout=primary_start_timeout))[law]
+    def result(*events: Event, primary_start_timeout: float = 5.0) -> Result:
+        return results(replace(record(*BEGAN, *events), primary_start_timeout=primary_start_timeout))[law]
 
-    assert verdict(*DOWN, FREED) is Verdict.YES
-    assert verdict(*DOWN) is Verdict.NO
-    assert verdict(*DOWN, WritesBegan(60, "a", "started", ())) is Verdict.UNTRIED
-    assert verdict(*DOWN, primary_start_timeout=300.0) is Verdict.UNTRIED
-    assert verdict(*DOWN, *(ActBegan(30, "cut store", name, 60) for name in "bc")) is Verdict.UNTRIED
+    assert result(*DOWN, FREED) is Result.YES
+    assert result(*DOWN) is Result.NO
+    assert result(*DOWN, WritesBegan(60, "a", "started", ())) is Result.UNTRIED
+    assert result(*DOWN, primary_start_timeout=300.0) is Result.UNTRIED
+    assert result(*DOWN, *(ActBegan(30, "cut store", name, 60) for name in "bc")) is Result.UNTRIED
 
 
 def test_a_holder_that_stops_its_server_is_given_the_time_of_that_deed_and_no_more() -> None:
     stop, closed = JobStarted(9.9, "b", "Stop", "lead.70", False), WritesEnded(10, "b", "stopped")
     killed, start = JobEnded(39, "b", "Stop", False), JobStarted(40, "b", "StartPrimary", "lame.90", False)
 
-    def verdict(*events: Event) -> Verdict:
-        return verdicts(record(*FAILOVER, closed, *events))["failed primary is started"]
+    def result(*events: Event) -> Result:
+        return results(record(*FAILOVER, closed, *events))["failed primary is started"]
 
-    assert verdict(stop, killed, start) is Verdict.YES
-    assert verdict(stop, killed) is Verdict.NO
-    assert verdict(ShutdownEnded(38, "b", 10), start) is Verdict.YES  # by hand
-    assert verdict(ActBegan(9, "slow stop", "b", 60), ShutdownEnded(10.2, "b", 10), start) is Verdict.NO
-    assert verdict(start) is Verdict.NO
-    assert verdict(stop) is Verdict.NO
-    assert verdict(stop, JobEnded(9.95, "b", "Stop", True), start) is Verdict.NO
-    assert verdict(stop, replace(killed, at=90), replace(start, at=91)) is Verdict.NO
+    assert result(stop, killed, start) is Result.YES
+    assert result(stop, killed) is Result.NO
+    assert result(ShutdownEnded(38, "b", 10), start) is Result.YES  # by hand
+    assert result(ActBegan(9, "slow stop", "b", 60), ShutdownEnded(10.2, "b", 10), start) is Result.NO
+    assert result(start) is Result.NO
+    assert result(stop) is Result.NO
+    assert result(stop, JobEnded(9.95, "b", "Stop", True), start) is Result.NO
+    assert result(stop, replace(killed, at=90), replace(start, at=91)) is Result.NO
 
 
 def test_quiet_means_that_nothing_is_in_the_way() -> None:
     """A fault that touches the member, one that touches all, its agent's new life, and a pause each end it."""
     crashed = (*FAILOVER, WritesEnded(50, "b", "crashed"))
     law = "failed primary is started"
-    assert verdicts(record(*crashed))[law] is Verdict.NO
+    assert results(record(*crashed))[law] is Result.NO
     for trouble in (
         ActBegan(51, "cut store", "b", 60),
         ActBegan(51, "cut store from all", "a", 60),
         AgentBegan(55, "b"),
         ConfigSet(49, True),
     ):
-        assert verdicts(record(*crashed, trouble))[law] is not Verdict.NO
+        assert results(record(*crashed, trouble))[law] is not Result.NO
     for kind, member in (("jump clock", "b"), ("cut store", "c"), ("crash server", "b")):
         harmless = ActBegan(50, kind, member, 60)
-        assert verdicts(record(*crashed, harmless))[law] is Verdict.NO
+        assert results(record(*crashed, harmless))[law] is Result.NO
 
 
 @pytest.mark.parametrize("slot", [STRAY, GONE])
 def test_slots_that_nobody_needs_are_gone_in_the_end(slot: str) -> None:
     found = ended(slots=((slot, 2), ("b", 2)))
     found.events.append(SlotChanged(8, "a", slot, True))
-    assert verdicts(found)["unused slots dropped"] is Verdict.NO
+    assert results(found)["unused slots dropped"] is Result.NO
     kept = ended()
     kept.events.append(SlotChanged(8, "a", slot, True))
-    assert verdicts(kept)["unused slots dropped"] is Verdict.YES
+    assert results(kept)["unused slots dropped"] is Result.YES
 
 
 def test_who_was_rewound_streams_in_the_end() -> None:
-    for streams, verdict in ((True, Verdict.YES), (False, Verdict.NO)):
+    for streams, result in ((True, Result.YES), (False, Result.NO)):
         found = ended(streams=streams)
         found.events.append(rewound(7))
-        assert verdicts(found)["rewound member streams"] is verdict
+        assert results(found)["rewound member streams"] is result
 
 
 def test_a_cluster_that_was_made_and_never_led_counts_for_nothing_once_it_is_gone() -> None:

@@ -8,11 +8,11 @@ import pytest
 from pgctl.model.events import Journal
 from tests.sim import test_checkers as checked
 from tests.sim import test_checkers_agents as agents
-from tests.sim.checkers import LAWS, Verdict
+from tests.sim.checkers import LAWS, Result
 from tests.sim.modes import STALL, STRAY, Mode
 from tests.sim.record import ActBegan, DataRemoved, Event, HandedOver, KeySet, Record, SyncSet, WritesBegan, WritesEnded
-from tests.sim.record_agents import SlotChanged, TimelineTaken
-from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, verdicts
+from tests.sim.record_agents import SlotChanged, StatusTaken, TimelineTaken
+from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, results
 
 
 def also(found: Record, *events: Event) -> Record:
@@ -28,6 +28,7 @@ def counterexamples() -> dict[str, list[Record]]:
         *((law, replace(ended(**change), mode=Mode.SYNCHRONOUS)) for law, change in checked.OF_SYNCHRONY_AT_THE_END),
         *((law, agents.case(mode, *tried, *breaking)) for law, mode, tried, breaking in agents.CASES),
         *OTHERS.items(),
+        *OF_STATUS,
     ):
         found[law].append(each)
     return found
@@ -61,12 +62,20 @@ OTHERS = {
     "no foreign timeline": also(ended(timeline=9), TimelineTaken(7, 9, "a")),
     "stranded cluster asks for help": ended(stranded=frozenset("a")),
 }
+LOSS = ActBegan(4.5, "lose host", "a", 90)
+OF_STATUS = (
+    ("healthy means that clients commit", record(*FAILOVER, StatusTaken(20, "healthy"))),
+    ("failover goes as predicted", record(*FAILOVER, StatusTaken(4.5, "healthy", "a", "ready, to c", ("c",)), LOSS)),
+    ("failover goes as predicted", record(*A_LEADS, StatusTaken(4.5, "healthy", "a", "ready, to b", ("b",)), LOSS)),
+    ("failover goes as predicted", record(*FAILOVER, StatusTaken(4.5, "degraded", "a", "not possible"), LOSS)),
+    ("no data loss comes true", record(*FAILOVER, StatusTaken(4.5, "healthy", "a", "ready, to b", ("b",), True), LOSS)),
+)
 COUNTEREXAMPLES = counterexamples()
 
 
 @pytest.mark.parametrize("law", [law.name for law in LAWS])
 def test_every_invariant_has_a_record_that_violates_it(law: str) -> None:
-    assert {verdicts(each)[law] for each in COUNTEREXAMPLES[law]} == {Verdict.NO}
+    assert {results(each)[law] for each in COUNTEREXAMPLES[law]} == {Result.NO}
 
 
 def test_no_two_invariants_have_one_name() -> None:

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.sim.checkers import LAWS, Verdict
+from tests.sim.checkers import LAWS, Result
 from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import LIVE, STALL, UPGRADE, Mode
@@ -28,6 +28,11 @@ STRANDED = Plan(
 """With seed 1 b leads. It follows a foreign timeline after its demotion, a is tagged nofailover, and c has no data."""
 RARE = {
     "a synchronous standby takes over": Plan(9.0, "", (Act(10.0, "lose host", LEADER, 66.0),), Mode.SYNCHRONOUS),
+    "failover goes as predicted": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),), asks_status=True),
+    "no data loss comes true": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),), Mode.SYNCHRONOUS, asks_status=True),
+    "healthy means that clients commit": Plan(
+        5.0, "", (Act(5.0, "pause", "a", 40.0), Act(10.0, "lose host", LEADER, 30.0)), Mode.PAUSE, asks_status=True
+    ),
     "a stalled standby is replaced": Plan(9.0, "", (Act(10.0, STALL, SYNCHRONOUS, 20.0),), Mode.SYNCHRONOUS),
     "primary without the key stops": Plan(
         5.0,
@@ -111,7 +116,7 @@ def test_the_world_is_alive() -> None:
     assert sum(outcome.leaders > 1 for outcome in outcomes) >= ALIVE / 3
     assert sum(any(isinstance(event, WritesEnded) for event in outcome.record.events) for outcome in outcomes) >= ALIVE / 2
     assert min(len(outcome.record.acknowledged) for outcome in outcomes) > 400
-    held = {finding.law for outcome in outcomes for finding in outcome.findings if finding.verdict is Verdict.YES}
+    held = {finding.law for outcome in outcomes for finding in outcome.findings if finding.result is Result.YES}
     assert {law.name for law in LAWS if not law.modes.isdisjoint(LIVE)} - held <= RARE.keys()
 
 
@@ -121,7 +126,7 @@ def test_a_rare_law_is_tried(law: str) -> None:
     """By a history that is about it."""
     outcome = run(1, RARE[law])
     assert not outcome.violations, shorter(outcome)
-    assert law in {finding.law for finding in outcome.findings if finding.verdict is Verdict.YES}
+    assert law in {finding.law for finding in outcome.findings if finding.result is Result.YES}
 
 
 @pytest.mark.sim

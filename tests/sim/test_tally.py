@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.sim.checkers import LAWS, Finding, Verdict
+from tests.sim.checkers import LAWS, Finding, Result
 from tests.sim.generators import LEADER, NAMES, Act, Plan, draw
 from tests.sim.history import run
 from tests.sim.modes import LIVE, Mode, acts, drawable
@@ -26,9 +26,9 @@ def test_what_was_made_came_to_nothing_and_never_happened_is_told() -> None:
     tally, second = Tally(), Tally()
     tally.add(
         [ActBegan(1, "lose host", "a", 2), ActBegan(3, "hang server", "a", 4), ActWithoutEffect(3, "hang server", "a")],
-        [Finding(HELD, Verdict.YES), Finding(OTHER, Verdict.UNTRIED)],
+        [Finding(HELD, Result.YES), Finding(OTHER, Result.UNTRIED)],
     )
-    second.add([ActBegan(1, "lose host", "b", 2)], [Finding(HELD, Verdict.NO, ("seen",))])
+    second.add([ActBegan(1, "lose host", "b", 2)], [Finding(HELD, Result.NO, ("seen",))])
     tally.merge(second)
     assert line(tally, "lose host") == "made 2 to no effect 0"
     assert line(tally, "hang server") == "made 0 to no effect 1 NEVER MADE"

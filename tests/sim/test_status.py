@@ -1,0 +1,39 @@
+"""Histories that are about the verdict: lasting trouble that it can see, and then the loss of the leader's host."""
+
+import os
+import random
+from dataclasses import replace
+
+import pytest
+
+from tests.sim import swarm
+from tests.sim.generators import LEADER, NAMES, OTHER, SYNCHRONOUS, Act, Plan
+from tests.sim.history import run
+from tests.sim.shrink import shorter
+
+SEEDS = int(os.environ.get("PGCTL_STATUS_SEEDS", "6"))
+PREDICTED = "failover goes as predicted"
+
+
+def plan(seed: int) -> Plan:
+    """With the settings and tags of the swarm."""
+    rng, drawn = random.Random(f"status {seed}"), swarm.draw(2 * seed + 1)
+    lost = Act(rng.uniform(25, 40), "lose host", LEADER, 2 * drawn.ttl + 21)
+    troubles = (
+        *((kind, member) for kind in ("lose host", "kill agent") for member in (SYNCHRONOUS, OTHER)),
+        *(("cut link", LEADER),) * 2,
+        ("pause", LEADER),
+    )
+    before = (
+        Act(rng.uniform(2, 14), kind, member, lost.at + lost.lasts, rng.choice(NAMES))
+        for kind, member in rng.sample(troubles, rng.randint(0, 2))
+    )
+    return replace(drawn, acts=(*sorted(before, key=lambda act: act.at), lost), asks_status=True)
+
+
+@pytest.mark.sim
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_what_the_verdict_predicts_comes_true(seed: int) -> None:
+    outcome = run(seed, plan(seed))
+    assert not outcome.violations, shorter(outcome)
+    assert next(each for each in outcome.findings if each.law == PREDICTED).result.value == "yes"
