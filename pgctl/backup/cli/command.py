@@ -93,6 +93,6 @@ def _print_usage(context: CommandContext, cluster: Cluster, member: Member) -> N
     host, port = addresses.host_port(member.conn_url or "") or ("HOST", 5432)
     context.print_message(
         f"read it:       pgctl query {cluster.scope} -m {member.name} -d DATABASE -c 'SELECT ...'",
-        f"copy a table:  pg_dump -h {host} -p {port} -U USER -t TABLE DATABASE > table.sql",
+        f"copy a table:  pg_dump -h {host} -p {port} -U OWNER -t TABLE DATABASE | pgctl psql {cluster.scope} -d DATABASE",
         f"when done:     pgctl reinit {cluster.scope} {member.name}    (it is a standby again)",
     )

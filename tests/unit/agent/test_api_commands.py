@@ -148,8 +148,8 @@ def test_restarts_accepted(body: Any, checked: dict[str, object]) -> None:
 
 
 def test_a_restart_is_waited_for_as_long_as_it_may_take() -> None:
-    assert order("POST", "/restart").timeout == Seconds(360)
-    assert order("POST", "/restart", {"timeout": "10min"}).timeout == Seconds(660)
+    assert order("POST", "/restart").timeout == Seconds(300 + 30 + 30 + 300), "checkpoint, clients, stop, start"
+    assert order("POST", "/restart", {"timeout": "10min"}).timeout == Seconds(600 + 30 + 30 + 600)
     assert order("POST", "/restart", {"schedule": LATER}).timeout == Seconds(30)
 
 
