@@ -7,6 +7,7 @@ partition, or the loss of a sender just after it has sent, can repeat it.
 """
 
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model import leader_change
@@ -18,7 +19,9 @@ from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading, Severity, own_fields
 
 WORSE_FOR = 20.0
-"""Seconds for which trouble must last. A switchover or a restart is over sooner."""
+"""Seconds for which one trouble must last. A switchover or a restart is over sooner."""
+RESTLESS_FOR = 60.0
+"""Seconds for which shorter troubles must follow one another. A rolling restart is over sooner."""
 BETTER_FOR = 60.0
 """Seconds for which a recovery must last."""
 RELAPSE = 900.0
@@ -54,6 +57,8 @@ class Alerting(NamedTuple):
     calm_for: float = BETTER_FOR
     restarted: bool = False
     """Alerts were on when this agent started, so it may have forgotten a record."""
+    troubles: Mapping[str, float] = MappingProxyType({})
+    """Each present trouble → since when it has lasted."""
 
 
 class Alert(NamedTuple):
@@ -85,10 +90,16 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
         reads_dcs=reading.cluster is not None,
         worse_since=_since(state.worse_since, now) if worse else None,
         better_since=_since(state.better_since, now) if better or fewer else None,
+        troubles={each: state.troubles.get(each, now) for each in _troubles(verdict)},
     )
     news = failover if failover is not None and failover.at > (last.failover or "") else None
-    calm_for = state.calm_for if verdict.level is Level.HEALTHY or fewer else WORSE_FOR
-    lasted = now - _since(state.worse_since, now) >= WORSE_FOR or now - _since(state.better_since, now) >= calm_for
+    old = {each for each, since in state.troubles.items() if now - since >= WORSE_FOR}
+    if worse:
+        lasted = bool(old - last.findings) or now - _since(state.worse_since, now) >= RESTLESS_FOR
+    elif verdict.level is Level.HEALTHY or fewer:
+        lasted = now - _since(state.better_since, now) >= state.calm_for
+    else:
+        lasted = bool(old) and now - _since(state.better_since, now) >= WORSE_FOR
     if not (news or lasted) or now < state.retry_at or not _sends(me, {**others, me: state}):
         return state, None
     record = Record(last.serial + 1, verdict.level, seen, news.at if news else last.failover)
@@ -104,6 +115,11 @@ def _keys(verdict: Verdict) -> frozenset[str]:
     """An error has a second key, so that a warning that becomes one is news."""
     errors = (f"{each.check} {each.member} error" for each in verdict.needs_person if each.severity is Severity.ERROR)
     return frozenset((*(f"{each.check} {each.member}" for each in verdict.needs_person), *errors))
+
+
+def _troubles(verdict: Verdict) -> frozenset[str]:
+    """Being degraded is no trouble besides its findings."""
+    return _keys(verdict) | ({verdict.level} - {Level.HEALTHY, Level.DEGRADED})
 
 
 def _is_new(reading: Reading) -> bool:

@@ -56,6 +56,18 @@ def test_trouble_and_its_end_are_reported_once_each():
     assert members.live(600, healthy()) == [("a", "healthy")]
 
 
+def test_a_rolling_restart_is_not_reported_and_endless_restarts_are():
+    members, turns = Members(), [site.changed(healthy(), name, state="restarting") for name in "cba"]
+    assert [sent for cluster in (*turns, healthy()) for sent in members.live(10, cluster)] == []
+    assert [sent for cluster in turns * 3 for sent in members.live(10, cluster)] != []
+
+
+def test_a_moment_of_trouble_during_a_recovery_is_not_reported():
+    members = Members()
+    assert members.live(30, site.cluster("a", "b", "c", leader=None, journal=healthy().journal)) == [("a", "down")]
+    assert members.live(30, healthy()) + members.live(5, STOPPED) + members.live(30, healthy()) == [("a", "healthy")]
+
+
 def test_further_trouble_is_reported_and_less_is_not():
     members = Members()
     members.live(60, STOPPED)
