@@ -16,6 +16,7 @@
 # HOSTS=NAME gives another three, apart from these. All three mount the same /srv, which outlives a wipe.
 # SUITE=trixie, given to every command, makes them of another Debian than this machine's.
 # NET=192.0.2 boots them in that network instead, without IPv6.
+# IN_MEMORY=1 boots them with disks in memory, so that they notice nothing of what fills or slows this machine's.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -128,6 +129,7 @@ case ${1:-} in
 boot)
     [ ! -e $disks ] || fail "there are hosts already" "Run: $0 stop"
     make_base
+    [ -z "${IN_MEMORY:-}" ] || { mkdir "$disks" && mount -t tmpfs -o size=1T,mode=755 tmpfs "$disks"; }
     network
     for n in ${2:-1 2 3}; do power "$n"; done
     ;;
@@ -147,6 +149,7 @@ wipe) crash "$2" && rm -rf "${disks:?}/$2" && power "$2" ;;
 stop)
     for n in 1 2 3 services; do crash $n; done
     for n in 1 2 3 switch; do ip netns delete $tag-$n 2>/dev/null || true; done
+    ! mountpoint -q "$disks" || umount --lazy "$disks"
     rm -rf $disks
     ;;
 *) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//p;}' "$0" && exit 2 ;;

@@ -13,9 +13,9 @@ s3=192.0.2.200 webhook=192.0.2.201
 
 if [ ! -d "$outside" ]; then
     need_s3
-    NET=192.0.2 scripts/hosts.sh boot
+    NET=192.0.2 IN_MEMORY=1 scripts/hosts.sh boot
     archive=$(tests/rehearsal/archive.sh)
-    cp -al "$archive" "$shared" 2>/dev/null || cp -a "$archive" "$shared"
+    cp -a "$archive" "$shared"
     mkdir -p "$outside/objects/bucket"
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=example.org -keyout "$outside/key" \
         -addext subjectAltName=DNS:s3.example.org,DNS:hooks.example.org -out "$shared/example.crt" 2>/dev/null

@@ -30,6 +30,11 @@ def written(tmp_path, text):
     return page
 
 
+@pytest.mark.parametrize("page", pages.pages(), ids=lambda page: page.name)
+def test_each_command_for_a_host_is_marked(page) -> None:
+    pages.read(page)
+
+
 def test_marks_and_comments_are_read(tmp_path) -> None:
     (section,) = pages.read(written(tmp_path, PAGE))
     assert (section.name, section.gap, section.alerts) == ("move", 3, ("failover", "degraded?"))

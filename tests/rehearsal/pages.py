@@ -6,7 +6,8 @@ A mark holds for all `console` blocks up to the next one of its page:
     <!-- not rehearsed: REASON -->
 
 `gap` is the longest time without a commit, and `loses` that of the writes which may be lost, in seconds. An alert with `?`
-is optional. A command's comment may say `on every host`, `on db2 and db3 too`, `until "WORDS"` or `exits with N`.
+may be sent any number of times. A command's comment may say `on every host`, `on db2 and db3 too`, `until "WORDS"` or
+`exits with N`.
 """
 
 import os

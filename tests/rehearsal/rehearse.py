@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tabulate import tabulate
 
-from tests.rehearsal import pages, procedures
+from tests.rehearsal import hosts, pages, procedures
 from tests.rehearsal.hosts import Failed
 from tests.rehearsal.procedures import Procedure
 from tests.rehearsal.stage import Outcome, Stage
@@ -38,6 +38,8 @@ def perform(stage, procedure):
 def make(sections, stage, _):
     procedures.make_cluster(stage, sections)
     stage.start_clients()
+    if hosts.sql("db1", "SELECT timeline_id FROM pg_control_checkpoint()") != "1":
+        raise Failed("a server was promoted before the clients began")
 
 
 def rehearse(stage, making, chosen):
@@ -68,16 +70,18 @@ def main():
         parser.error(f'there is no procedure "{unknown[0]}"; there are: {" ".join(names)}')
     chosen = [each for name in options.names for each in every if each.name == name] if options.names else every
     rows, begun = [], time.monotonic()
+    recorded = [*making, *(each.section for each in chosen)] if options.record else []
     try:
-        rows.extend(rehearse(Stage(options.outside), making, chosen))
+        for row in rehearse(Stage(options.outside), making, chosen):
+            rows.append(row)
+            print(*row, sep=" | ")
+            for page in {section.page for section in recorded}:
+                pages.record(page, [section for section in recorded if section.page == page])
     except Failed as error:
         print(f"FAILED: {error}")
         rows.append(("the rest", *[""] * (len(_HEAD) - 2), "not played"))
     finally:
         print(f"\n{tabulate(rows, _HEAD)}\n\n{(time.monotonic() - begun) / 60:.1f} minutes")
-        played = [*making, *(each.section for each in chosen)] if options.record else []
-        for page in {section.page for section in played}:
-            pages.record(page, [section for section in played if section.page == page])
     return int(any(row[-1] != "ok" for row in rows))
 
 

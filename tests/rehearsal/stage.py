@@ -182,12 +182,12 @@ class Stage:
         for writer in self.writers:
             for error in dict.fromkeys(text for at, text in writer.errors[:] if at > self.begun):
                 print(f"a client saw: {error}")
-        expected = [each.rstrip("?") for each in section.alerts]
+        counted = [each for each in outcome.alerts if f"{each}?" not in section.alerts]
         if lost and min(lost) < self.may_lose_since:
             raise Failed(f"{len(lost)} acknowledged rows are lost, the first from {time.ctime(min(lost))}")
         if max(outcome.gaps, default=0) > section.gap:
             raise Failed(f"{max(outcome.gaps):.1f} s without a commit, where the page says {section.gap:g}")
-        if surplus := [each for each in outcome.alerts if outcome.alerts.count(each) > expected.count(each)]:
+        if surplus := [each for each in counted if counted.count(each) > section.alerts.count(each)]:
             raise Failed(f"these alerts were not expected: {', '.join(surplus)}")
         if self.writers and hosts.sql("db1", "SELECT count(*) FROM orders") != "1000":
             raise Failed("the table orders is not whole")
