@@ -29,7 +29,7 @@ def check(context: CommandContext, cluster: Cluster, proxy: Proxy, own: str) -> 
         raise ConfigError(
             f"{', '.join(failed)} cannot run these proxies, so nothing was changed",
             detail="; ".join(f"{name}: {each.error}" for name, each in failed.items()),
-            hint=" ".join(f"On {', '.join(names)}: {hint}" for hint, names in _by_hint(failed).items()),
+            hint="; ".join(f"On {', '.join(names)}: {hint}" for hint, names in _by_hint(failed).items()),
         )
     needs = f", if it has {', '.join(each.name for each in programs.wanted(proxy))}" if proxy.hosts else ""
     command = "pgctl setup --proxy" if proxy.hosts else "pgctl proxy remove"

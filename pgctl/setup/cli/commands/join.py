@@ -100,7 +100,7 @@ def _check_proxies(context: CommandContext) -> None:
     except (StoreUnreachable, NoSuchCluster):
         pass  # an interrupted run may have left etcd waiting for this host; `proxies.install` checks again
     except ConfigError as error:
-        error.hint = f"{error.hint} {_CONTINUE}".strip()
+        error.hint = ". ".join(filter(None, (error.hint.removesuffix("."), _CONTINUE)))
         raise
     finally:
         context.close()  # the hosts of etcd are about to change
