@@ -29,7 +29,7 @@ from pgctl.ha.cycle import CycleResult
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import ReadServer, ReleaseLease
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, View
+from pgctl.ha.types.view import MemberConfig, View
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds
 
@@ -63,7 +63,7 @@ class Loop:
         executor: CommandExecutor,
         lease_renewer: LeaseRenewer,
         watcher: StoreWatcher,
-        host: Host,
+        host: MemberConfig,
         reload: Callable[[], object],
     ) -> None:
         self._services = services

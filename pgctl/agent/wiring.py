@@ -46,7 +46,7 @@ from pgctl.config import local, machine
 from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha.types.view import Host
+from pgctl.ha.types.view import MemberConfig
 from pgctl.model import addresses, sync
 from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster
@@ -115,7 +115,7 @@ class Agent:
         self._rest = RestServer(configuration.rest, services, routes={**ROUTES, **FEATURES.routes})
         self.loop = Loop(services, self._driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
 
-    def _make_services(self, settings: Settings, host: Host) -> Services:
+    def _make_services(self, settings: Settings, host: MemberConfig) -> Services:
         """Constructs the services that cycles and threads share."""
         configuration, clock = self._configuration, SystemClock()
         section, data_dir = configuration.agent, configuration.postgres.data_dir
@@ -325,11 +325,11 @@ def first_settings(configuration: Configuration) -> Settings:
     return settings_table.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]
 
 
-def host_of(configuration: Configuration) -> Host:
+def host_of(configuration: Configuration) -> MemberConfig:
     """What the HA logic needs to know of this host."""
     postgres, bootstrap = configuration.postgres, configuration.bootstrap
     proxy = postgres.proxy_address
-    return Host(
+    return MemberConfig(
         name=MemberName(configuration.agent.name),
         conn_url=_url(postgres.connect_address, postgres.database),
         api_url=configuration.rest.url,

@@ -46,7 +46,7 @@ class Certificate(NamedTuple):
     ends: datetime
 
 
-class Login(NamedTuple):
+class LoginProblem(NamedTuple):
     """A login of this host's agent that was refused, or that succeeded only with the previous password."""
 
     place: str
@@ -58,7 +58,7 @@ class Login(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class LocalAgent:
     """An agent's configuration on this host, as far as this user may read it."""
 
     source: str
@@ -70,8 +70,8 @@ class Host:
     """None if the configuration does not say where the server listens."""
     server_certificate: datetime | None = None
     """When the certificate that the server presents expires."""
-    logins: tuple[Login, ...] = ()
-    pooler_logins: tuple[Login, ...] = ()
+    logins: tuple[LoginProblem, ...] = ()
+    pooler_logins: tuple[LoginProblem, ...] = ()
     proxy_faults: tuple[Fact, ...] = ()
     """Where a client on this host does not get through the proxies."""
     server_parameters: Mapping[str, Mapping[str, tuple[str, bool]]] = field(default_factory=dict)
@@ -88,7 +88,7 @@ class Reading:
     """None if the DCS did not answer, or is configured wrongly."""
     store_error: PgctlError | None = None
     answers: tuple[PeerStatus, ...] = ()
-    host: Host | None = None
+    host: LocalAgent | None = None
     votes: tuple[EtcdStatus, ...] = ()
     """The members of etcd, if it runs on the cluster's own hosts."""
     listening: bool = False

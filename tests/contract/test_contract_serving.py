@@ -13,7 +13,7 @@ from pgctl.model.server import Phase
 from pgctl.model.serving import ID_LIMIT, Cause, Holder
 from pgctl.model.values.proxy import Proxy
 from pgctl.postgresql.process import serving
-from pgctl.postgresql.process.serving import Login
+from pgctl.postgresql.process.serving import LoginProbe
 from pgctl.postgresql.sql import connection, inspection, wraparound
 from pgctl.postgresql.sql.connection import QueryFailed
 from pgctl.primitives.units import Seconds
@@ -40,8 +40,8 @@ def session(of: Member) -> closing:
 def test_a_busy_server_has_not_failed_and_a_broken_one_has(alpha: Member) -> None:
     instance, postmaster = alpha.server.configured(), alpha.look().postmaster
 
-    def log_in() -> Login:
-        return serving.log_in(instance, postmaster, CLOCK.now(), Login())
+    def log_in() -> LoginProbe:
+        return serving.log_in(instance, postmaster, CLOCK.now(), LoginProbe())
 
     def finds(cause: Cause | None, words: str) -> None:
         """A login on a loaded machine may time out, which says nothing yet."""
@@ -49,12 +49,12 @@ def test_a_busy_server_has_not_failed_and_a_broken_one_has(alpha: Member) -> Non
 
     next_xid = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text"
     before = alpha.sql(next_xid)
-    wait_for(lambda: log_in() == Login(), what="a login")
+    wait_for(lambda: log_in() == LoginProbe(), what="a login")
     assert serving.write(instance.wal_dir) is None and alpha.sql(next_xid) == before
 
     with all_connections_taken(alpha):
         finds(None, "too many clients")
-    wait_for(lambda: log_in() == Login(), what="a free connection")
+    wait_for(lambda: log_in() == LoginProbe(), what="a free connection")
 
     with session(alpha) as holder:
         holder.cursor().execute("LOCK pg_authid")
@@ -73,7 +73,7 @@ def test_a_probe_writes_no_wal(alpha: Member) -> None:
     def probes_in_silence() -> bool:
         """The server itself writes a record now and then."""
         before = alpha.sql("SELECT pg_current_wal_insert_lsn()")
-        serving.log_in(instance, postmaster, CLOCK.now(), Login())
+        serving.log_in(instance, postmaster, CLOCK.now(), LoginProbe())
         serving.write(instance.wal_dir)
         alpha.look()
         return alpha.sql("SELECT pg_current_wal_insert_lsn()") == before

@@ -16,7 +16,7 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects
 from pgctl.ha.types import jobs as j
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, JobState, Lease, MemberRequest, ReinitRequest, RestartRequest, View
+from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
@@ -239,7 +239,7 @@ rounds = st.builds(
 @st.composite
 def views(draw: st.DrawFn) -> View:
     """A view with its memory brought up to date, as the cycle does."""
-    host = Host(
+    host = MemberConfig(
         MemberName(draw(names)),
         "postgres://10.0.0.1:5432/postgres",
         "http://10.0.0.1:8008/patroni",

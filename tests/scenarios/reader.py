@@ -91,7 +91,7 @@ from pgctl.ha.sync.next_step import NamesInEffect, OwnSyncWrites
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, JobState, Lease, MemberRequest, ReinitRequest, RestartRequest, View
+from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
@@ -190,7 +190,9 @@ class Words:
 class Draft:
     """A view in the making."""
 
-    host: Host = Host(MemberName("me"), "postgres://10.0.0.9:5432/postgres", "http://10.0.0.9:8008/patroni", "4.1.0")
+    host: MemberConfig = MemberConfig(
+        MemberName("me"), "postgres://10.0.0.9:5432/postgres", "http://10.0.0.9:8008/patroni", "4.1.0"
+    )
     cluster: Cluster | None = field(
         default_factory=lambda: Cluster("test", initialize=IDENTIFIER, config={}, history=History((), True))
     )

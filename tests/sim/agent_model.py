@@ -20,7 +20,7 @@ from pgctl.ha.cycle import Cycle, CycleResult, cycle
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import Answer, ReleaseLease
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, Host, Lease, MemberRequest, View
+from pgctl.ha.types.view import Decision, Lease, MemberConfig, MemberRequest, View
 from pgctl.model import settings
 from pgctl.primitives.units import Instant
 from tests.sim.driver_model import DriverModel
@@ -151,7 +151,7 @@ class Agent:
         self.fence.start()
         self.driver.begin()
         name, fault = self.node.name, self._see_to_watchdog()
-        host = Host(name, f"postgres://{name}:5432/postgres", f"http://{name}:8008/patroni", "4.1.0", self.node.tags,
+        host = MemberConfig(name, f"postgres://{name}:5432/postgres", f"http://{name}:8008/patroni", "4.1.0", self.node.tags,
                     bootstrap=self.node.bootstrap, watchdog_error=fault, dcs="etcd3")  # fmt: skip
         lease = self.cell.read()
         if self.node.mutation.reclaims_at_once:

@@ -13,7 +13,7 @@ from typing import Any
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lag_record import Lag, LagRecord
 from pgctl.agent.shared.lease import SharedLease
-from pgctl.ha.types.view import Decision, Host, Lease, View
+from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster
 from pgctl.model.failsafe import Promise
 from pgctl.model.health import is_leading
@@ -65,7 +65,7 @@ class PublishedState:
     def __init__(
         self,
         scope: str,
-        host: Host,
+        host: MemberConfig,
         now: Instant,
         wall: Wall,
         lease: SharedLease,

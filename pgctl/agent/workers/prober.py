@@ -17,7 +17,7 @@ from pgctl.model.settings import Settings
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.process import serving
-from pgctl.postgresql.process.serving import Login
+from pgctl.postgresql.process.serving import LoginProbe
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.threads import OwnThread
 from pgctl.primitives.units import Instant
@@ -36,7 +36,7 @@ class Prober:
         self._thread = OwnThread("probe")
         self._began = Instant(0)
         self._lsn: Lsn | None = None
-        self._logins: tuple[tuple[int, float] | None, Login, Failure | None] = None, Login(), None
+        self._logins: tuple[tuple[int, float] | None, LoginProbe, Failure | None] = None, LoginProbe(), None
         """The postmaster of the last login, its outcome, and the failure that it continues."""
         self._write_error: Failure | None = None
         self._blocked: Failure | None = None
@@ -52,10 +52,10 @@ class Prober:
         self._lsn = server.lsn
         owned = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, Stop)
         if postmaster is None or owned or not settings.primary_probe_timeout:
-            self._logins, self._write_error = (None, Login(), None), None
+            self._logins, self._write_error = (None, LoginProbe(), None), None
             return ProbeResult(write=self._blocked)
         if probed != (postmaster.pid, postmaster.started):
-            login, failure = Login(), None
+            login, failure = LoginProbe(), None
         found = ProbeResult(failure, self._write_error or self._blocked, "" if failure else login.detail)
         wrong = found.login or found.write or server.phase is Phase.HUNG
         now = self._clock.now()
@@ -64,7 +64,7 @@ class Prober:
             self._began = now
         return found
 
-    def _probe(self, postmaster: Postmaster, last: Login, failure: Failure | None, *, wal_moves: bool) -> None:
+    def _probe(self, postmaster: Postmaster, last: LoginProbe, failure: Failure | None, *, wal_moves: bool) -> None:
         """WAL that was flushed a moment ago has tested the disk already, so a busy server gets no further write."""
         try:
             instance = self._instance()
@@ -84,7 +84,7 @@ class Prober:
         error = serving.write(directory)
         return None if error is None else begun._replace(detail=error)
 
-    def _log_in(self, instance: Instance, postmaster: Postmaster, last: Login, failure: Failure | None) -> Login:
+    def _log_in(self, instance: Instance, postmaster: Postmaster, last: LoginProbe, failure: Failure | None) -> LoginProbe:
         since = self._clock.now() if failure is None else failure.since
         # A login has a deadline, but reading the server's address from its files has none.
         self._blocked = Failure(Cause.DISK, instance.after(serving.LOGIN_WITHIN))

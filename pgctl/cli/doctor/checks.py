@@ -6,10 +6,10 @@ from pgctl import features
 from pgctl.cli.doctor import host
 from pgctl.verdict import checks, judge
 from pgctl.verdict.checks import Check, Finding
-from pgctl.verdict.reading import Fact, Host, Reading, Severity
+from pgctl.verdict.reading import Fact, LocalAgent, Reading, Severity
 
 
-def _local(find: Callable[[Host, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
+def _local(find: Callable[[LocalAgent, Reading], Iterable[Fact]]) -> Callable[[Reading], Iterable[Fact]]:
     """Wraps a check so that it runs only if this host has an agent's configuration."""
     return lambda reading: find(reading.host, reading) if reading.host else ()
 

@@ -6,12 +6,12 @@ from functools import partial
 
 from pgctl.cli.doctor import refusals
 from pgctl.model.values import sql_names
-from pgctl.verdict.reading import Fact, Host, Login, Reading, Severity
+from pgctl.verdict.reading import Fact, LocalAgent, LoginProblem, Reading, Severity
 
 SOON = timedelta(days=30)
 
 
-def _faults(host: Host, reading: Reading, *, error: bool) -> Iterator[Fact]:
+def _faults(host: LocalAgent, reading: Reading, *, error: bool) -> Iterator[Fact]:
     """Reports the errors of the configuration, except those that the member publishes: another check reports them."""
     member = reading.cluster.member(host.name) if reading.cluster else None
     published = member.warnings if member else ()
@@ -26,14 +26,14 @@ errors = partial(_faults, error=True)
 warnings = partial(_faults, error=False)
 
 
-def certificates(host: Host, reading: Reading) -> Iterator[Fact]:
+def certificates(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
     for place, path, ends in host.certificates:
         yield from _ending(f"the certificate {path}", f"{place} in {host.source}", ends, host, reading)
     if host.server_certificate:
         yield from _ending("the server's certificate", "ssl_cert_file, as in effect", host.server_certificate, host, reading)
 
 
-def _ending(what: str, place: str, ends: datetime, host: Host, reading: Reading) -> Iterator[Fact]:
+def _ending(what: str, place: str, ends: datetime, host: LocalAgent, reading: Reading) -> Iterator[Fact]:
     if ends - reading.now > SOON:
         return
     expired = ends <= reading.now
@@ -48,17 +48,17 @@ def _ending(what: str, place: str, ends: datetime, host: Host, reading: Reading)
     )
 
 
-def logins(host: Host, reading: Reading) -> Iterator[Fact]:
+def logins(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
     for login in host.logins:
         yield _login(login, host, reading, f"on the leader, in psql: \\password {sql_names.quoted(login.role)}")
 
 
-def pooler_logins(host: Host, reading: Reading) -> Iterator[Fact]:
+def pooler_logins(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
     for login in host.pooler_logins:
         yield _login(login, host, reading, "give the pooler the new one in its auth_file, and reload it")
 
 
-def _login(login: Login, host: Host, reading: Reading, to_renew: str) -> Fact:
+def _login(login: LoginProblem, host: LocalAgent, reading: Reading, to_renew: str) -> Fact:
     place = f"{login.place} in {host.source}"
     if login.by_previous:
         problem = f"{login.server} accepts only the previous password of {login.role}"

@@ -26,7 +26,7 @@ from pgctl.model.values import poolers
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import parse_bool
 from pgctl.rest import certificates
-from pgctl.verdict.reading import Certificate, Host, Login, Reading
+from pgctl.verdict.reading import Certificate, LocalAgent, LoginProblem, Reading
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
 _PARAMETERS = "SELECT lower(name), current_setting(name), sourcefile <> current_setting('config_file') FROM pg_settings"
@@ -37,7 +37,7 @@ _BY_SERVER = "FATAL"
 """Marks a refusal by the server itself. Other failures come from the network, and other checks report them."""
 
 
-def tried(host: Host, cluster: Cluster) -> Host:
+def tried(host: LocalAgent, cluster: Cluster) -> LocalAgent:
     """Tries the agent's logins, and returns the host with their results and the expiry of the server's certificate."""
     running = {str(member.name): member for member in cluster.members if member.state == State.RUNNING}
     own = addresses.host_port(running[host.name].conn_url or "") if host.name in running else None
@@ -69,7 +69,9 @@ def _server_parameters(
                 yield name, {str(parameter): (str(value), own is True) for parameter, value, own in rows}
 
 
-def _to_servers(postgres: PostgresSection, cluster: Cluster, here: tuple[str, int], other: Member | None) -> Iterator[Login]:
+def _to_servers(
+    postgres: PostgresSection, cluster: Cluster, here: tuple[str, int], other: Member | None
+) -> Iterator[LoginProblem]:
     """Tries the logins to the local server and to `other`: the leader, or on the leader the first standby.
 
     The local login is skipped if the agent uses a Unix socket. There it may depend on the operating system user, and this
@@ -84,7 +86,7 @@ def _to_servers(postgres: PostgresSection, cluster: Cluster, here: tuple[str, in
         yield from _try("rewind", postgres.rewind, server, place, database)
 
 
-def _to_poolers(postgres: PostgresSection, cluster: Cluster) -> Iterator[Login]:
+def _to_poolers(postgres: PostgresSection, cluster: Cluster) -> Iterator[LoginProblem]:
     named = _setting(postgres, cluster, "poolers")
     name, role = ("pooler", postgres.pooler) if postgres.pooler.username else ("superuser", postgres.superuser)
     for pooler in filter(None, map(poolers.read, named if isinstance(named, (list, tuple)) else ())):
@@ -104,7 +106,7 @@ def _try(
     place: tuple[str, int],
     keywords: Mapping[str, str],
     by: str = _BY_SERVER,
-) -> Iterator[Login]:
+) -> Iterator[LoginProblem]:
     """Tries a login, and yields a refusal whose message contains `by`.
 
     A role without a password is skipped, because the agent may authenticate in a way that this command cannot.
@@ -114,7 +116,7 @@ def _try(
     refusal = _refusal(role, role.password, place, keywords)
     if refusal is not None and by in refusal:
         previous = bool(role.previous_password) and _refusal(role, role.previous_password, place, keywords) is None
-        yield Login(f"postgresql.authentication.{name}", role.username, server, refusal, previous)
+        yield LoginProblem(f"postgresql.authentication.{name}", role.username, server, refusal, previous)
 
 
 def _refusal(role: Credentials, password: str, place: tuple[str, int], keywords: Mapping[str, str]) -> str | None:
@@ -182,7 +184,7 @@ def _now(context: CommandContext) -> datetime:
     return datetime.fromtimestamp(context.clock.wall(), UTC)
 
 
-def read_host(path: str | None) -> Host | None:
+def read_host(path: str | None) -> LocalAgent | None:
     """Reads the local agent's configuration, or returns None if there is none. Raises ConfigError for invalid YAML."""
     document, source, known = load.ctl_document(path)
     if not isinstance(document.get("postgresql"), dict):
@@ -191,7 +193,7 @@ def read_host(path: str | None) -> Host | None:
     reader = Reader(document)
     machine = ThisMachine() if _owns(reader.text("postgresql.data_dir")) else _SeenByAnother()
     faults = check.problems(document, known, machine=machine, listen_ports=False)
-    return Host(
+    return LocalAgent(
         f"{source}, read by {local_user()}",
         reader.text("scope"),
         reader.text("name"),

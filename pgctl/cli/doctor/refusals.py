@@ -8,7 +8,7 @@ from collections.abc import Callable
 from ipaddress import ip_address
 
 from pgctl.model.values import sql_names
-from pgctl.verdict.reading import Host, Login, Reading
+from pgctl.verdict.reading import LocalAgent, LoginProblem, Reading
 
 _WORD = re.compile(r"[\w.:]+")
 _WHO_IS_CONNECTED = (
@@ -16,7 +16,7 @@ _WHO_IS_CONNECTED = (
 )
 
 
-def of_login(login: Login, host: Host, reading: Reading, to_renew: str) -> str:
+def of_login(login: LoginProblem, host: LocalAgent, reading: Reading, to_renew: str) -> str:
     """Returns the fix for a refused login. `to_renew` says how to change the password on the other side."""
     found = next((remedy for words, remedy in _OF_LOGINS if re.search(words, login.refusal)), None)
     if found is not None:
@@ -24,7 +24,7 @@ def of_login(login: Login, host: Host, reading: Reading, to_renew: str) -> str:
     return f"correct the password there, then: {reading.command('reload', host.name)}. Or {to_renew}"
 
 
-def _missing_line(login: Login, reading: Reading) -> str:
+def _missing_line(login: LoginProblem, reading: Reading) -> str:
     """Suggests a line for pg_hba.conf. It must come first, so that it also overrides a line that rejects the connection."""
     kind = "replication" if login.place.endswith(".replication") else "all"
     role = login.role if re.fullmatch(r"\w+", login.role) else sql_names.quoted(login.role)
@@ -44,20 +44,20 @@ def _address(refusal: str) -> str:
     return "ADDRESS"
 
 
-def _too_many_connections(login: Login, reading: Reading) -> str:
+def _too_many_connections(login: LoginProblem, reading: Reading) -> str:
     who = reading.command("query", "-r", "leader", "-c", _WHO_IS_CONNECTED)
     return f"end unneeded sessions, or raise max_connections. To list them: {who}"
 
 
-def _not_ready(login: Login, reading: Reading) -> str:
+def _not_ready(login: LoginProblem, reading: Reading) -> str:
     return f"wait a moment, then: {reading.command('doctor')}"
 
 
-def _unknown_name(login: Login, reading: Reading) -> str:
+def _unknown_name(login: LoginProblem, reading: Reading) -> str:
     return f"correct the name there, or create it on the leader, in psql: CREATE ROLE {sql_names.quoted(login.role)} LOGIN"
 
 
-_OF_LOGINS: tuple[tuple[str, Callable[[Login, Reading], str]], ...] = (
+_OF_LOGINS: tuple[tuple[str, Callable[[LoginProblem, Reading], str]], ...] = (
     (r"pg_hba\.conf", _missing_line),
     (r"too many (clients|connections)|connection slots", _too_many_connections),
     (r"the database system is", _not_ready),

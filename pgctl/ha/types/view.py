@@ -113,7 +113,7 @@ class ConfigRequest(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class MemberConfig:
     """The configuration of this host, as far as a decision needs it."""
 
     name: MemberName
@@ -139,13 +139,13 @@ class Host:
     dcs: str = ""
     """The kind of its DCS."""
 
-    def reached_at(self, port: int | None) -> "Host":
+    def reached_at(self, port: int | None) -> "MemberConfig":
         """The host with the port on which its running server still listens."""
         if port in (None, self.port):
             return self
         return replace(self, conn_url=self.conn_url.replace(f":{self.port}/", f":{port}/"))
 
-    def holding(self, restored_to: str) -> "Host":
+    def holding(self, restored_to: str) -> "MemberConfig":
         """The host while its data is at a recovery target, with tags that keep other members away."""
         return replace(self, tags=self.tags.apart()) if restored_to else self
 
@@ -156,7 +156,7 @@ class View:
 
     now: Instant
     wall: Wall
-    host: Host
+    host: MemberConfig
     server: ServerState = ServerState(Phase.HUNG)
     cluster: Cluster | None = None
     dcs_problem: str = ""

@@ -14,7 +14,7 @@ _NAME = r'(?:"[^"]*"|[^\s",])+'
 _TYPES = {None: ("local",), False: ("host", "hostnossl", "hostnogssenc"), True: ("host", "hostssl", "hostnogssenc")}
 
 
-class Login(NamedTuple):
+class ConnectionAttempt(NamedTuple):
     """`database` is None for physical replication. `address` is the client's, and may be a host name."""
 
     role: str
@@ -25,7 +25,7 @@ class Login(NamedTuple):
     certificate: bool = False
 
 
-def keeps_out(lines: Iterable[str], login: Login) -> bool:
+def keeps_out(lines: Iterable[str], login: ConnectionAttempt) -> bool:
     """Whether the login is certain to be refused."""
     for line in lines:
         fields = re.findall(_FIELD, re.sub(r'("[^"]*")|#.*', r"\1", line))
@@ -49,7 +49,7 @@ def keeps_out(lines: Iterable[str], login: Login) -> bool:
     return True
 
 
-def _has_database(field: str, login: Login) -> bool | None:
+def _has_database(field: str, login: ConnectionAttempt) -> bool | None:
     if login.database is None:
         return "replication" in re.findall(_NAME, field) or (None if "@" in field else False)
     words = {

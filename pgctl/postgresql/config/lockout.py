@@ -31,7 +31,7 @@ def locked_out(section: PostgresSection, now: Options, new: Options) -> tuple[Re
     return tuple(dict.fromkeys(found))
 
 
-def _logins(section: PostgresSection, options: Options) -> Iterator[tuple[str, list[hba.Login]]]:
+def _logins(section: PostgresSection, options: Options) -> Iterator[tuple[str, list[hba.ConnectionAttempt]]]:
     """Each login in words, with the ways in which libpq tries it."""
     own = (addresses.split(section.connect_address, 0) or ("", 0))[0]
     here = None if options.use_unix_socket else addresses.from_here(section.listen_hosts)
@@ -43,7 +43,7 @@ def _logins(section: PostgresSection, options: Options) -> Iterator[tuple[str, l
         logins.append(("pg_rewind", section.rewind, section.database, own))
     offers_tls = parse_bool(options.parameters.get("ssl")) is not False
     for what, role, database, host in logins:
-        login = hba.Login(role.username, database, certificate="sslcert" in role.options)
+        login = hba.ConnectionAttempt(role.username, database, certificate="sslcert" in role.options)
         modes = [tls for tls in _TLS.get(role.options.get("sslmode", ""), (True, False)) if offers_tls or not tls]
         ways = [login._replace(address=source, tls=tls) for source in _sources(host or "") for tls in modes]
         if role.username:

@@ -39,7 +39,7 @@ _YOUNG = 5.0
 """Seconds for which a process may be that of the agent's last login."""
 
 
-class Login(NamedTuple):
+class LoginProbe(NamedTuple):
     """With a `cause` the server is broken. Without one, a `detail` says how it is busy."""
 
     cause: Cause | None = None
@@ -48,7 +48,7 @@ class Login(NamedTuple):
     """The postmaster has started the session, which did not get ready in time."""
 
 
-def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: Login) -> Login:
+def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: LoginProbe) -> LoginProbe:
     """Opens a session, and closes it. A postmaster that has started any process `since` then does not hang."""
     if last.detail == _LOCKED and _logins_wait_for_lock(postmaster):
         return last  # another one would only take up a connection until the lock is released
@@ -58,25 +58,25 @@ def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: Log
         return own if own.cause is None else _session(instance, deadline, ELSEWHERE)
     except NoAnswer:
         if _logins_wait_for_lock(postmaster):
-            return Login(detail=_LOCKED)
+            return LoginProbe(detail=_LOCKED)
         if postmasters.started_since(postmaster, since):
-            return Login(detail="new sessions take seconds to start", slow=True)
-        return Login(Cause.POSTMASTER)
+            return LoginProbe(detail="new sessions take seconds to start", slow=True)
+        return LoginProbe(Cause.POSTMASTER)
     except ServerError as error:  # the postmaster could not fork, or the trouble is on the agent's side, as with TLS
-        return Login(detail=error.detail[:_LONGEST])
+        return LoginProbe(detail=error.detail[:_LONGEST])
 
 
-def _session(instance: Instance, deadline: Instant, database: str = "") -> Login:
+def _session(instance: Instance, deadline: Instant, database: str = "") -> LoginProbe:
     """Raises ServerError if the server gives no answer."""
     try:
         connection.local(instance, "probe", deadline, database=database).close()
     except SessionRefused as error:
         detail = error.detail.rpartition(" failed: ")[2][:_LONGEST]
         if error.sqlstate.startswith(_OVERLOADED):
-            return Login(detail=detail)
+            return LoginProbe(detail=detail)
         if not error.sqlstate.startswith(_HARMLESS):
-            return Login(Cause.SESSIONS, detail)
-    return Login()
+            return LoginProbe(Cause.SESSIONS, detail)
+    return LoginProbe()
 
 
 def only_busy(instance: Instance) -> bool:

@@ -29,7 +29,7 @@ from pgctl.agent.workers.store_watcher import StoreWatcher
 from pgctl.config.sections import BootstrapSection, CtlSection, WatchdogSection
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, MoveFence, PublishMember
-from pgctl.ha.types.view import Host
+from pgctl.ha.types.view import MemberConfig
 from pgctl.model.failsafe import Promise
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, State
@@ -466,7 +466,7 @@ class FakeMembers(MemberClient):
         return Response(200, {}, b"restarted successfully")
 
 
-def rest_services(host: Host, clock: Clock | None = None) -> SimpleNamespace:
+def rest_services(host: MemberConfig, clock: Clock | None = None) -> SimpleNamespace:
     """What the REST server of an agent without a loop works with."""
     clock, wakeup, lease = clock or SystemClock(), Wakeup(), SharedLease()
     promise = no_promise(lease)
@@ -491,7 +491,9 @@ class FakeAgent:
         self.shared_store = SharedStore(self.clock)
         self.store = ClusterStore(InprocStore(self.shared_store, "a", self.clock), "prod")
         self.server, self.fence, self.wakeup = server or FakeServer(phase), FakeFence(), Wakeup()
-        self.host = Host(MemberName("a"), "postgres://192.0.2.1:5432/postgres", "http://192.0.2.1:8008/patroni", "4.1.0")
+        self.host = MemberConfig(
+            MemberName("a"), "postgres://192.0.2.1:5432/postgres", "http://192.0.2.1:8008/patroni", "4.1.0"
+        )
         self.lease = SharedLease()
         self.promise = no_promise(self.lease)
         self.published_state = PublishedState(

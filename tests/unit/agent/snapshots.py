@@ -6,7 +6,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import AgentSnapshot, PublishedState
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, Host, JobState, Lease, View
+from pgctl.ha.types.view import Decision, JobState, Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.documents import tags
 from pgctl.model.lsn import Lsn
@@ -24,8 +24,8 @@ DEFAULTS = Settings()
 NO_SYNC = SyncState()
 
 
-def host(**written: object) -> Host:
-    return Host(
+def host(**written: object) -> MemberConfig:
+    return MemberConfig(
         MemberName("a"), "postgres://10.0.0.1:5432/postgres", "http://10.0.0.1:8008/patroni", "4.1.0", tags.read(written)
     )
 
@@ -97,7 +97,7 @@ def snapshot(
     reading: Cluster | None = None,
     *,
     leads: bool = False,
-    me: Host | None = None,
+    me: MemberConfig | None = None,
     settings: Settings = DEFAULTS,
     job: Job | None = None,
     rule: str = "follow.90",

@@ -23,7 +23,7 @@ from pgctl.agent.api.server import RestServer
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
 from pgctl.config.sections import Credentials, CtlSection, RestSection
-from pgctl.ha.types.view import Host, View
+from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model import failsafe
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
@@ -57,7 +57,7 @@ class Site:
         self.server = RestServer(section, services, slowest, routes={**ROUTES, **setup.routes})
         self.server.start()
 
-    def lead(self, reading: Cluster | None = None, me: Host | None = None) -> None:
+    def lead(self, reading: Cluster | None = None, me: MemberConfig | None = None) -> None:
         now = self.services.clock.now()
         view = View(now, CLOCK.wall(), me or snapshots.host(), snapshots.primary(), reading or snapshots.cluster("a"))
         self.published_state.set_view(view)

@@ -19,7 +19,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.jobs import Clone, Rebuild, Restart, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, Host, JobState, ReinitRequest, RestartRequest, View
+from pgctl.ha.types.view import Decision, JobState, MemberConfig, ReinitRequest, RestartRequest, View
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
@@ -45,7 +45,7 @@ ME, OTHER = MemberName("a"), MemberName("b")
 def view(**changes: object) -> View:
     clock = FakeClock()
     server = ServerState(Phase.PRIMARY, Postmaster(7, 1.0, STARTED), version=150004)
-    blank = View(clock.now(), clock.wall(), Host(ME, "", "", ""), server, Cluster("prod"))
+    blank = View(clock.now(), clock.wall(), MemberConfig(ME, "", "", ""), server, Cluster("prod"))
     return replace(blank, **changes)
 
 
@@ -368,7 +368,7 @@ def test_a_candidate_that_is_asked_itself_counts_its_own_answer(
 ) -> None:
     """Without a leader the order goes to the candidate."""
     client.write("members/a", '{"api_url": "http://192.0.2.1:8008/patroni", "role": "replica"}')
-    seen = view(server=server, host=Host(ME, "", "", "", tags))
+    seen = view(server=server, host=MemberConfig(ME, "", "", "", tags))
     reply = client.order("POST", "/failover", {"leader": None, "candidate": "a"}, seen)
     assert (reply.status if reply else None) == answer
     assert ("failover" in client.shared_store.values()) == (answer is None)

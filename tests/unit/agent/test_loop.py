@@ -12,7 +12,7 @@ from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.ha.actions import reconcile
 from pgctl.ha.types.effects import Answer, EffectOutcome
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, Host, Lease, View
+from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase, ServerState
@@ -171,7 +171,7 @@ def test_a_decision_to_end_ends_it_with_its_reason(agent: LoopingAgent) -> None:
 
 def shown(reason: str = "") -> str:
     server = ServerState(Phase.PRIMARY, lsn=Lsn(0x5000060), timeline=3)
-    view = View(Instant(0), Wall(0.0), Host(MemberName("a"), "", "", ""), server, lease=Lease(True, Instant(27)))
+    view = View(Instant(0), Wall(0.0), MemberConfig(MemberName("a"), "", "", ""), server, lease=Lease(True, Instant(27)))
     decision = Decision("lead.90", "all is well", reason, (), Memory(), Instant(0))
     return cycle_log.line(view, decision, 27.0)
 
@@ -184,7 +184,7 @@ def test_one_line_a_cycle() -> None:
 def test_a_line_is_info_when_rule_or_reason_changed(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("DEBUG")
     log = cycle_log.CycleLog()
-    view = View(Instant(0), Wall(0.0), Host(MemberName("a"), "", "", ""), ServerState(Phase.DOWN))
+    view = View(Instant(0), Wall(0.0), MemberConfig(MemberName("a"), "", "", ""), ServerState(Phase.DOWN))
 
     def write(rule: str, reason: str, cut: Answer | None = None) -> str:
         log.write(view, Decision(rule, "…", reason, (), Memory(), Instant(0)), 0.0, cut)

@@ -12,7 +12,7 @@ import pytest
 from pgctl.cli.doctor import checks, read
 from pgctl.model.peer_status import PeerStatus
 from pgctl.rest import certificates
-from pgctl.verdict.reading import Certificate, Host, Login, Reading
+from pgctl.verdict.reading import Certificate, LocalAgent, LoginProblem, Reading
 from tests.unit.cli.fake_cluster import OPTIME, FakeCluster
 
 GB = 1024**3
@@ -238,8 +238,8 @@ def test_clocks_apart() -> None:
     ],
 )
 def test_each_refused_login_has_its_own_remedy(refusal: str, remedy: str) -> None:
-    login = Login("postgresql.authentication.replication", "rep", "the server of b", refusal)
-    (row,) = checks.findings(Reading("prod", NOW, host=Host("a.yaml", "prod", "a", logins=(login,))))
+    login = LoginProblem("postgresql.authentication.replication", "rep", "the server of b", refusal)
+    (row,) = checks.findings(Reading("prod", NOW, host=LocalAgent("a.yaml", "prod", "a", logins=(login,))))
     assert remedy in row.remedy and refusal in row.evidence
 
 
@@ -289,7 +289,9 @@ def test_an_open_api_is_told_once(prod: FakeCluster) -> None:
 
 @pytest.mark.parametrize(("days", "severity"), [(40, None), (29, "warning"), (-1, "error")])
 def test_certificates_that_end(days: int, severity: str | None) -> None:
-    host = Host("a.yaml", "prod", "a", (), (Certificate("restapi.certfile", "a.pem", NOW + timedelta(days=days, hours=1)),))
+    host = LocalAgent(
+        "a.yaml", "prod", "a", (), (Certificate("restapi.certfile", "a.pem", NOW + timedelta(days=days, hours=1)),)
+    )
     assert [row.severity for row in checks.findings(Reading("prod", NOW, host=host))] == ([severity] if severity else [])
 
 

@@ -7,7 +7,7 @@ import pytest
 from pgctl.ha import decide
 from pgctl.ha.facts import backup
 from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.view import Host, View
+from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import Member, MemberName
 from pgctl.model.server import Phase, RestoredBackup, ServerState
@@ -21,7 +21,7 @@ def test_the_key_of_a_leader_that_was_stopped_is_none_to_follow(state: str | Non
     members = (Member(MemberName("a"), state=state, role="primary"),) if state else ()
     cluster = Cluster("demo", Leader(MemberName("a"), Revision(1)), members)
     server = ServerState(Phase.DOWN, to_recover=RestoredBackup("recovery_target_time = '2030-01-01'"))
-    view = View(Instant(1), Wall(1), Host(MemberName("b"), "", "", ""), server, cluster)
+    view = View(Instant(1), Wall(1), MemberConfig(MemberName("b"), "", "", ""), server, cluster)
     assert backup.to_be_recovered(view) is recovered
 
 

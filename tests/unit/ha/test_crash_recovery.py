@@ -11,7 +11,7 @@ from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Job, StartPrimary, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, JobState, Lease, View
+from pgctl.ha.types.view import JobState, Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.member import MemberName
 from pgctl.model.server import Phase, ServerState
@@ -37,7 +37,7 @@ class Life:
         view = View(
             Instant(self.now),
             Wall(self.now),
-            Host(ME, "", "", ""),
+            MemberConfig(ME, "", "", ""),
             ServerState(phase),
             self.cluster,
             job=state,

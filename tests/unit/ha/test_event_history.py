@@ -14,7 +14,7 @@ from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteJournal
 from pgctl.ha.types.jobs import Bootstrap, Job, Promote, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import ConfigRequest, Host, JobState, RestartRequest, View
+from pgctl.ha.types.view import ConfigRequest, JobState, MemberConfig, RestartRequest, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import events
 from pgctl.model.cluster import Cluster, Leader, Revision, Status
@@ -61,7 +61,7 @@ def view(
         failover_request=request,
         history=history,
     )
-    host = Host(MemberName(me), "", "", "4.1.0")
+    host = MemberConfig(MemberName(me), "", "", "4.1.0")
     server = ServerState(Phase.PRIMARY, postmaster=Postmaster(1, 1.0), timeline=timeline, lsn=Lsn(1))
     return View(Instant(now), Wall(AT + now), host, server, cluster, memory=memory or Memory())
 

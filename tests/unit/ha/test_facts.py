@@ -9,7 +9,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, Lease, View
+from pgctl.ha.types.view import Lease, MemberConfig, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.lsn import Lsn
@@ -32,7 +32,7 @@ def test_the_contrary_has_the_words_of_its_own_answer() -> None:
     view = View(
         Instant(1),
         Wall(1),
-        Host(MemberName("b"), "", "", ""),
+        MemberConfig(MemberName("b"), "", "", ""),
         ServerState(Phase.DOWN),
         memory=Memory().put(Retries(retry_at=Instant(2), last_failure="it broke")),
     )
@@ -73,7 +73,7 @@ def test_the_values_at_hand(fact: str, said: str) -> None:
     view = View(
         Instant(100),
         Wall(1),
-        Host(MemberName("b"), "", "", ""),
+        MemberConfig(MemberName("b"), "", "", ""),
         server,
         cluster,
         peers=peers,
@@ -88,6 +88,8 @@ def test_who_has_data_of_another_version_can_neither_take_over_nor_be_waited_for
     """As the standbys do, right after the leader was upgraded in place."""
     peer = PeerStatus("b", True, lsn=Lsn(9), timeline=1, identifier=identifier)
     leads = Cluster("c", Leader(MemberName("a"), Revision(1)), initialize="7720705254727724237")
-    view = View(Instant(9), Wall(9), Host(MemberName("a"), "", "", ""), ServerState(Phase.DOWN), leads, peers=(peer,))
+    view = View(
+        Instant(9), Wall(9), MemberConfig(MemberName("a"), "", "", ""), ServerState(Phase.DOWN), leads, peers=(peer,)
+    )
     assert RULES.facts["candidate_available"](view) == fit
     assert candidates.rivals(replace(view, cluster=leads._replace(leader=None))) == (("b",) if fit else ())

@@ -9,7 +9,7 @@ from pgctl.ha.reporting import member_key
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Bootstrap, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Host, JobState, View
+from pgctl.ha.types.view import JobState, MemberConfig, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.documents import tags
 from pgctl.model.documents.member import write_member
@@ -20,7 +20,7 @@ from pgctl.model.settings import Settings, SyncMode
 from pgctl.model.upgrade import LIVE, Step, UpgradePlan
 from pgctl.primitives.units import Instant, Wall
 
-HOST = Host(MemberName("a"), "", "", "")
+HOST = MemberConfig(MemberName("a"), "", "", "")
 LED = Cluster("c", Leader(MemberName("a"), Revision(1)))
 
 

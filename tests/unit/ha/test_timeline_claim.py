@@ -8,7 +8,7 @@ from hypothesis import given
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.types.effects import ClaimTimeline, StartJob, WriteHistory
 from pgctl.ha.types.jobs import Promote
-from pgctl.ha.types.view import Host, View
+from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.cluster import Cluster, Revision
 from pgctl.model.history import SKIPPED_REASON, History, HistoryLine, TimelineClaim, updated_history
 from pgctl.model.lsn import Lsn
@@ -38,7 +38,7 @@ def view(
     return View(
         Instant(1),
         Wall(1),
-        Host(MemberName("me"), "", "", ""),
+        MemberConfig(MemberName("me"), "", "", ""),
         server,
         cluster,
         peers=(PeerStatus("b", True, timeline=peer),),

@@ -7,7 +7,7 @@ from pgctl.agent.fencing import watchdog
 from pgctl.config.sections import WatchdogSection
 from pgctl.model import memory_limits, settings
 from pgctl.postgresql.config import hba
-from pgctl.postgresql.config.hba import Login
+from pgctl.postgresql.config.hba import ConnectionAttempt
 from pgctl.setup import defaults, plan
 from pgctl.setup.facts import DebianServer
 from tests.unit.setup.test_setup_plan import HOST, MEMBER, text
@@ -70,7 +70,11 @@ def test_an_adopted_server_brings_its_settings_but_not_its_places_and_secrets():
 
 def gets_in(lines, role, database, address=OUTSIDE, certificate=False):
     lines = [line.replace("samenet", "192.0.2.0/24") for line in lines]
-    return [tls for tls in (True, False) if not hba.keeps_out(lines, Login(role, database, address, tls, certificate))]
+    return [
+        tls
+        for tls in (True, False)
+        if not hba.keeps_out(lines, ConnectionAttempt(role, database, address, tls, certificate))
+    ]
 
 
 ADOPTED = plan.adopted(MEMBER, DebianServer("15/main", 5432, True, True), "host all,replication all all trust", {})

@@ -10,7 +10,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member, MemberName
 from pgctl.model.values.etcd_status import EtcdStatus, describe, host_report, tolerance
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.verdict.reading import Certificate, Host, Reading
+from pgctl.verdict.reading import Certificate, LocalAgent, Reading
 
 CA = "/etc/pgctl/ca.crt"
 
@@ -47,7 +47,9 @@ def test_what_runs_there_is_told_with_the_votes():
 def test_doctor_knows_the_way_on_when_most_votes_are_lost():
     now = datetime(2030, 1, 1, tzinfo=UTC)
     reading = Reading("prod", now, store_error=StoreUnreachable("etcd does not answer"))
-    hosts = [Host("", "prod", "db1", (), (Certificate("etcd3.cacert", path, now + timedelta(900)),)) for path in ("/x", CA)]
+    hosts = [
+        LocalAgent("", "prod", "db1", (), (Certificate("etcd3.cacert", path, now + timedelta(900)),)) for path in ("/x", CA)
+    ]
     remedies = [checks.findings(replace(reading, host=host))[0].remedy for host in hosts]
     assert ["pgctl reset-votes --dry-run" in remedy for remedy in remedies] == [False, True]
     early = StoreUnreachable("etcd does not answer", detail="certificate not accepted (certificate is not yet valid)")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.ha.types.view import Host, View
+from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.cluster import Cluster, Leader, Revision
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName
@@ -23,5 +23,5 @@ def test_what_is_kept_for_it_never_takes_more_room_than_is_left(free: int, ends:
     )
     server = ServerState(Phase.PRIMARY, lsn=Lsn(200 * MB), slots=slots, disk=DiskSpace(0, 0, free * MB, 1000 * MB))
     cluster = Cluster("c", Leader(MemberName("b"), Revision(1)), upgrade=KEPT)
-    view = View(Instant(1), Wall(1), Host(MemberName("b"), "", "", ""), server, cluster)
+    view = View(Instant(1), Wall(1), MemberConfig(MemberName("b"), "", "", ""), server, cluster)
     assert rollback.blocker(view) == ("a is 50 MB behind, and b lacks the disk space for as much again" if ends else None)

@@ -6,7 +6,7 @@ from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.settings import Settings
 from pgctl.verdict import parameters
-from pgctl.verdict.reading import Host, Reading
+from pgctl.verdict.reading import LocalAgent, Reading
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -26,6 +26,6 @@ def test_what_one_member_has_by_itself_is_named_without_secrets():
         "db1": adopted | {"work_mem": ("4MB", False), "datestyle": ("ISO", True)},
         "db2": joined | {"work_mem": ("8MB", False), "datestyle": ("ISO", False)},
     }
-    facts = list(parameters.differing(Reading("prod", NOW, host=Host("", "prod", "db1", server_parameters=servers))))
+    facts = list(parameters.differing(Reading("prod", NOW, host=LocalAgent("", "prod", "db1", server_parameters=servers))))
     assert [fact.problem for fact in facts] == ["the members differ in archive_command", "the members differ in timezone"]
     assert "s3cret" not in str(facts) and facts[1].remedy.endswith("edit-config prod -p timezone=Asia/Tokyo")
