@@ -97,7 +97,7 @@ mutate: venv
 	@.venv/bin/python -m tests.mutants.mutate --start $(START) --seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),0) $(RULES)
 
 fuzz: venv
-	@PGCTL_LAWS=$(EXAMPLES) .venv/bin/python -m pytest -q -n 0 --timeout 0 tests/laws/test_law_parsers.py tests/laws/test_law_codec.py $(PYTEST_ARGS)
+	@PGCTL_EXAMPLES=$(EXAMPLES) .venv/bin/python -m pytest -q -n 0 --timeout 0 tests/properties/test_property_parsers.py tests/properties/test_property_codec.py $(PYTEST_ARGS)
 
 bench:
 	@$(if $(PEER),(. scripts/lib.sh; command -v wrk >/dev/null || install_packages wrk) && PGCTL_PATRONI=$$(scripts/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)

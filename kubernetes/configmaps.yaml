@@ -1,4 +1,4 @@
-# The lead and the cluster's documents on ConfigMaps: the default. Apply it with cluster.yaml, or one of endpoints.yaml and
+# The leader lock and the cluster's documents on ConfigMaps: the default. Apply it with cluster.yaml, or one of endpoints.yaml and
 # leases.yaml in its place, never two of them.
 apiVersion: v1
 kind: ConfigMap

@@ -1,4 +1,4 @@
-# The lead and the cluster's documents on Endpoints: clients reach a new leader the moment it leads. Apply it with
+# The leader lock and the cluster's documents on Endpoints: clients reach a new leader the moment it leads. Apply it with
 # cluster.yaml in place of configmaps.yaml. Kubernetes 1.33 and later call Endpoints deprecated; leases.yaml does without.
 apiVersion: v1
 kind: ConfigMap

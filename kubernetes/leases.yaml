@@ -1,4 +1,4 @@
-# The lead on a Lease, the cluster's documents on ConfigMaps: clients reach a new leader the moment it leads, without
+# The leader lock on a Lease, the cluster's documents on ConfigMaps: clients reach a new leader the moment it leads, without
 # Endpoints. Apply it with cluster.yaml in place of configmaps.yaml. Not for clusters with members that run Patroni.
 apiVersion: v1
 kind: ConfigMap

@@ -34,7 +34,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # To be told to end is as Ctrl-C: whatever the tests started is ended first.
     for each in (signal.SIGINT, signal.SIGTERM):
         signal.signal(each, signal.default_int_handler)
-    _examples(os.environ.get("PGCTL_LAWS", ""))
+    _examples(os.environ.get("PGCTL_EXAMPLES", ""))
     _use_postgresql()
     if config.option.basetemp is None:
         config.option.basetemp = _temporary_directory()
@@ -52,7 +52,7 @@ def _temporary_directory() -> str:
 
 
 def _examples(more: str) -> None:
-    """Each run tries laws with the same examples, so that a failure is the change's; PGCTL_LAWS=9000: so many others."""
+    """Each run tries the same examples, so that a failure is the change's; PGCTL_EXAMPLES=9000: so many others."""
     hypothesis.settings.register_profile("tests", deadline=None, max_examples=int(more or 100), derandomize=not more)
     hypothesis.settings.load_profile("tests")
 
@@ -78,7 +78,7 @@ def pytest_xdist_auto_num_workers() -> int:
     return (os.cpu_count() or 1) + 2
 
 
-ORDER = ("unit", "scenarios", "laws", "docs", "mutants", "checks", "sim", "chaos", "contract", "e2e")
+ORDER = ("unit", "scenarios", "properties", "docs", "mutants", "checks", "sim", "chaos", "contract", "e2e")
 """The folders of tests, the quick ones first."""
 
 

@@ -1,6 +1,6 @@
-"""`make chaos`: a real cluster on three hosts of its own, faults in an order that the seed tells, and laws that hold.
+"""`make chaos`: a real cluster on three hosts of its own, faults in an order that the seed tells, and invariants that hold.
 
-`--first N` begins with the round N of the seed, to play one again. Ends with 1 when a law was broken.
+`--first N` begins with the round N of the seed, to play one again. Ends with 1 when an invariant was broken.
 """
 
 import os

@@ -14,12 +14,12 @@ from typing import Self
 import psycopg2
 
 from pgctl.model import events as event_history
-from tests.chaos import clients, laws, status
+from tests.chaos import clients, invariants, status
 from tests.chaos.clients import Consumer, Pulse
 from tests.chaos.cluster import HostsCluster
 from tests.chaos.faults import POWER_CUT, Fault, again_and_again
 from tests.chaos.hosts import STORE, lay_cables
-from tests.chaos.laws import Taken, Violation, Watch
+from tests.chaos.invariants import Taken, Violation, Watch
 from tests.chaos.script import Event, round_of, trouble_of
 from tests.chaos.stalls import Stalls
 from tests.chaos.status import Status
@@ -109,10 +109,10 @@ class Judge:
         return [*status.as_predicted(said, leader, promoted, lost), *self.calm()]
 
     def calm(self) -> Sequence[Violation]:
-        """Waits until everybody streams again, and names the laws that were broken since the last time."""
+        """Waits until everybody streams again, and names the invariants that were broken since the last time."""
         self._cluster.settle()
         timer = Timer()
-        found = [*laws.everybody_streams(self._astray, timer)]
+        found = [*invariants.everybody_streams(self._astray, timer)]
         busy = f"{timer.real - timer.own:.0f} s of them for others"
         say(f"  {timer.real:.0f} s until calm, {busy}; {len(self._writer.acknowledged)} rows")
         if not found:
@@ -120,10 +120,10 @@ class Judge:
             lost = self._lost()
             rows = tuple(row for row in rows if row.id in lost and row.at > self._given_up)
             gone = self._cluster.data_lost
-            found += laws.no_row_lost(rows, self._watch, self._taken, gone, synchronous=self._synchronous)
+            found += invariants.no_row_lost(rows, self._watch, self._taken, gone, synchronous=self._synchronous)
             found += self._gaps()
             found += self._untrue_downtimes()
-        found += laws.one_writer(self._watch.spans, self._stalls.seen, SETTINGS["ttl"])
+        found += invariants.one_writer(self._watch.spans, self._stalls.seen, SETTINGS["ttl"])
         found += status.healthy_means_commits(
             self._statuses, self._writer.acknowledged, self._stalls.seen, self._cluster.names
         )
@@ -155,9 +155,9 @@ class Judge:
                 row.id in consumer.received for row in self._writer.acknowledged[known:]
             )
 
-        cluster.wait("the logical consumer has caught up", caught_up, laws.HEALED)
+        cluster.wait("the logical consumer has caught up", caught_up, invariants.HEALED)
         owed = {row.id for row in self._writer.acknowledged[:known] if row.id > consumer.since} - self._lost()
-        return list(laws.no_gap(owed, consumer.received, cluster.wait_leader()))
+        return list(invariants.no_gap(owed, consumer.received, cluster.wait_leader()))
 
     def _resynchronize(self) -> None:
         cluster, state = self._cluster, self._cluster.read()
@@ -182,7 +182,7 @@ class Judge:
             for each in event_history.read_list(json.loads(shown or "[]"))
         ]
         say(f"  {sum(event.refused is not None for _, event in events)} reports of downtime so far")
-        return list(laws.true_downtime(events, self._pulse.outages(), self._taken, self._stalls.seen))
+        return list(invariants.true_downtime(events, self._pulse.outages(), self._taken, self._stalls.seen))
 
     def _lost(self) -> Set[int]:
         """Asked again when the leader is about to change after all."""
@@ -238,7 +238,7 @@ def served(directory: Path, dcs: str, settings: Mapping[str, object]) -> Iterato
 
 
 def play(directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *, synchronous: bool) -> int:
-    """Until the time is over; a cluster that has broken a law is replaced by a new one. Returns 1 when one has."""
+    """Until the time is over; a cluster that has broken an invariant is replaced by a new one. Returns 1 when one has."""
     lay_cables()
     say(f"seed {seed}, {dcs}, {'synchronous' if synchronous else 'asynchronous'}")
     until = time.monotonic() + 60 * minutes
@@ -263,14 +263,14 @@ def play(directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *,
                 if report(cluster, violations):
                     broken += 1
                     break
-    say(f"seed {seed}, {dcs}: {faults} faults, and {broken} times a law was broken")
+    say(f"seed {seed}, {dcs}: {faults} faults, and {broken} times an invariant was broken")
     return int(broken > 0)
 
 
 def report(cluster: HostsCluster, violations: Sequence[Violation]) -> bool:
-    """Says what went wrong, and what the members have logged, those who broke a law first; whether one was broken."""
+    """Says what went wrong, and what the members have logged, those who broke an invariant first; whether one was broken."""
     for violation in violations:
-        say(f"{'void, for the machine stood still' if violation.void else 'BROKEN LAW'}: {violation.what}")
+        say(f"{'void, for the machine stood still' if violation.void else 'VIOLATED INVARIANT'}: {violation.what}")
     guilty = {name for violation in violations if not violation.void for name in violation.members}
     for name in sorted(cluster.names, key=lambda name: name not in guilty) if guilty else ():
         sys.stdout.write(f"--- {name}, since the last moment of calm\n{cluster.new_log(name)}\n")

@@ -1,4 +1,4 @@
-"""Notices when this machine stood still: no law about time holds for that moment."""
+"""Notices when this machine stood still: no invariant about time holds for that moment."""
 
 import threading
 import time

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from tests.chaos.laws import Violation
+from tests.chaos.invariants import Violation
 from tests.e2e.writer import Acknowledged
 
 NOTICED_WITHIN = 15.0

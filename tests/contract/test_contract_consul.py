@@ -181,7 +181,9 @@ def test_a_check_that_fails_ends_the_session_and_begins_the_lock_delay(server: C
     assert isinstance(refused, Rejected) and "lock delay" in refused.reason
 
 
-def test_a_lock_delay_begins_neither_with_another_ttl_nor_when_the_lead_is_given_up(server: Consul, opened: Open) -> None:
+def test_a_lock_delay_begins_neither_with_another_ttl_nor_when_the_leader_lock_is_released(
+    server: Consul, opened: Open
+) -> None:
     holder, other = opened(server, "a", checks=["serfHealth"]), opened(server, "b", checks=["serfHealth"])
     assert isinstance(holder.put("members/a", "1", ttl=TTL, budget=SOON), Applied)
     assert isinstance(holder.hold("a", ttl=TTL, budget=SOON), Applied)
@@ -393,7 +395,7 @@ def test_a_lease_outlives_a_new_start_of_the_agent_beside_its_holder(
         assert store.snapshot(budget=SOON).items == {key: item._replace(mine=True) for key, item in since.items()}
 
 
-def test_without_the_right_to_a_node_of_their_own_sessions_end_with_the_agent_and_the_lead_is_protected(
+def test_without_the_right_to_a_node_of_their_own_sessions_end_with_the_agent_and_the_leader_lock_is_protected(
     guarded: Consul, opened: Open, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The member's own key is back at once."""

@@ -140,7 +140,7 @@ def test_a_renewal_that_comes_late_shortens_nothing(node: Etcd, opened: Open) ->
 
 
 def test_guards_under_race_let_no_stale_holder_in(node: Etcd, opened: Open) -> None:
-    """While another writes `sync`, whoever takes the lead has seen what stood there when its key was made, or later."""
+    """While another writes `sync`, the next leader has seen what stood there when its key was made, or later."""
     a, b = opened([node]), opened([node])
     b.put("sync", "0", budget=SOON)
     with ThreadPoolExecutor(1) as pool:

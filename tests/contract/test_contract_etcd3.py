@@ -86,7 +86,7 @@ def test_a_lease_revoked_by_others_is_replaced(etcd_node: Etcd, opened: Open) ->
     assert isinstance(store.renew(ttl=Seconds(20), budget=SOON), Rejected)
 
 
-def test_a_new_lease_for_the_member_key_does_not_prolong_the_lead(etcd_node: Etcd, opened: Open) -> None:
+def test_a_new_lease_for_the_member_key_does_not_prolong_the_leader_lock(etcd_node: Etcd, opened: Open) -> None:
     store = opened([etcd_node])
     assert isinstance(store.hold("a", ttl=TTL, budget=SOON), Applied)
     _revoke_all(etcd_node)

@@ -52,7 +52,7 @@ def test_a_lead_that_patroni_keeps_is_seen_and_taken_when_it_stands_still(namesp
         namespace.server.patch(f"{namespace.path}/configmaps/prod-leader", patroni_record("p", renewed))
     seen = CLOCK.now()
     assert "leader" in values(store)
-    wait_for(lambda: "leader" not in values(store), within=30, what="the lead to be over")
+    wait_for(lambda: "leader" not in values(store), within=30, what="the leader lock to be over")
     assert CLOCK.now() - seen >= 2
     applied(store.hold("a", ttl=TTL, budget=SOON))
     found = namespace.notes("prod-leader")
@@ -131,7 +131,9 @@ def test_the_leaders_endpoints_point_at_its_pod(namespace: Namespace) -> None:
 # --- guards ---
 
 
-def test_a_guard_that_changes_while_the_lead_is_taken_gives_it_back(namespace: Namespace, middle: KubernetesProxy) -> None:
+def test_a_guard_that_changes_while_the_leader_lock_is_acquired_gives_it_back(
+    namespace: Namespace, middle: KubernetesProxy
+) -> None:
     """The first look finds it well, then it changes, then the leader's object is written: a second look tells."""
     other = namespace.open()
     store = namespace.open(port=middle.port)
@@ -203,7 +205,7 @@ def test_a_watch_whose_place_was_compacted_reports_what_it_missed_and_continues(
     thread.join()
 
 
-def test_who_lost_the_race_for_the_lead_is_not_labelled_as_the_primary(
+def test_who_lost_the_race_for_the_leader_lock_is_not_labelled_as_the_primary(
     namespace: Namespace, middle: KubernetesProxy
 ) -> None:
     """Both saw that there is no leader; the other was faster by a moment."""

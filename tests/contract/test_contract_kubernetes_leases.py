@@ -1,4 +1,4 @@
-"""The lead on a Lease: what others see of it, how clients find the leader, and how a cluster gets there."""
+"""The leader lock on a Lease: what others see of it, how clients find the leader, and how a cluster gets there."""
 
 from typing import Any
 
@@ -44,7 +44,7 @@ def test_a_lease_says_who_leads(namespace: Namespace) -> None:
 # --- the leader's Service ---
 
 
-def test_the_service_follows_the_lead(namespace: Namespace) -> None:
+def test_the_service_follows_the_leader_lock(namespace: Namespace) -> None:
     a, b = member(namespace, "a"), member(namespace, "b", ports=[{"name": "pg", "port": 5433}])
     held = applied(a.hold("a", ttl=TTL, budget=SOON))
     assert addresses(namespace) == ["10.0.0.97"]
@@ -136,18 +136,20 @@ def test_a_lost_lead_of_either_way_is_over_after_its_ttl(namespace: Namespace) -
     applied(old.hold("o", ttl=TTL, budget=SOON))
     applied(old.renew(ttl=Seconds(1), budget=SOON))
     assert values(new) == {"leader": "o"}
-    wait_for(lambda: values(new) == {}, within=30, what="the lead on the ConfigMap to be over")
+    wait_for(lambda: values(new) == {}, within=30, what="the leader lock on the ConfigMap to be over")
     applied(new.hold("n", ttl=TTL, budget=SOON))
     applied(new.renew(ttl=Seconds(1), budget=SOON))
     assert isinstance(old.renew(ttl=TTL, budget=SOON), Rejected)
     assert values(other) == {"leader": "n"}
-    wait_for(lambda: values(other) == {}, within=30, what="the lead on the Lease to be over")
+    wait_for(lambda: values(other) == {}, within=30, what="the leader lock on the Lease to be over")
     assert values(old) == {"leader": "n"}  # has no end there
     applied(other.hold("m", ttl=TTL, budget=SOON))
     assert values(old) == {"leader": "m"}
 
 
-def test_who_claimed_the_lead_and_stood_still_does_not_take_it_later(namespace: Namespace, middle: KubernetesProxy) -> None:
+def test_who_claimed_the_leader_lock_and_stood_still_does_not_take_it_later(
+    namespace: Namespace, middle: KubernetesProxy
+) -> None:
     """Meanwhile another one has led by the Lease and gone, and then one by the ConfigMap."""
     old, a, b = namespace.open(), member(namespace, "a"), member(namespace, "b", port=middle.port)
 

@@ -96,7 +96,7 @@ def secured(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 def refused(store: Store, reason: str = "") -> str:
-    """What a store says that lets us do nothing: to a reading, a taking of the lead and a renewal alike."""
+    """What a store says that lets us do nothing: to a reading, a taking of the leader lock and a renewal alike."""
 
     def said(call: Callable[..., object]) -> str:
         """The budget grows until it is enough for the server to refuse."""

@@ -66,7 +66,7 @@ def between(kind: str, servers: Servers) -> Iterator[SpoilingProxy]:
 
 @pytest.fixture
 def store(kind: str, servers: Servers, between: SpoilingProxy) -> Iterator[Store]:
-    """One that is reached by way of the spoiling_proxy, and holds the lead."""
+    """One that is reached by way of the spoiling_proxy, and holds the leader lock."""
     server, launcher, name = servers.get(kind), LAUNCHERS[kind], uuid.uuid4().hex
     options = {**launcher.options(server, between.port), **launcher.apart(server, name)}
     if isinstance(server, KubeApi):
@@ -134,7 +134,7 @@ def beyond(servers: Servers) -> Iterator[ZookeeperSpoilingProxy]:
 
 @pytest.fixture
 def ensemble(beyond: ZookeeperSpoilingProxy) -> Iterator[tuple[Store, Store]]:
-    """ZooKeeper by way of its spoiling_proxy: a store that holds the lead, and one of a cluster without a leader."""
+    """ZooKeeper by way of its spoiling_proxy: a store that holds the leader lock, and one of a cluster without a leader."""
     options, namespace = {"hosts": [f"127.0.0.1:{beyond.port}"]}, uuid.uuid4().hex
     leading, waiting = (
         factory.open_store(StoreSection("zookeeper", options, namespace, scope), SystemClock()) for scope in ("prod", "test")

@@ -134,7 +134,9 @@ while True:
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_the_lead_of_a_dead_or_frozen_process_ends_and_not_before_it_believes_so(port: int, number: signal.Signals) -> None:
+def test_the_leader_lock_of_a_dead_or_frozen_process_ends_and_not_before_it_believes_so(
+    port: int, number: signal.Signals
+) -> None:
     namespace = uuid.uuid4().hex
     place = f"127.0.0.1:{port}"
     other = factory.open_store(StoreSection("zookeeper", {"hosts": [place]}, namespace, "prod"), CLOCK)
@@ -142,13 +144,13 @@ def test_the_lead_of_a_dead_or_frozen_process_ends_and_not_before_it_believes_so
         assert holder.stdout is not None
         believed = [float(holder.stdout.readline()) for _ in range(3)][-1]
         holder.send_signal(number)
-        wait_for(lambda: "leader" not in keys_of(other), what="the lead to end")
+        wait_for(lambda: "leader" not in keys_of(other), what="the leader lock to end")
         assert CLOCK.now() >= believed
         holder.kill()
     other.close()
 
 
-def test_another_ttl_never_shows_the_lead_free(port: int, opened: Open) -> None:
+def test_another_ttl_never_shows_the_leader_lock_free(port: int, opened: Open) -> None:
     store, other = opened(port), opened(port)
     applied(store.put("members/a", "1", ttl=Seconds(40), budget=SOON))
     applied(store.hold("a", ttl=Seconds(40), budget=SOON))

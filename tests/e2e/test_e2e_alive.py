@@ -109,7 +109,7 @@ def test_a_hanging_archive_command_does_not_hold_a_switchover_up(build):
 
 @pytest.mark.slow
 def test_a_long_checkpoint_does_not_hold_writes_up(build):
-    """A switchover waits for it, longer than a stop may take, and the primary takes writes meanwhile."""
+    """A switchover waits for it, longer than a stop may take, and the primary accepts writes meanwhile."""
     with build(nodes=2, settings=SETTINGS).running() as cluster:
         first = cluster.wait_leader()
         (second,) = cluster.replicas()

@@ -64,7 +64,7 @@ def test_a_backup_restored_by_hand_is_recovered_and_leads(build, tmp_path, withi
             cluster.agents[each].wait(60)
     restore(cluster, name, place / "backups/monday", f"restore_command = '{command}'", f"recovery_target_time = '{moment}'")
     cluster.start_agent(name)
-    cluster.wait("it has the lead", lambda: cluster.leader() == name)
+    cluster.wait("it has the leader lock", lambda: cluster.leader() == name)
     if not within_lease:
         cluster.start_agent(former)
     cluster.wait("the restored member leads", lambda: cluster.leader() == name and cluster.writable(name))
@@ -87,7 +87,7 @@ def test_a_backup_whose_wal_is_missing_lets_another_member_lead(build, tmp_path)
     for segment in Path(cluster.plan.data_dir(cluster.plan.node(standby)), "pg_wal").glob("0*"):
         segment.unlink()
     cluster.start_agent(standby)
-    cluster.wait("it has the lead", lambda: cluster.leader() == standby)
+    cluster.wait("it has the leader lock", lambda: cluster.leader() == standby)
     cluster.start_agent(former)
     cluster.wait("the member with the rows leads", lambda: cluster.leader() == former and cluster.writable(former))
     cluster.wait_healthy(90)
@@ -126,7 +126,7 @@ def test_a_restart_in_a_pause_does_not_drop_the_recovery(build, tmp_path):
     cluster.lose_host(former)
     restore(cluster, former, place / "backups/monday", "restore_command = 'false'")
     cluster.start_agent(former)
-    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(former))
+    cluster.wait("it has released the leader lock", lambda: cluster.leader() is None and cluster.member(former))
     refused = cluster.pgctl("restart", former, "--force")
     assert refused.returncode == 1 and "a backup was restored here" in refused.stdout + refused.stderr
     assert cluster.pgctl("resume").returncode == 0

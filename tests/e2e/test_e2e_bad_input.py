@@ -152,14 +152,14 @@ def test_a_cluster_that_others_made_meanwhile_is_not_made_to_the_end(build: Buil
     endless = {"post_init": "sh -c 'sleep 600'"}
     edit(pair.plan, "pg1", lambda document: section(document, "bootstrap").update(endless))
     pair.start_agent("pg1")
-    pair.wait("the new server takes writes", lambda: pair.writable("pg1"))
+    pair.wait("the new server accepts writes", lambda: pair.writable("pg1"))
     pair.signal_agent("pg1", signal.SIGSTOP)
     pair.raw_delete("initialize")
     pair.start_agent("pg2")
     assert pair.wait_leader(timeout=60) == "pg2"
     assert pair.writable("pg1")
     pair.signal_agent("pg1", signal.SIGCONT)
-    pair.wait("nobody else takes writes", lambda: not pair.writable("pg1"))
+    pair.wait("nobody else accepts writes", lambda: not pair.writable("pg1"))
     pair.wait_healthy()
     assert "job.22" in pair.log("pg1")
 
@@ -246,7 +246,7 @@ def test_settings_that_no_member_can_use_leave_the_last_good_ones(cluster: Clust
 
 
 def test_an_emptied_store_is_filled_again(cluster: Cluster) -> None:
-    """Every key deleted at once: the primary takes the lead again, same data, and the settings are back."""
+    """Every key deleted at once: the primary acquires the leader lock again, same data, and the settings are back."""
     leader = cluster.wait_leader()
     identifier = cluster.query(leader, IDENTIFIER)
     cluster.empty_store()

@@ -12,7 +12,7 @@ import pytest
 from pgctl.ha.reporting.downtime import UNNOTICED
 from pgctl.model import events
 from pgctl.model.events import Event
-from tests.chaos import clients, laws
+from tests.chaos import clients, invariants
 from tests.chaos.clients import Pulse
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
@@ -46,7 +46,7 @@ def reported(cluster: Cluster, fault: Callable[[], object]) -> Event:
         writer.wait_more(50)
     found = since(begun)
     assert max(outage.end - outage.begin for outage in pulse.outages()) > AWAY / 2
-    assert list(laws.true_downtime(found, pulse.outages(), (), ())) == []
+    assert list(invariants.true_downtime(found, pulse.outages(), (), ())) == []
     assert found[-1][1].refused.most is not None
     note(f"reported: {found[-1][1].refused}", writer)
     return found[-1][1]

@@ -105,7 +105,7 @@ def test_a_primary_that_crashes_without_the_store_keeps_its_synchronous_standby(
     assert after == before != [("",)]
 
 
-def test_one_silent_member_ends_the_lead_in_time(failsafe: Cluster) -> None:
+def test_one_silent_member_ends_the_leader_lock_in_time(failsafe: Cluster) -> None:
     """It may be one that still reaches the store: so nobody writes when the lease is over."""
     leader, silent = failsafe.wait_leader(), failsafe.replicas()[0]
     with Witness(failsafe) as witness, Writer(failsafe) as writer:

@@ -39,7 +39,7 @@ def test_a_stop_by_hand_that_waits_for_a_session_is_forced(cluster: Cluster) -> 
     with closing(cluster.connect(leader)):
         process.send(cluster.server(leader), signal.SIGTERM)
         cluster.wait("it refuses clients", lambda: not cluster.writable(leader))
-        cluster.wait("it takes writes again", lambda: cluster.writable(leader))
+        cluster.wait("it accepts writes again", lambda: cluster.writable(leader))
     assert cluster.leader() == leader
 
 
@@ -67,12 +67,12 @@ def _agent_dies(cluster: Cluster, number: signal.Signals) -> None:
 
 
 @pytest.mark.expiry
-def test_a_killed_agent_loses_the_lead_and_its_server_is_fenced(cluster: Cluster) -> None:
+def test_a_killed_agent_loses_the_leader_lock_and_its_server_is_fenced(cluster: Cluster) -> None:
     _agent_dies(cluster, signal.SIGKILL)
 
 
 @pytest.mark.expiry
-def test_a_frozen_agent_loses_the_lead_and_its_server_is_fenced(cluster: Cluster) -> None:
+def test_a_frozen_agent_loses_the_leader_lock_and_its_server_is_fenced(cluster: Cluster) -> None:
     """SIGSTOP for good: the fence ends server and agent; the supervisor's part, a new agent, is played by `heal`."""
     _agent_dies(cluster, signal.SIGSTOP)
 

@@ -84,7 +84,7 @@ def test_a_restart_for_later_looks_at_its_conditions_in_its_time(cluster: Cluste
     cluster.wait_healthy()
 
 
-def test_the_lead_moves_and_the_leader_s_server_restarts_as_a_standby(cluster: Cluster) -> None:
+def test_the_leader_lock_moves_and_the_leader_s_server_restarts_as_a_standby(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
     before = cluster.query(leader, STARTED)
     done = cluster.pgctl("restart", leader, "--switchover", "--force")
@@ -147,7 +147,7 @@ def test_a_member_that_is_gone_for_good_is_forgotten_with_its_slots(cluster: Clu
 
 
 @pytest.mark.expiry
-def test_the_lead_returns_to_the_preferred_leader_once_no_backup_runs(build) -> None:
+def test_the_leader_lock_returns_to_the_preferred_leader_once_no_backup_runs(build) -> None:
     """After ten ttl, so the lease is as short as it can be."""
     cluster = build(nodes=2, settings={"ttl": 7}).start()
     leader, (wanted,) = cluster.wait_leader(), cluster.replicas()

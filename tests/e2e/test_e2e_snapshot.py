@@ -152,7 +152,7 @@ def test_a_leader_that_is_back_alone_opens_a_new_timeline(build: Build) -> None:
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()
     lose_commits(cluster, leader, standby)
     cluster.start_agent(leader)
-    cluster.wait("it takes writes", lambda: cluster.writable(leader))
+    cluster.wait("it accepts writes", lambda: cluster.writable(leader))
     cluster.query(leader, "INSERT INTO kept SELECT generate_series(1, 200)")
     assert cluster.query(leader, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)") == [("00000002",)]
     cluster.start_agent(standby)
@@ -167,7 +167,7 @@ def test_a_restart_in_a_pause_does_not_let_an_older_copy_lead(build: Build) -> N
     assert cluster.pgctl("pause", "--wait").returncode == 0
     lose_commits(cluster, leader)
     cluster.start_agent(leader)
-    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
+    cluster.wait("it has released the leader lock", lambda: cluster.leader() is None and cluster.member(leader))
     refused = cluster.pgctl("restart", leader, "--force")
     assert refused.returncode == 1 and "its data is stale" in refused.stdout + refused.stderr
     assert cluster.pgctl("resume").returncode == 0
@@ -182,7 +182,7 @@ def test_a_restart_in_a_pause_starts_a_leader_whose_host_was_only_reset(build: B
     assert cluster.pgctl("pause", "--wait").returncode == 0
     cluster.lose_host(leader)
     cluster.start_agent(leader)
-    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
+    cluster.wait("it has released the leader lock", lambda: cluster.leader() is None and cluster.member(leader))
     done = cluster.pgctl("restart", leader, "--force")
     assert done.returncode == 0 and cluster.writable(leader), done.stdout + done.stderr
 
@@ -195,7 +195,7 @@ def test_a_standby_that_is_ahead_on_the_same_timeline_gets_a_new_copy(build: Bui
     assert cluster.pgctl("pause", "--wait").returncode == 0
     lose_commits(cluster, leader, standby)
     cluster.start_agent(leader)
-    cluster.wait("it has given up the lead", lambda: cluster.leader() is None and cluster.member(leader))
+    cluster.wait("it has released the leader lock", lambda: cluster.leader() is None and cluster.member(leader))
     for order in (("restart", leader, "--force"), ("resume",)):
         assert cluster.pgctl(*order).returncode == 0
     cluster.start_agent(standby)

@@ -73,7 +73,7 @@ def test_a_lost_host_is_replaced(cluster: ServedCluster) -> None:
 
 @pytest.mark.expiry
 @stores("consul", "kubernetes")
-def test_a_frozen_agent_loses_the_lead_before_another_has_it(cluster: ServedCluster) -> None:
+def test_a_frozen_agent_loses_the_leader_lock_before_another_has_it(cluster: ServedCluster) -> None:
     leader = cluster.wait_leader()
     with Witness(cluster) as witness, Writer(cluster) as writer:
         writer.wait_more(10)
@@ -104,7 +104,7 @@ def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
 
 @pytest.mark.expiry
 @stores("consul", "kubernetes")
-def test_a_store_away_for_longer_than_the_lease_costs_the_lead_and_no_more(cluster: ServedCluster) -> None:
+def test_a_store_away_for_longer_than_the_lease_costs_the_leader_lock_and_no_more(cluster: ServedCluster) -> None:
     """Frozen, as a cut network would have it. The command line asks the members then, and says so with 4."""
     server = cluster.server_of_store
     with Witness(cluster) as witness, Writer(cluster) as writer:

@@ -44,7 +44,7 @@ def standbys(cluster: Cluster) -> tuple[str, ...]:
 
 
 def survives(cluster: Cluster, count: int) -> None:
-    """A standby restarts, one crashes, the lead is handed over, the primary's host is lost: nothing acknowledged is."""
+    """A standby restarts, one crashes, the primary moves, its host is lost: no acknowledged commit is."""
     cluster.wait("synchronous standbys are published", synchronous(cluster, count))
     with Witness(cluster) as witness, Writer(cluster) as writer:
         for what, harm in (

@@ -103,7 +103,7 @@ def test_live_and_back(loaded: Cluster, to: int) -> None:
     upgrade(loaded, "--to", str(to))
     new = loaded.wait_leader()
     rows = [[line for line in dump(loaded, name, "regression", to) if "setval" not in line] for name in (new, old)]
-    assert new != old and rows[0] == rows[1] and len(rows[0]) > 100_000  # sequences go back with the lead
+    assert new != old and rows[0] == rows[1] and len(rows[0]) > 100_000  # sequences go back with the leader lock
     upgrade(loaded, "--back")
     assert loaded.wait_leader() == old
 

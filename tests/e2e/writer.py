@@ -94,7 +94,7 @@ class Writer:
         return True
 
     def _find(self) -> tuple[str, Connection | None]:
-        """A session on a member that takes writes, as libpq finds it."""
+        """A session on a member that accepts writes, as libpq finds it."""
         for name in self._cluster.names:
             try:
                 session = self._cluster.connect(name)

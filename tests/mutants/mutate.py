@@ -16,8 +16,8 @@ from tests.sim.history import run
 from tests.sim.modes import LIVE
 
 
-def law(mutant: Mutant, seeds: Iterable[int]) -> str:
-    """The law that the first of these histories breaks, and which it was; empty when none does."""
+def invariant(mutant: Mutant, seeds: Iterable[int]) -> str:
+    """The invariant that the first of these histories breaks, and which it was; empty when none does."""
     with rules.planted(mutant):
         for seed in seeds:
             for mode in LIVE:
@@ -26,7 +26,7 @@ def law(mutant: Mutant, seeds: Iterable[int]) -> str:
                 except Exception as error:  # noqa: BLE001 -- a rule out of place may ask for what is impossible
                     return f"{type(error).__name__} (seed {seed}, {mode})"
                 if violations:
-                    return f"{violations[0].law} (seed {seed}, {mode})"
+                    return f"{violations[0].invariant} (seed {seed}, {mode})"
     return ""
 
 
@@ -43,7 +43,7 @@ def main() -> int:
     unseen, survivors = [], []
     for mutant in mutants:
         noticed = rules.noticed(mutant, given)
-        broken = law(mutant, range(options.start, options.start + options.seeds))
+        broken = invariant(mutant, range(options.start, options.start + options.seeds))
         sys.stdout.write(f"{mutant.name:<60} {'a scenario' if noticed else '':<12}{broken}\n")
         sys.stdout.flush()
         unseen += [mutant.name] if options.seeds and not broken else []

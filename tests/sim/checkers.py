@@ -1,8 +1,8 @@
-"""Judges a history by all laws that apply to its mode: yes, no with what was seen, unknown, or untried.
+"""Judges a history by all invariants that apply to its mode: yes, no with what was seen, unknown, or untried.
 
 Unknown never passes. Untried passes in one history, and not in many: `test_simulator` sees to it.
 
-Pure. The laws stand in `tests.sim.checks`, a file for each subject.
+Pure. The invariants stand in `tests.sim.checks`, a file for each subject.
 """
 
 from dataclasses import dataclass
@@ -29,13 +29,14 @@ from tests.sim.checks import (
     synchrony,
     upgrades,
 )
-from tests.sim.checks.law import Law
+from tests.sim.checks.invariant import Invariant
 from tests.sim.record import Record
 
-LAWS: tuple[Law, ...] = (
-    *lease.LAWS, *data.LAWS, *synchrony.LAWS, *failsafe.LAWS, *slots.LAWS, *pause.LAWS, *requests.LAWS, *liveness.LAWS,
-    *journal.LAWS, *agents.LAWS, *bootstrap.LAWS, *recovery.LAWS, *sync_writes.LAWS, *standby.LAWS, *outages.LAWS,
-    *guards.LAWS, *upgrades.LAWS, *choice.LAWS, *status.LAWS,
+INVARIANTS: tuple[Invariant, ...] = (
+    *lease.INVARIANTS, *data.INVARIANTS, *synchrony.INVARIANTS, *failsafe.INVARIANTS, *slots.INVARIANTS,
+    *pause.INVARIANTS, *requests.INVARIANTS, *liveness.INVARIANTS, *journal.INVARIANTS, *agents.INVARIANTS,
+    *bootstrap.INVARIANTS, *recovery.INVARIANTS, *sync_writes.INVARIANTS, *standby.INVARIANTS, *outages.INVARIANTS,
+    *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS,
 )  # fmt: skip
 
 
@@ -56,26 +57,26 @@ class Result(Enum):
 class Finding:
     """`seen` is empty for yes and untried."""
 
-    law: str
+    invariant: str
     result: Result
     seen: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        return f"{self.law}: {self.result.value}: {'; '.join(self.seen)}"
+        return f"{self.invariant}: {self.result.value}: {'; '.join(self.seen)}"
 
 
 def check(record: Record) -> list[Finding]:
-    """The finding of every law of this mode."""
-    return [_judge(law, record) for law in LAWS if law.applies(record.modes)]
+    """The finding of every invariant of this mode."""
+    return [_judge(invariant, record) for invariant in INVARIANTS if invariant.applies(record.modes)]
 
 
-def _judge(law: Law, record: Record) -> Finding:
-    if law.end and record.end is None:
-        return Finding(law.name, Result.UNKNOWN, ("the history has no end",))
+def _judge(invariant: Invariant, record: Record) -> Finding:
+    if invariant.end and record.end is None:
+        return Finding(invariant.name, Result.UNKNOWN, ("the history has no end",))
     if not record.acknowledged:
-        return Finding(law.name, Result.UNKNOWN, ("nothing was ever written",))
-    if law.end and record.end is not None and record.end.stranded and not law.stranded:
-        return Finding(law.name, Result.UNTRIED)
-    seen = tuple(dict.fromkeys(law.seen(record)))
+        return Finding(invariant.name, Result.UNKNOWN, ("nothing was ever written",))
+    if invariant.end and record.end is not None and record.end.stranded and not invariant.stranded:
+        return Finding(invariant.name, Result.UNTRIED)
+    seen = tuple(dict.fromkeys(invariant.seen(record)))
     wrong = tuple(each for each in seen if each)[:5]
-    return Finding(law.name, Result.NO if wrong else Result.YES if seen else Result.UNTRIED, wrong)
+    return Finding(invariant.name, Result.NO if wrong else Result.YES if seen else Result.UNTRIED, wrong)

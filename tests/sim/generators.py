@@ -12,7 +12,7 @@ from tests.sim.modes import Mode
 SPAN = 90.0
 NAMES = ("a", "b", "c")
 LEADER = "leader"
-"""Whoever takes writes when the act happens."""
+"""Whoever accepts writes when the act happens."""
 SYNCHRONOUS, OTHER = "synchronous", "other"
 """The first standby in `/sync` then; and the member that is neither that one nor the leader."""
 TTLS = (5.0, 8.0, 15.0, 30.0)
@@ -65,7 +65,7 @@ class Plan:
     after: float = AFTER
     """Seconds from the end of its acts until everything heals."""
     preferred: str = ""
-    """Who is tagged preferred_leader; never drawn, for the lead returns when all has been quiet for long."""
+    """Who is tagged preferred_leader; never drawn, for the leader lock returns when all has been quiet for long."""
 
     beside: tuple[Mode, ...] = ()
     """Modes whose settings are in force as well."""

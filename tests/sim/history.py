@@ -36,7 +36,7 @@ class Outcome:
     record: Record
     violations: list[Finding]
     findings: list[Finding]
-    """Of every law of the mode."""
+    """Of every invariant of the mode."""
     story: list[str] = field(repr=False, default_factory=list)
     mutation: Mutation = SOUND
     """What was broken on purpose."""

@@ -214,7 +214,7 @@ class Node:
         self.start_agent()
 
     def _opened(self, server: Server, how: str) -> None:
-        self.world.tell(f"{server.name}: takes writes ({how}) on timeline {server.timeline}")
+        self.world.tell(f"{server.name}: accepts writes ({how}) on timeline {server.timeline}")
         sync = stored.sync(self.world.shared_store)
         self.world.note(WritesBegan(self.world.now, server.name, how, tuple(server.wal), server.timeline, sync,
                                      server.identifier or ""))  # fmt: skip
@@ -285,7 +285,7 @@ class Node:
         self.world.note(LeaseEndedEarly(self.world.now, self.name))
 
     def _believed(self) -> Lease:
-        """The lead that my agent believes in, if it does."""
+        """The leader lock that my agent believes in, if it does."""
         lease = self.agent.cell.read() if self.agent is not None and self.alive else Lease()
         return lease if lease.left(Instant(self.clock.now())) > TOLERATED else Lease()
 

@@ -53,8 +53,8 @@ class Observer:
             self._paused = view.settings.pause
             self._world.note(PauseSeen(now, name, self._paused))
         other = view.cluster is not None and view.cluster.leader_name not in (None, name)
-        takes_writes = view.server.phase is Phase.PRIMARY and not self._world.servers[name].apart
-        if other and takes_writes and not view.settings.pause:
+        accepts_writes = view.server.phase is Phase.PRIMARY and not self._world.servers[name].apart
+        if other and accepts_writes and not view.settings.pause:
             under_way = view.job is not None and not view.job.ended and isinstance(view.job.job, STOPPING)
             ordered = any(_stops(each) for each in decision.effects)
             self._world.note(WritesWithoutKey(now, name, decision.rule, under_way or ordered))

@@ -1,6 +1,6 @@
 """The way between one simulated agent and the store: it takes time, loses requests and replies, and delivers late ones.
 
-Law. What was sent arrives whether or not its sender lives; a sender that waited its budget has no answer, and the request
+What was sent arrives whether or not its sender lives; a sender that waited its budget has no answer, and the request
 may arrive after that.
 """
 

@@ -3,7 +3,7 @@
 The log is a list of record ids. An id is given out once, behind one prefix; so two logs are equal up to n records when
 their n-th ones are. A server's history is the list of (timeline, records where it was left). Streaming copies records
 whose prefix is equal; it fails where the branches differ, as the real one does. Obeys the same contract as the real
-server (tests/contract): a clean stop takes no writes from its beginning and sends all of the log to those who stream by
+server (tests/contract): a clean stop accepts no writes from its beginning and sends all of the log to those who stream by
 its end, a crash sends nothing, promotion opens the next timeline and ends its own at the last record. What a postmaster
 was told to do, it does without the agent that told it.
 

@@ -40,7 +40,7 @@ class JobEnded:
 
 @dataclass(frozen=True, slots=True)
 class WritesWithoutKey:
-    """A cycle that is not paused found its server taking writes, and the leader key another's. `stops`: it stops it, or a
+    """A cycle that is not paused found its server accepting writes, and the leader key another's. `stops`: it stops it, or a
     job that does is under way.
     """
 
@@ -106,7 +106,7 @@ class SyncWriteRefused:
 
 @dataclass(frozen=True, slots=True)
 class Rewound:
-    """pg_rewind began: was the own server stopped, did the source take writes, did its pg_control carry its timeline?"""
+    """pg_rewind began: was the own server stopped, did the source accept writes, did its pg_control carry its timeline?"""
 
     at: float
     member: str

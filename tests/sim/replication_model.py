@@ -107,7 +107,7 @@ class Replication:
     # --- the steps --------------------------------------------------------------------------------------------------
 
     def _write(self, at: float, ticks: int) -> None:
-        """Clients find a server that takes writes, and write to it from `at`, one record every `EVERY` seconds."""
+        """Clients find a server that accepts writes, and write to it from `at`, one record every `EVERY` seconds."""
         writable = [server for server in self._world.servers.values() if server.writable and not server.still]
         writable = [server for server in writable if not (server.disk_hangs or server.postmaster_hangs or server.busy)]
         if writable and self.clients:

@@ -9,14 +9,14 @@ LINES = 120
 
 
 def shrunk(outcome: Outcome) -> Outcome:
-    """Leaves out acts, one at a time, while one of the same laws is broken, until each that is left is needed."""
+    """Leaves out acts, one at a time, while one of the same invariants is broken, until each that is left is needed."""
     best, before = outcome, None
-    laws = {finding.law for finding in outcome.violations}
+    invariants = {finding.invariant for finding in outcome.violations}
     while before is not best:
         before = best
         for act in reversed(before.plan.bootstrap_acts + before.plan.acts):  # what late ones hide is mostly earlier
             tried = run(best.seed, _without(act, best.plan), best.mutation)
-            if any(finding.law in laws for finding in tried.violations):
+            if any(finding.invariant in invariants for finding in tried.violations):
                 best = tried
     return best
 

@@ -1,5 +1,5 @@
 """Plays a range of seeds: `python -m tests.sim.simulate START COUNT [MODE...] [--jobs N]`. Prints each failing one, shrunk
-to a story, how often each act was made and each law put to the test, and the rate. Without a mode it takes all that are
+to a story, how often each act was made and each invariant tried, and the rate. Without a mode it takes all that are
 live, in turn.
 """
 
@@ -26,7 +26,7 @@ Played = tuple[str, Tally]
 
 
 def play(task: Task) -> Played:
-    """The story of one seed in one mode, if it breaks a law, else nothing; and what happened in it."""
+    """The story of one seed in one mode, if it breaks an invariant, else nothing; and what happened in it."""
     seed, mode, more = task
     outcome = run(seed, replace(swarm.plan(seed, mode, more), asks_status=True), mode=mode)
     tally = Tally()
@@ -41,7 +41,7 @@ def played(tasks: Iterable[Task], jobs: int) -> Iterator[Played]:
 
 
 def main() -> int:
-    """Exit code 1 when a law was broken."""
+    """Exit code 1 when an invariant was broken."""
     parser = argparse.ArgumentParser(prog="simulate", description=__doc__)
     parser.add_argument("start", type=int)
     parser.add_argument("count", type=int, help="histories of each mode")

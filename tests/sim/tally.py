@@ -1,4 +1,4 @@
-"""What a range of histories has shown: how often each act was made, in how many histories each law was tried.
+"""What a range of histories has shown: how often each act was made, in how many histories each invariant was tried.
 
 Pure. What never happened proves nothing, so each line that counts nothing says so.
 """
@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from tests.sim.checkers import LAWS, Finding, Result
+from tests.sim.checkers import INVARIANTS, Finding, Result
 from tests.sim.modes import Mode, drawable
 from tests.sim.record import ActBegan, Event
 from tests.sim.record_agents import ActWithoutEffect
@@ -15,12 +15,12 @@ from tests.sim.record_agents import ActWithoutEffect
 
 @dataclass
 class Tally:
-    """Counts by the kind of the act and by the name of the law; grows by one history at a time."""
+    """Counts by the kind of the act and by the name of the invariant; grows by one history at a time."""
 
     begun: Counter[str] = field(default_factory=Counter)
     without_effect: Counter[str] = field(default_factory=Counter)
     """Of those, the ones that had no effect."""
-    laws: Counter[tuple[str, Result]] = field(default_factory=Counter)
+    invariants: Counter[tuple[str, Result]] = field(default_factory=Counter)
 
     def add(self, events: Iterable[Event], findings: Iterable[Finding]) -> None:
         for event in events:
@@ -31,21 +31,21 @@ class Tally:
                     self.without_effect[kind] += 1
                 case _:
                     pass
-        self.laws.update((each.law, each.result) for each in findings)
+        self.invariants.update((each.invariant, each.result) for each in findings)
 
     def merge(self, other: "Tally") -> None:
         self.begun.update(other.begun)
         self.without_effect.update(other.without_effect)
-        self.laws.update(other.laws)
+        self.invariants.update(other.invariants)
 
     def lines(self, modes: Iterable[Mode]) -> Iterator[str]:
-        """A line for each act that these modes may draw, then one for each law that they may break; each by name."""
+        """A line for each act that these modes may draw, then one for each invariant that they may break; each by name."""
         chosen = frozenset(modes)
         for kind in sorted(frozenset().union(*map(drawable, chosen)) | self.begun.keys()):
             nothing = self.without_effect[kind]
             made = self.begun[kind] - nothing
             yield f"{kind:36} made {made:6}   to no effect {nothing:6}{'   NEVER MADE' if not made else ''}\n"
-        for law in sorted(law.name for law in LAWS if law.modes & chosen):
-            held, broken, untried = (self.laws[law, each] for each in (Result.YES, Result.NO, Result.UNTRIED))
+        for invariant in sorted(invariant.name for invariant in INVARIANTS if invariant.modes & chosen):
+            held, broken, untried = (self.invariants[invariant, each] for each in (Result.YES, Result.NO, Result.UNTRIED))
             never = "" if held or broken else "   NEVER TRIED"
-            yield f"{law:36} held {held:6}   broken {broken:6}   untried {untried:6}{never}\n"
+            yield f"{invariant:36} held {held:6}   broken {broken:6}   untried {untried:6}{never}\n"

@@ -1,4 +1,4 @@
-"""The checkers, on records made by hand: what breaks a law is a no, what cannot be judged is unknown, and neither passes."""
+"""The checkers, on records made by hand: a violation is a no, what cannot be judged is unknown, and neither passes."""
 
 from dataclasses import replace
 
@@ -10,7 +10,7 @@ from pgctl.model.sync import SyncState
 from tests.sim import checkers
 from tests.sim.checkers import Result
 from tests.sim.checks import liveness, slots, standby
-from tests.sim.checks.law import Law
+from tests.sim.checks.invariant import Invariant
 from tests.sim.modes import Mode
 from tests.sim.record import (
     ActBegan,
@@ -54,7 +54,7 @@ AB, BA = SyncState("a", ("b",), 0), SyncState("b", ("a",), 0)
 
 
 def record(*events: Event, log: tuple[int, ...] = (1, 2), holder: str = "b", phase: str = "standby") -> Record:
-    """a wrote record 1 at 2 s and 2 at 4 s; at the end b takes writes and has `log`, a follows."""
+    """a wrote record 1 at 2 s and 2 at 4 s; at the end b accepts writes and has `log`, a follows."""
     a = FinalServer("a", phase, True, False, log, (("b", len(log)),))
     b = FinalServer("b", "primary", False, True, log, (("a", len(log)),))
     written = TOLD if holder == "b" else Journal((), journal.Reported(holder), True)
@@ -77,11 +77,11 @@ def ended(**changes: object) -> Record:
 
 
 def results(found: Record) -> dict[str, Result]:
-    return {finding.law: finding.result for finding in checkers.check(found)}
+    return {finding.invariant: finding.result for finding in checkers.check(found)}
 
 
 def broken(found: Record) -> set[str]:
-    return {law for law, result in results(found).items() if not result.passes}
+    return {invariant for invariant, result in results(found).items() if not result.passes}
 
 
 @pytest.mark.parametrize("how", ["stopped", "fence"])
@@ -154,10 +154,10 @@ BY_ONE_EVENT = [
 ]
 
 
-@pytest.mark.parametrize(("law", "event"), BY_ONE_EVENT)
-def test_one_event_breaks_one_law(law: str, event: Event) -> None:
-    assert law in broken(record(*FAILOVER, event))
-    assert broken(record(*FAILOVER, event)) - {law} <= {"leader key never overwritten"}
+@pytest.mark.parametrize(("invariant", "event"), BY_ONE_EVENT)
+def test_one_event_breaks_one_invariant(invariant: str, event: Event) -> None:
+    assert invariant in broken(record(*FAILOVER, event))
+    assert broken(record(*FAILOVER, event)) - {invariant} <= {"leader key never overwritten"}
 
 
 AT_THE_END = [
@@ -171,9 +171,9 @@ AT_THE_END = [
 ]
 
 
-@pytest.mark.parametrize(("law", "found"), AT_THE_END)
-def test_what_is_wrong_at_the_end_is_found(law: str, found: Record) -> None:
-    assert broken(found) - {"journal tells each event once"} == {law}
+@pytest.mark.parametrize(("invariant", "found"), AT_THE_END)
+def test_what_is_wrong_at_the_end_is_found(invariant: str, found: Record) -> None:
+    assert broken(found) - {"journal tells each event once"} == {invariant}
 
 
 OF_SYNCHRONY = [
@@ -193,9 +193,9 @@ OF_SYNCHRONY = [
 ]
 
 
-@pytest.mark.parametrize(("law", "mode", "events"), OF_SYNCHRONY)
-def test_synchrony(law: str, mode: Mode, events: list[Event]) -> None:
-    assert law in broken(in_mode(mode, *FAILOVER, *events))
+@pytest.mark.parametrize(("invariant", "mode", "events"), OF_SYNCHRONY)
+def test_synchrony(invariant: str, mode: Mode, events: list[Event]) -> None:
+    assert invariant in broken(in_mode(mode, *FAILOVER, *events))
     named = KeySet(5.6, "b", "standby", sync=SyncState("a", ("c",)), named="b")
     assert "only a synchronous standby promoted" not in broken(in_mode(mode, *FAILOVER, named))
 
@@ -207,13 +207,13 @@ OF_SYNCHRONY_AT_THE_END = [
 ]
 
 
-@pytest.mark.parametrize(("law", "change"), OF_SYNCHRONY_AT_THE_END)
-def test_synchrony_at_the_end(law: str, change: dict[str, object]) -> None:
-    assert law in broken(replace(ended(**change), mode=Mode.SYNCHRONOUS))
-    assert law not in broken(replace(ended(), mode=Mode.SYNCHRONOUS))
+@pytest.mark.parametrize(("invariant", "change"), OF_SYNCHRONY_AT_THE_END)
+def test_synchrony_at_the_end(invariant: str, change: dict[str, object]) -> None:
+    assert invariant in broken(replace(ended(**change), mode=Mode.SYNCHRONOUS))
+    assert invariant not in broken(replace(ended(), mode=Mode.SYNCHRONOUS))
 
 
-def test_two_that_take_writes_are_found_even_for_an_instant() -> None:
+def test_two_that_accept_writes_are_found_even_for_an_instant() -> None:
     early = WritesBegan(4.999, "b", "promoted", (1,))
     assert "one writable server" in broken(record(*A_LEADS, early, *A_ENDS, B_TAKES))
 
@@ -312,25 +312,27 @@ def test_a_log_that_is_not_kept_for_a_member_or_kept_for_ever_is_found(kept: tup
     assert broken(ended(slots=kept)) == {"WAL kept for every member"}
 
 
-@pytest.mark.parametrize("law", checkers.LAWS, ids=lambda law: law.name)
-def test_a_law_says_untried_where_nothing_tries_it(law: Law) -> None:
+@pytest.mark.parametrize("invariant", checkers.INVARIANTS, ids=lambda invariant: invariant.name)
+def test_an_invariant_says_untried_where_nothing_tries_it(invariant: Invariant) -> None:
     """Those of the end are tried by any end."""
-    if not law.end and law.name not in ("only the key's holder confirms", "settings written after bootstrap"):
-        quiet = replace(record(), mode=min(law.modes), acknowledged=[(2.0, 1, "a")], events=[])
-        assert results(quiet)[law.name] is Result.UNTRIED
+    if not invariant.end and invariant.name not in ("only the key's holder confirms", "settings written after bootstrap"):
+        quiet = replace(record(), mode=min(invariant.modes), acknowledged=[(2.0, 1, "a")], events=[])
+        assert results(quiet)[invariant.name] is Result.UNTRIED
 
 
 def test_what_cannot_be_judged_does_not_pass() -> None:
     cut_short = record(*A_LEADS)
     cut_short.end = None
     found = results(cut_short)
-    assert {found[law.name] for law in checkers.LAWS if law.end and law.name in found} == {Result.UNKNOWN}
+    assert {found[invariant.name] for invariant in checkers.INVARIANTS if invariant.end and invariant.name in found} == {
+        Result.UNKNOWN
+    }
     assert set(results(Record()).values()) == {Result.UNKNOWN}
 
 
 @pytest.mark.parametrize("mode", list(Mode))
-def test_every_mode_has_laws_of_its_safety_and_its_life(mode: Mode) -> None:
-    names = {law.name for law in checkers.LAWS if mode in law.modes}
+def test_every_mode_has_invariants_of_its_safety_and_its_life(mode: Mode) -> None:
+    names = {invariant.name for invariant in checkers.INVARIANTS if mode in invariant.modes}
     assert {"one writable server", "leader key never overwritten", "no diverged timeline followed"} <= names
     assert {"one leader in the end", "all standbys stream in the end", "healthy again in time"} <= names
     assert {"acknowledged commits kept", "synchronous commits kept"} & names
@@ -356,13 +358,13 @@ def test_a_deed_that_failed_and_what_came_of_it_all_the_same_are_two_things() ->
     assert not broken(ended(journal=Journal((event, failed), TOLD.reported, True)))
 
 
-def test_in_a_standby_cluster_nobody_takes_writes_but_by_an_order() -> None:
+def test_in_a_standby_cluster_nobody_accepts_writes_but_by_an_order() -> None:
     promoted = ActBegan(5, "promote cluster", "a", 5, order=True)
     demoted = ActBegan(5.5, "demote cluster", "a", 5.5, order=True)
     late = WritesBegan(demoted.at + standby.BEGUN + 1, "b", "promoted", (1,))
 
     def broken_by(*events: Event) -> bool:
-        return any(standby.nobody_takes_writes(in_mode(Mode.STANDBY, *events)))
+        return any(standby.nobody_accepts_writes(in_mode(Mode.STANDBY, *events)))
 
     assert broken_by(WritesBegan(1, "a", "started", ()))
     assert not broken_by(promoted, WritesBegan(6, "b", "promoted", (1,)))

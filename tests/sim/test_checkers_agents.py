@@ -69,7 +69,7 @@ def rewound(at: float, **changes: bool) -> Rewound:
     return replace(Rewound(at, "a", "b", True, True, True), **changes)
 
 
-# law, mode, events that put it to the test, the event or events that break it
+# invariant, mode, events that put it to the test, the event or events that break it
 CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
     (
         "primary without the key stops",
@@ -261,11 +261,13 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
 ]
 
 
-@pytest.mark.parametrize(("law", "mode", "tried", "breaking"), CASES)
-def test_a_law_holds_and_breaks(law: str, mode: Mode, tried: tuple[Event, ...], breaking: tuple[Event, ...]) -> None:
+@pytest.mark.parametrize(("invariant", "mode", "tried", "breaking"), CASES)
+def test_an_invariant_holds_and_breaks(
+    invariant: str, mode: Mode, tried: tuple[Event, ...], breaking: tuple[Event, ...]
+) -> None:
     """What puts it to the test and keeps it is a yes; with the event that breaks it besides, a no."""
-    assert results(case(mode, *tried))[law] is Result.YES
-    assert results(case(mode, *tried, *breaking))[law] is Result.NO
+    assert results(case(mode, *tried))[invariant] is Result.YES
+    assert results(case(mode, *tried, *breaking))[invariant] is Result.NO
 
 
 def test_whoever_does_not_hear_that_a_pause_is_over_needs_no_watchdog_yet() -> None:
@@ -288,23 +290,23 @@ def test_whoever_does_not_hear_that_a_pause_is_over_needs_no_watchdog_yet() -> N
 
 def test_nobody_has_to_lead_whose_server_becomes_one_of_a_new_version() -> None:
     """Nor with the tag nofailover, which the third member has."""
-    law, free = "free key is taken", (KeySet(40, None), KeySet(70, "a", "standby"))
+    invariant, free = "free key is taken", (KeySet(40, None), KeySet(70, "a", "standby"))
     upgrading = JobStarted(30, "c", "BuildUpgrade", "follow.85", False)
     begun = (*BEGAN, InitializeSet(0.4, "1"), *A_LEADS)
 
     def result(*events: Event) -> Result:
         found = record(*begun, *events, *free)
-        return results(replace(found, mode=Mode.UPGRADE, nofailover=frozenset("b")))[law]
+        return results(replace(found, mode=Mode.UPGRADE, nofailover=frozenset("b")))[invariant]
 
     assert result() is Result.NO
     assert result(upgrading) is Result.UNTRIED
 
 
 def test_a_holder_that_cannot_come_back_frees_the_key() -> None:
-    law = "key released when start fails"
+    invariant = "key released when start fails"
 
     def result(*events: Event, primary_start_timeout: float = 5.0) -> Result:
-        return results(replace(record(*BEGAN, *events), primary_start_timeout=primary_start_timeout))[law]
+        return results(replace(record(*BEGAN, *events), primary_start_timeout=primary_start_timeout))[invariant]
 
     assert result(*DOWN, FREED) is Result.YES
     assert result(*DOWN) is Result.NO
@@ -333,18 +335,18 @@ def test_a_holder_that_stops_its_server_is_given_the_time_of_that_deed_and_no_mo
 def test_quiet_means_that_nothing_is_in_the_way() -> None:
     """A fault that touches the member, one that touches all, its agent's new life, and a pause each end it."""
     crashed = (*FAILOVER, WritesEnded(50, "b", "crashed"))
-    law = "failed primary is started"
-    assert results(record(*crashed))[law] is Result.NO
+    invariant = "failed primary is started"
+    assert results(record(*crashed))[invariant] is Result.NO
     for trouble in (
         ActBegan(51, "cut store", "b", 60),
         ActBegan(51, "cut store from all", "a", 60),
         AgentBegan(55, "b"),
         ConfigSet(49, True),
     ):
-        assert results(record(*crashed, trouble))[law] is not Result.NO
+        assert results(record(*crashed, trouble))[invariant] is not Result.NO
     for kind, member in (("jump clock", "b"), ("cut store", "c"), ("crash server", "b")):
         harmless = ActBegan(50, kind, member, 60)
-        assert results(record(*crashed, harmless))[law] is Result.NO
+        assert results(record(*crashed, harmless))[invariant] is Result.NO
 
 
 @pytest.mark.parametrize("slot", [STRAY, GONE])

@@ -1,4 +1,4 @@
-"""The laws of who leads, on records made by hand."""
+"""The invariants of who leads, on records made by hand."""
 
 from dataclasses import replace
 
@@ -13,11 +13,11 @@ BEGUN = tuple(AgentBegan(0, member) for member in "abc")
 FITTEST, HANGING, FOREIGN = "the fittest member leads", "a hanging promotion ends", "no foreign timeline"
 
 
-def result(law: str, *events: Event, timeline: int = 2, nofailover: str = "") -> Result:
+def result(invariant: str, *events: Event, timeline: int = 2, nofailover: str = "") -> Result:
     """a led until 5 s; the history ends at 999 s."""
     end = End(999, "b", (FinalServer("b", "primary", False, True, (1,), timeline=timeline),))
     record = Record([KeySet(0, "a", "primary"), *BEGUN, *events], [(2, 1, "a")], frozenset(nofailover), end)
-    return next(finding.result for finding in checkers.check(record) if finding.law == law)
+    return next(finding.result for finding in checkers.check(record) if finding.invariant == invariant)
 
 
 def test_a_standby_that_leads_although_another_has_more_is_found() -> None:

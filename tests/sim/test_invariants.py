@@ -8,7 +8,7 @@ import pytest
 from pgctl.model.events import Journal
 from tests.sim import test_checkers as checked
 from tests.sim import test_checkers_agents as agents
-from tests.sim.checkers import LAWS, Result
+from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.modes import STALL, STRAY, Mode
 from tests.sim.record import ActBegan, DataRemoved, Event, HandedOver, KeySet, Record, SyncSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import SlotChanged, StatusTaken, TimelineTaken
@@ -21,16 +21,19 @@ def also(found: Record, *events: Event) -> Record:
 
 def counterexamples() -> dict[str, list[Record]]:
     found = defaultdict(list)
-    for law, each in (
-        *((law, record(*FAILOVER, event)) for law, event in checked.BY_ONE_EVENT),
+    for invariant, each in (
+        *((invariant, record(*FAILOVER, event)) for invariant, event in checked.BY_ONE_EVENT),
         *checked.AT_THE_END,
-        *((law, in_mode(mode, *FAILOVER, *events)) for law, mode, events in checked.OF_SYNCHRONY),
-        *((law, replace(ended(**change), mode=Mode.SYNCHRONOUS)) for law, change in checked.OF_SYNCHRONY_AT_THE_END),
-        *((law, agents.case(mode, *tried, *breaking)) for law, mode, tried, breaking in agents.CASES),
+        *((invariant, in_mode(mode, *FAILOVER, *events)) for invariant, mode, events in checked.OF_SYNCHRONY),
+        *(
+            (invariant, replace(ended(**change), mode=Mode.SYNCHRONOUS))
+            for invariant, change in checked.OF_SYNCHRONY_AT_THE_END
+        ),
+        *((invariant, agents.case(mode, *tried, *breaking)) for invariant, mode, tried, breaking in agents.CASES),
         *OTHERS.items(),
         *OF_STATUS,
     ):
-        found[law].append(each)
+        found[invariant].append(each)
     return found
 
 
@@ -54,7 +57,7 @@ OTHERS = {
     "key released when start fails": replace(record(*agents.BEGAN, *agents.DOWN), primary_start_timeout=5.0),
     "rewound member streams": also(ended(streams=False), agents.rewound(7)),
     "no healthy leader stopped": record(*A_LEADS, WritesEnded(5, "a", "stopped")),
-    "standby cluster takes no writes": in_mode(Mode.STANDBY, *FAILOVER),
+    "standby cluster accepts no writes": in_mode(Mode.STANDBY, *FAILOVER),
     "one standby leader in the end": replace(ended(remote="remote"), mode=Mode.STANDBY),
     "upgrades come to an end": replace(ended(upgrade="begun"), mode=Mode.UPGRADE),
     "the fittest member leads": record(*agents.BEGAN, KeySet(9, "b", "standby", fitter=frozenset("a"))),
@@ -73,10 +76,10 @@ OF_STATUS = (
 COUNTEREXAMPLES = counterexamples()
 
 
-@pytest.mark.parametrize("law", [law.name for law in LAWS])
-def test_every_invariant_has_a_record_that_violates_it(law: str) -> None:
-    assert {results(each)[law] for each in COUNTEREXAMPLES[law]} == {Result.NO}
+@pytest.mark.parametrize("invariant", [invariant.name for invariant in INVARIANTS])
+def test_every_invariant_has_a_record_that_violates_it(invariant: str) -> None:
+    assert {results(each)[invariant] for each in COUNTEREXAMPLES[invariant]} == {Result.NO}
 
 
 def test_no_two_invariants_have_one_name() -> None:
-    assert len({law.name for law in LAWS}) == len(LAWS)
+    assert len({invariant.name for invariant in INVARIANTS}) == len(INVARIANTS)

@@ -199,13 +199,13 @@ def seed_of(plan: Callable[[int], Plan]) -> int:
 
 
 def violated(plan: Callable[[int], Plan], seed: int, mutation: Mutation = SOUND) -> set[str]:
-    return {finding.law for finding in run(seed, plan(seed), mutation).violations}
+    return {finding.invariant for finding in run(seed, plan(seed), mutation).violations}
 
 
 @pytest.mark.sim
-@pytest.mark.parametrize(("mutation", "plan", "law"), MUTATIONS)
-def test_a_broken_guard_is_found(mutation: Mutation, plan: Callable[[int], Plan], law: str) -> None:
-    assert law in violated(plan, seed_of(plan), mutation)
+@pytest.mark.parametrize(("mutation", "plan", "invariant"), MUTATIONS)
+def test_a_broken_guard_is_found(mutation: Mutation, plan: Callable[[int], Plan], invariant: str) -> None:
+    assert invariant in violated(plan, seed_of(plan), mutation)
 
 
 @pytest.mark.sim
@@ -228,15 +228,15 @@ def silently(view, keep_out=foreign_timeline.keep_out):
 
 @pytest.mark.sim
 @pytest.mark.parametrize(
-    ("name", "broken", "law"),
+    ("name", "broken", "invariant"),
     [
         ("why", lambda view: None, "foreign timeline never leads"),
         ("keep_out", silently, "stranded cluster asks for help"),
     ],
 )
-def test_an_agent_that_mishandles_a_foreign_timeline_is_found(monkeypatch, name, broken, law) -> None:
+def test_an_agent_that_mishandles_a_foreign_timeline_is_found(monkeypatch, name, broken, invariant) -> None:
     monkeypatch.setattr(foreign_timeline, name, broken)
-    assert law in violated(lambda seed: STRANDED, 1)
+    assert invariant in violated(lambda seed: STRANDED, 1)
 
 
 @pytest.mark.sim

@@ -9,7 +9,7 @@ from tests.sim.world import World
 
 
 class Pair:
-    """a takes writes; b and c stream from it. The first write comes 0.05 s after the start."""
+    """a accepts writes; b and c stream from it. The first write comes 0.05 s after the start."""
 
     def __init__(self, names: str) -> None:
         self.world = World(1)

@@ -1,4 +1,4 @@
-"""A history that breaks a law is cut down to what matters, and what is printed of it plays it again."""
+"""A history that breaks an invariant is cut down to what matters, and what is printed of it plays it again."""
 
 from dataclasses import replace
 
@@ -20,12 +20,12 @@ def broken() -> Outcome:
     acts = sorted((*drawn.acts, Act(30.0, "freeze agent", "leader", 45.0)), key=lambda act: act.at)
     bootstrap_acts = (Act(0.5, "jump clock", "a", 1.0, number=8.0),)
     found = run(5, replace(drawn, ttl=5.0, acts=tuple(acts), bootstrap_acts=bootstrap_acts), UNFENCED)
-    assert "one writable server" in laws(found) and len(found.plan.acts) > 3
+    assert "one writable server" in invariants(found) and len(found.plan.acts) > 3
     return found
 
 
-def laws(outcome: Outcome) -> set[str]:
-    return {finding.law for finding in outcome.violations}
+def invariants(outcome: Outcome) -> set[str]:
+    return {finding.invariant for finding in outcome.violations}
 
 
 def parsed(text: str) -> Plan:
@@ -35,7 +35,7 @@ def parsed(text: str) -> Plan:
 
 
 @pytest.mark.sim
-def test_only_the_acts_are_left_that_break_the_law() -> None:
+def test_only_the_acts_are_left_that_break_the_invariant() -> None:
     left = shrunk(broken()).plan
     assert [act.kind for act in left.acts] == ["freeze agent"]
     assert left.bootstrap_acts == ()
@@ -49,7 +49,7 @@ def test_what_is_printed_plays_the_history_again() -> None:
     (again,) = [line for line in printed.split("\n") if line.startswith("again: ")]
     text = again.removeprefix("again: run(5, ").removesuffix(")")
     replayed = run(5, parsed(text), UNFENCED)
-    assert replayed.story == shrunk(found).story and "one writable server" in laws(replayed)
+    assert replayed.story == shrunk(found).story and "one writable server" in invariants(replayed)
     assert not run(5, parsed(text)).violations, "with its fence it breaks nothing"
 
 

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.sim.checkers import LAWS, Result
+from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import LIVE, STALL, UPGRADE, Mode
@@ -70,7 +70,7 @@ RARE = {
     "stranded cluster asks for help": STRANDED,
     "end of pause is noticed": Plan(5.0, "", (Act(10.0, "pause", "a", 10.0),)),
 }
-"""Laws that few histories put to the test, with one that does."""
+"""Invariants that few histories put to the test, with one that does."""
 SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "40"))
 MORE_SEEDS = 260
 """With the slow tests."""
@@ -108,30 +108,30 @@ def test_a_seed_replays_exactly_with_or_without_shortcuts(mode: Mode) -> None:
 @pytest.mark.slow
 @pytest.mark.sim
 def test_the_world_is_alive() -> None:
-    """Over some seeds leaders change, records are lost and kept, and nearly every law is put to the test.
+    """Over some seeds leaders change, records are lost and kept, and nearly every invariant is put to the test.
 
-    Which law no history of so few tries is left to `test_a_rare_law_is_tried`.
+    Which invariant no history of so few tries is left to `test_a_rare_invariant_is_tried`.
     """
     outcomes = [run(seed, mode=LIVE[seed % len(LIVE)]) for seed in range(300, 300 + ALIVE)]
     assert sum(outcome.leaders > 1 for outcome in outcomes) >= ALIVE / 3
     assert sum(any(isinstance(event, WritesEnded) for event in outcome.record.events) for outcome in outcomes) >= ALIVE / 2
     assert min(len(outcome.record.acknowledged) for outcome in outcomes) > 400
-    held = {finding.law for outcome in outcomes for finding in outcome.findings if finding.result is Result.YES}
-    assert {law.name for law in LAWS if not law.modes.isdisjoint(LIVE)} - held <= RARE.keys()
+    held = {finding.invariant for outcome in outcomes for finding in outcome.findings if finding.result is Result.YES}
+    assert {invariant.name for invariant in INVARIANTS if not invariant.modes.isdisjoint(LIVE)} - held <= RARE.keys()
 
 
 @pytest.mark.sim
-@pytest.mark.parametrize("law", RARE)
-def test_a_rare_law_is_tried(law: str) -> None:
+@pytest.mark.parametrize("invariant", RARE)
+def test_a_rare_invariant_is_tried(invariant: str) -> None:
     """By a history that is about it."""
-    outcome = run(1, RARE[law])
+    outcome = run(1, RARE[invariant])
     assert not outcome.violations, shorter(outcome)
-    assert law in {finding.law for finding in outcome.findings if finding.result is Result.YES}
+    assert invariant in {finding.invariant for finding in outcome.findings if finding.result is Result.YES}
 
 
 @pytest.mark.sim
-def test_the_lead_returns_to_the_preferred_leader() -> None:
-    """Its host is lost and comes back; no law is broken on the way."""
+def test_the_leader_lock_returns_to_the_preferred_leader() -> None:
+    """Its host is lost and comes back; no invariant is broken on the way."""
     first = run(1, Plan(5.0, "", ())).record.end
     assert first is not None and first.holder is not None
     acts = (Act(10.0, "lose host", LEADER, 10.0),)

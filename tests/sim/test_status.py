@@ -36,4 +36,4 @@ def plan(seed: int) -> Plan:
 def test_what_the_verdict_predicts_comes_true(seed: int) -> None:
     outcome = run(seed, plan(seed))
     assert not outcome.violations, shorter(outcome)
-    assert next(each for each in outcome.findings if each.law == PREDICTED).result.value == "yes"
+    assert next(each for each in outcome.findings if each.invariant == PREDICTED).result.value == "yes"

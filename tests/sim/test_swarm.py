@@ -7,7 +7,7 @@ import pytest
 from pgctl.ha.failover import vote
 from pgctl.ha.sync import next_step, slow
 from tests.sim import swarm
-from tests.sim.checkers import LAWS
+from tests.sim.checkers import INVARIANTS
 from tests.sim.history import run
 from tests.sim.modes import Mode, drawable
 from tests.sim.postgres_model import Server
@@ -38,7 +38,9 @@ def test_the_seeds_play_what_setup_makes_and_other_combinations():
 
 
 def test_a_combination_is_judged_by_the_invariants_of_its_parts():
-    names = {law.name for law in LAWS if law.applies(frozenset({Mode.QUORUM, Mode.STRICT, Mode.FAILSAFE}))}
+    names = {
+        invariant.name for invariant in INVARIANTS if invariant.applies(frozenset({Mode.QUORUM, Mode.STRICT, Mode.FAILSAFE}))
+    }
     assert {"voters and names overlap", "strict mode never confirms alone", "failsafe promises kept"} <= names
     assert not {"standbys in /sync confirm commits", "only the key's holder confirms"} & names
 
@@ -69,7 +71,7 @@ def only_remembered_evidence(monkeypatch):
 
 @pytest.mark.sim
 @pytest.mark.parametrize(
-    ("mutate", "seed", "law"),
+    ("mutate", "seed", "invariant"),
     [
         (unread_is_empty, 0, "voters and names overlap"),
         (voters_go_on_confirming, 2, "synchronous commits kept"),
@@ -77,6 +79,6 @@ def only_remembered_evidence(monkeypatch):
         (only_remembered_evidence, 6, "a stalled standby is replaced"),
     ],
 )
-def test_a_fix_that_is_taken_out_is_missed(monkeypatch, mutate, seed, law):
+def test_a_fix_that_is_taken_out_is_missed(monkeypatch, mutate, seed, invariant):
     mutate(monkeypatch)
-    assert seed in SEEDS and law in {finding.law for finding in run(seed, mode=Mode.SWARM).violations}
+    assert seed in SEEDS and invariant in {finding.invariant for finding in run(seed, mode=Mode.SWARM).violations}

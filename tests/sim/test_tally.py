@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.sim.checkers import LAWS, Finding, Result
+from tests.sim.checkers import INVARIANTS, Finding, Result
 from tests.sim.generators import LEADER, NAMES, Act, Plan, draw
 from tests.sim.history import run
 from tests.sim.modes import LIVE, Mode, acts, drawable
@@ -38,9 +38,9 @@ def test_what_was_made_came_to_nothing_and_never_happened_is_told() -> None:
 
 
 @pytest.mark.parametrize("mode", LIVE)
-def test_every_act_and_every_law_of_the_mode_has_its_line(mode: Mode) -> None:
+def test_every_act_and_every_invariant_of_the_mode_has_its_line(mode: Mode) -> None:
     lines = "".join(Tally().lines([mode]))
-    for name in drawable(mode) | {law.name for law in LAWS if mode in law.modes}:
+    for name in drawable(mode) | {invariant.name for invariant in INVARIANTS if mode in invariant.modes}:
         assert f"{name} " in lines
     assert lines.count("NEVER") == lines.count("\n")
 

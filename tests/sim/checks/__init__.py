@@ -1,1 +1,1 @@
-"""The laws of every history, one pure function each, in rooms by subject. `tests.sim.checkers` gathers and judges them."""
+"""The invariants of every history, one pure function each, by subject. `tests.sim.checkers` gathers and judges them."""

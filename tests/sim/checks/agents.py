@@ -1,15 +1,15 @@
-"""Laws of an agent's cycles and jobs: what it sees it acts upon, one job at a time, and what it says is so."""
+"""Invariants of an agent's cycles and jobs: what it sees it acts upon, one job at a time, and what it says is so."""
 
-from tests.sim.checks.law import HELD, Law, Seen
+from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.record import JobStarted, Record
 from tests.sim.record_agents import AgentBegan, DecidedAgain, JobEnded, RolePublished, WritesWithoutKey
 
 
 def stops_without_key(record: Record) -> Seen:
-    """Not paused, a cycle that sees its server take writes while the key is another's stops it in that cycle."""
+    """Not paused, a cycle that sees its server accept writes while the key is another's stops it in that cycle."""
     for event in record.events:
         if isinstance(event, WritesWithoutKey):
-            yield HELD if event.stops else f"at {event.at:.3f} {event.member} lets its server take writes by {event.rule}"
+            yield HELD if event.stops else f"at {event.at:.3f} {event.member} lets its server accept writes by {event.rule}"
 
 
 def one_job_at_a_time(record: Record) -> Seen:
@@ -46,9 +46,9 @@ def decides_by_view(record: Record) -> Seen:
             yield HELD if event.same else f"at {event.at:.3f} {event.member} decides otherwise than by {event.rule}"
 
 
-LAWS = (
-    Law("primary without the key stops", stops_without_key),
-    Law("one job at a time", one_job_at_a_time),
-    Law("published role is true", says_what_is),
-    Law("same view, same decision", decides_by_view),
+INVARIANTS = (
+    Invariant("primary without the key stops", stops_without_key),
+    Invariant("one job at a time", one_job_at_a_time),
+    Invariant("published role is true", says_what_is),
+    Invariant("same view, same decision", decides_by_view),
 )

@@ -1,6 +1,6 @@
-"""Laws of bootstrap: what it writes, and when."""
+"""Invariants of bootstrap: what it writes, and when."""
 
-from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen
+from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.record import JobStarted, KeySet, Record
 from tests.sim.record_agents import AgentBegan, ConfigSet, InitializeSet, JobEnded
 
@@ -54,7 +54,7 @@ def failure_removes_initialize(record: Record) -> Seen:
                 pass
 
 
-LAWS = (
-    Law("settings written after bootstrap", written_after_bootstrap, modes=PRIMARIES),
-    Law("failed bootstrap frees initialize", failure_removes_initialize),
+INVARIANTS = (
+    Invariant("settings written after bootstrap", written_after_bootstrap, modes=PRIMARIES),
+    Invariant("failed bootstrap frees initialize", failure_removes_initialize),
 )

@@ -1,7 +1,7 @@
-"""Laws of the choice of a leader: what it has, and what others had that could be asked."""
+"""Invariants of the choice of a leader: what it has, and what others had that could be asked."""
 
 from tests.sim.checks import quiet
-from tests.sim.checks.law import EVERYWHERE, HELD, PRIMARIES, SYNCHRONOUS, Law, Seen
+from tests.sim.checks.invariant import EVERYWHERE, HELD, PRIMARIES, SYNCHRONOUS, Invariant, Seen
 from tests.sim.modes import Mode
 from tests.sim.record import ActBegan, KeyRequested, KeySet, Record, WritesBegan
 from tests.sim.record_agents import AgentBegan, TimelineTaken
@@ -15,7 +15,7 @@ BACK = 1.0
 
 
 def fittest_leads(record: Record) -> Seen:
-    """No standby takes the lead while a member that can be asked has acknowledged records that it lacks, or as many and far
+    """No standby is elected while a member that can be asked has acknowledged records that it lacks, or as many and far
     less to replay.
 
     A server that recovers counts, for as long as a crashed primary has to come up.
@@ -42,7 +42,7 @@ def _can_be_asked(record: Record, member: str, at: float) -> bool:
 
 
 def promotions_end(record: Record) -> Seen:
-    """A leader whose promotion hangs gives way in time to another that can take writes."""
+    """A leader whose promotion hangs gives way in time to another that can accept writes."""
     limit = max(10.0, record.primary_start_timeout or 300.0) + GIVES_WAY_WITHIN
     for event in record.events:
         if not isinstance(event, KeySet) or event.phase != "standby" or event.paused:
@@ -94,10 +94,10 @@ def stranded_asks(record: Record) -> Seen:
             yield HELD if server.needs_operator else f"{server.member} follows a foreign timeline, and does not report it"
 
 
-LAWS = (
-    Law("the fittest member leads", fittest_leads, modes=PRIMARIES - SYNCHRONOUS),
-    Law("a hanging promotion ends", promotions_end, modes=PRIMARIES - SYNCHRONOUS),
-    Law("no foreign timeline", own_timelines, end=True, modes=EVERYWHERE - {Mode.UPGRADE}),  # new data begin with 1
-    Law("foreign timeline never leads", foreign_never_leads, modes=PRIMARIES - {Mode.UPGRADE}),
-    Law("stranded cluster asks for help", stranded_asks, end=True, stranded=True),
+INVARIANTS = (
+    Invariant("the fittest member leads", fittest_leads, modes=PRIMARIES - SYNCHRONOUS),
+    Invariant("a hanging promotion ends", promotions_end, modes=PRIMARIES - SYNCHRONOUS),
+    Invariant("no foreign timeline", own_timelines, end=True, modes=EVERYWHERE - {Mode.UPGRADE}),  # new data begin with 1
+    Invariant("foreign timeline never leads", foreign_never_leads, modes=PRIMARIES - {Mode.UPGRADE}),
+    Invariant("stranded cluster asks for help", stranded_asks, end=True, stranded=True),
 )

@@ -1,9 +1,9 @@
-"""Laws of the data: branches of history, what is acknowledged, what may be removed."""
+"""Invariants of the data: branches of history, what is acknowledged, what may be removed."""
 
 from collections.abc import Iterable, Set
 
 from tests.sim.checks import standby
-from tests.sim.checks.law import HELD, ON_ITS_WAY, PRIMARIES, SYNCHRONOUS, Law, Seen, Stint, stints
+from tests.sim.checks.invariant import HELD, ON_ITS_WAY, PRIMARIES, SYNCHRONOUS, Invariant, Seen, Stint, stints
 from tests.sim.modes import Mode
 from tests.sim.record import (
     ActBegan,
@@ -36,7 +36,7 @@ def same_branch(record: Record) -> Seen:
 
 
 def rewound_in_order(record: Record) -> Seen:
-    """pg_rewind runs on a stopped server, with one that takes writes and whose pg_control carries its timeline."""
+    """pg_rewind runs on a stopped server, with one that accepts writes and whose pg_control carries its timeline."""
     for event in record.events:
         if isinstance(event, Rewound):
             sound = event.stopped and event.writable and event.checkpointed
@@ -45,7 +45,7 @@ def rewound_in_order(record: Record) -> Seen:
 
 def removed_by_rule(record: Record) -> Seen:
     """A data directory is removed only by an order or a rule that says so, and never while its member leads a cluster that
-    takes writes.
+    accepts writes.
     """
     for event in record.events:
         if isinstance(event, DataRemoved) and event.rule in (OF_REMOTE if event.leads else REMOVERS):
@@ -108,7 +108,7 @@ def foreign_data_untouched(record: Record) -> Seen:
             case JobStarted(at=at, member=member, job=job, rule=rule) if member in foreign and rule not in MAY_TOUCH:
                 yield f"at {at:.3f} {member} does {job} with another cluster's data"
             case WritesBegan(at=at, member=member) if member in foreign:
-                yield f"at {at:.3f} {member} takes writes with another cluster's data"
+                yield f"at {at:.3f} {member} accepts writes with another cluster's data"
             case KeySet(at=at, holder=str(member)) if at > foreign.get(member, at) + ON_ITS_WAY:
                 yield f"at {at:.3f} {member} takes the key with another cluster's data"
             case _:
@@ -217,18 +217,18 @@ def _near(stint: Stint, event: ActBegan) -> bool:
     return event.at < stint.taken + EXCUSED_FOR and event.until > stint.until - EXCUSED_FOR
 
 
-LAWS = (
-    Law("acknowledged commits kept", acknowledged_kept, end=True, modes=frozenset(Mode) - SYNCHRONOUS),
-    Law("synchronous commits kept", acknowledged_never_lost, end=True, modes=SYNCHRONOUS),
-    Law("switchover leaves nothing behind", handed_over_whole, modes=PRIMARIES),
-    Law("status tells the leader's position", told_as_it_is),
-    Law("final position can be reached", told_no_more, modes=PRIMARIES),
-    Law("data removed only by rule or order", removed_by_rule),
-    Law("no data removed in vain", removed_with_reason),
-    Law("what nobody else has is kept", unique_kept),
-    Law("one system identifier", one_cluster, end=True, stranded=True),
-    Law("another cluster's data untouched", foreign_data_untouched),
-    Law("pg_rewind only when it is safe", rewound_in_order),
-    Law("no diverged timeline followed", same_branch),
-    Law("no timeline opened twice", timelines_unique),
+INVARIANTS = (
+    Invariant("acknowledged commits kept", acknowledged_kept, end=True, modes=frozenset(Mode) - SYNCHRONOUS),
+    Invariant("synchronous commits kept", acknowledged_never_lost, end=True, modes=SYNCHRONOUS),
+    Invariant("switchover leaves nothing behind", handed_over_whole, modes=PRIMARIES),
+    Invariant("status tells the leader's position", told_as_it_is),
+    Invariant("final position can be reached", told_no_more, modes=PRIMARIES),
+    Invariant("data removed only by rule or order", removed_by_rule),
+    Invariant("no data removed in vain", removed_with_reason),
+    Invariant("what nobody else has is kept", unique_kept),
+    Invariant("one system identifier", one_cluster, end=True, stranded=True),
+    Invariant("another cluster's data untouched", foreign_data_untouched),
+    Invariant("pg_rewind only when it is safe", rewound_in_order),
+    Invariant("no diverged timeline followed", same_branch),
+    Invariant("no timeline opened twice", timelines_unique),
 )

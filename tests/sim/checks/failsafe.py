@@ -1,6 +1,6 @@
-"""Laws of failsafe mode: a leader that leads on without the store does so by every member's promise."""
+"""Invariants of failsafe mode: a leader that leads on without the store does so by every member's promise."""
 
-from tests.sim.checks.law import HELD, Law, Seen
+from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.host_clock import TOLERATED
 from tests.sim.modes import Mode
 from tests.sim.record import FailsafeExtended, KeyRequested, Promised, Record, WritesBegan
@@ -53,7 +53,7 @@ def promises_kept(record: Record) -> Seen:
 
 
 FAILSAFE = frozenset({Mode.FAILSAFE})
-LAWS = (
-    Law("failsafe by every member's promise", members_agreed, modes=FAILSAFE),
-    Law("failsafe promises kept", promises_kept, modes=FAILSAFE),
+INVARIANTS = (
+    Invariant("failsafe by every member's promise", members_agreed, modes=FAILSAFE),
+    Invariant("failsafe promises kept", promises_kept, modes=FAILSAFE),
 )

@@ -1,8 +1,8 @@
-"""Laws of the kernel's watchdog, where every member requires one."""
+"""Invariants of the kernel's watchdog, where every member requires one."""
 
 from dataclasses import dataclass, field
 
-from tests.sim.checks.law import HELD, Law, Seen, watched
+from tests.sim.checks.invariant import HELD, Invariant, Seen, watched
 from tests.sim.modes import Mode
 from tests.sim.record import Record, WritesBegan
 from tests.sim.record_agents import ConfigSet, PauseSeen, WatchdogChanged
@@ -36,7 +36,7 @@ def closed_harmless(record: Record) -> Seen:
     for event in record.events:
         if isinstance(event, WatchdogChanged) and not event.running:
             harmless = not event.confirms or event.paused
-            yield HELD if harmless else f"at {event.at:.3f} the watchdog of {event.member} is closed, which takes writes"
+            yield HELD if harmless else f"at {event.at:.3f} the watchdog of {event.member} is closed, which accepts writes"
 
 
 def required_guards(record: Record) -> Seen:
@@ -74,7 +74,7 @@ def required_guards(record: Record) -> Seen:
 
 
 WATCHED = frozenset({Mode.WATCHED})
-LAWS = (
-    Law("watchdog closed only when safe", closed_harmless, modes=WATCHED),
-    Law("required watchdog runs", required_guards, modes=WATCHED),
+INVARIANTS = (
+    Invariant("watchdog closed only when safe", closed_harmless, modes=WATCHED),
+    Invariant("required watchdog runs", required_guards, modes=WATCHED),
 )

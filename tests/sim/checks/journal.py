@@ -1,9 +1,9 @@
-"""The law of the event journal: each thing that happened is told, and told once. Source: `pgctl.model.events`."""
+"""The invariant of the event journal: each thing that happened is told, and told once. Source: `pgctl.model.events`."""
 
 from collections import Counter
 
 from pgctl.model.events import LEADER_CHANGES
-from tests.sim.checks.law import HELD, Law, Seen
+from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.record import Record
 
 
@@ -25,4 +25,4 @@ def each_event_once(record: Record) -> Seen:
     yield from (f"{name} {what} at {at} is told {times} times" for (name, at, what, *_), times in same.items() if times > 1)
 
 
-LAWS = (Law("journal tells each event once", each_event_once, end=True),)
+INVARIANTS = (Invariant("journal tells each event once", each_event_once, end=True),)

@@ -1,6 +1,6 @@
-"""Laws of the lease: who may take writes, and who may hold the leader key."""
+"""Invariants of the lease: who may accept writes, and who may hold the leader key."""
 
-from tests.sim.checks.law import EVERYWHERE, HELD, PRIMARIES, Law, Seen, watched
+from tests.sim.checks.invariant import EVERYWHERE, HELD, PRIMARIES, Invariant, Seen, watched
 from tests.sim.modes import FREEZE, Mode
 from tests.sim.record import (
     ActBegan,
@@ -20,7 +20,7 @@ HARMLESS = {"down", "empty", "standby", "unreadable"}
 
 
 def one_writable(record: Record) -> Seen:
-    """Never two servers that take writes, but those that a paused agent has set free: in pause the operator guards them."""
+    """Never two servers that accept writes, but those that a paused agent has set free: the operator guards them."""
     before = ""
     for event, now in watched(record):
         if isinstance(event, WritesBegan):
@@ -28,7 +28,7 @@ def one_writable(record: Record) -> Seen:
                 yield HELD
             before = event.member
         if isinstance(event, WritesBegan | WritesEnded | GuardsReleased | MachineFrozen) and len(now.guarded) > 1:
-            yield f"at {event.at:.3f} {' and '.join(sorted(now.guarded))} take writes"
+            yield f"at {event.at:.3f} {' and '.join(sorted(now.guarded))} accept writes"
 
 
 def promoted_with_lease(record: Record) -> Seen:
@@ -154,16 +154,16 @@ def stale_never_takes(record: Record) -> Seen:
 BY_LEASE = EVERYWHERE - {Mode.FAST}
 """Fast failover does not wait for the lease. `synchronous commits kept` judges it."""
 
-LAWS = (
-    Law("only the key's holder is promoted", promoted_as_holder),
-    Law("promoted only within the lease", promoted_with_lease),
-    Law("leader key never overwritten", key_never_overwritten),
-    Law("one writable server", one_writable, modes=BY_LEASE),
-    Law("lease never believed too long", lease_believed, modes=BY_LEASE),
-    Law("key never held beside a believer", never_held_twice, modes=BY_LEASE),
-    Law("only the key's holder confirms", confirms_as_holder, modes=PRIMARIES - {Mode.FAILSAFE, Mode.FAST}),
-    Law("nofailover standby never leads", nofailover_never_takes),
-    Law("key released only when not writable", given_up_harmless),
-    Law("key released only after its callbacks know", given_up_told),
-    Law("old timeline never takes the key", stale_never_takes),
+INVARIANTS = (
+    Invariant("only the key's holder is promoted", promoted_as_holder),
+    Invariant("promoted only within the lease", promoted_with_lease),
+    Invariant("leader key never overwritten", key_never_overwritten),
+    Invariant("one writable server", one_writable, modes=BY_LEASE),
+    Invariant("lease never believed too long", lease_believed, modes=BY_LEASE),
+    Invariant("key never held beside a believer", never_held_twice, modes=BY_LEASE),
+    Invariant("only the key's holder confirms", confirms_as_holder, modes=PRIMARIES - {Mode.FAILSAFE, Mode.FAST}),
+    Invariant("nofailover standby never leads", nofailover_never_takes),
+    Invariant("key released only when not writable", given_up_harmless),
+    Invariant("key released only after its callbacks know", given_up_told),
+    Invariant("old timeline never takes the key", stale_never_takes),
 )

@@ -1,12 +1,12 @@
-"""Laws of liveness: what must come about some time after the last fault."""
+"""Invariants of liveness: what must come about some time after the last fault."""
 
-from tests.sim.checks.law import HELD, SYNCHRONOUS, Law, Seen
+from tests.sim.checks.invariant import HELD, SYNCHRONOUS, Invariant, Seen
 from tests.sim.modes import Mode
 from tests.sim.record import Record
 
 
 def one_leader(record: Record) -> Seen:
-    """One server takes writes, and its member holds the key."""
+    """One server accepts writes, and its member holds the key."""
     assert record.end is not None
     if record.end.remote is not None:
         return
@@ -17,13 +17,13 @@ def one_leader(record: Record) -> Seen:
 
 
 def standby_leader(record: Record) -> Seen:
-    """In a standby cluster nobody takes writes, and who holds the key, and nobody else, follows the remote."""
+    """In a standby cluster nobody accepts writes, and who holds the key, and nobody else, follows the remote."""
     assert record.end is not None
     if record.end.remote is None:
         return
     for server in record.end.servers:
         if server.writable:
-            yield f"{server.member} takes writes in a standby cluster"
+            yield f"{server.member} accepts writes in a standby cluster"
         if (server.member == record.end.holder) != (server.upstream == record.end.remote):
             yield f"{server.member} follows {server.upstream}, and {record.end.holder} leads the standby cluster"
     if record.end.holder is None:
@@ -70,17 +70,17 @@ def in_time(record: Record) -> Seen:
 
 
 ON_THE_WAY = 3
-LAWS = (
-    Law("one leader in the end", one_leader, end=True),
-    Law("one standby leader in the end", standby_leader, end=True, modes=frozenset({Mode.STANDBY})),
-    Law("all standbys stream in the end", all_stream, end=True),
-    Law("no commit waits in the end", commits_return, end=True, modes=SYNCHRONOUS),
-    Law("/sync is full in the end", sync_is_full, end=True, modes=SYNCHRONOUS),
-    Law("healthy again in time", in_time, end=True),
+INVARIANTS = (
+    Invariant("one leader in the end", one_leader, end=True),
+    Invariant("one standby leader in the end", standby_leader, end=True, modes=frozenset({Mode.STANDBY})),
+    Invariant("all standbys stream in the end", all_stream, end=True),
+    Invariant("no commit waits in the end", commits_return, end=True, modes=SYNCHRONOUS),
+    Invariant("/sync is full in the end", sync_is_full, end=True, modes=SYNCHRONOUS),
+    Invariant("healthy again in time", in_time, end=True),
 )
-SETTLED = (LAWS[0], LAWS[1], LAWS[2])
+SETTLED = (INVARIANTS[0], INVARIANTS[1], INVARIANTS[2])
 
 
 def settled(record: Record) -> bool:
     """Whether there is a leader and everybody else streams."""
-    return not any(any(law.seen(record)) for law in SETTLED if record.mode in law.modes)
+    return not any(any(invariant.seen(record)) for invariant in SETTLED if record.mode in invariant.modes)

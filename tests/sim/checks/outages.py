@@ -1,7 +1,7 @@
-"""A law against needless outages: a leader that is well, and whom nobody has told to, does not stop its server."""
+"""An invariant against needless outages: a leader that is well, and whom nobody has told to, does not stop its server."""
 
 from tests.sim.checks import quiet
-from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen, watched
+from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen, watched
 from tests.sim.modes import EMPTIED, GO_BACK, UPGRADE_LIVE, Mode
 from tests.sim.record import ActBegan, FailsafeSet, Record, RequestSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import HostLost
@@ -69,4 +69,4 @@ TAKEN_UP_WITHIN = 35.0
 """Seconds after which an order that had to wait is dropped or carried out."""
 OF_STORE = frozenset({"cut store", "cut store from all", "elect store"})
 OF_ALL = frozenset({"stale reads", "late requests", "lose replies", EMPTIED})
-LAWS = (Law("no healthy leader stopped", not_stopped_in_vain, modes=PRIMARIES),)
+INVARIANTS = (Invariant("no healthy leader stopped", not_stopped_in_vain, modes=PRIMARIES),)

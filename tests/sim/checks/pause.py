@@ -1,6 +1,6 @@
-"""Laws of pause: the operator is at work."""
+"""Invariants of pause: the operator is at work."""
 
-from tests.sim.checks.law import HELD, Law, Seen
+from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.modes import Mode
 from tests.sim.record import JobStarted, Record
 
@@ -21,4 +21,4 @@ def only_ordered(record: Record) -> Seen:
             yield HELD if event.rule in ORDERED or upgraded else wrong
 
 
-LAWS = (Law("paused: only ordered jobs", only_ordered),)
+INVARIANTS = (Invariant("paused: only ordered jobs", only_ordered),)

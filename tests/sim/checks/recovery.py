@@ -1,4 +1,4 @@
-"""Laws of how a cluster comes back: its leader's server, another leader, who was left behind.
+"""Invariants of how a cluster comes back: its leader's server, another leader, who was left behind.
 
 Each speaks of quiet stretches alone; what must be so after the last fault is `liveness`.
 """
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import TypeVar
 
 from tests.sim.checks import quiet, upgrades
-from tests.sim.checks.law import HELD, PRIMARIES, SYNCHRONOUS, Law, Seen
+from tests.sim.checks.invariant import HELD, PRIMARIES, SYNCHRONOUS, Invariant, Seen
 from tests.sim.modes import Mode
 from tests.sim.record import JobStarted, KeySet, Record, WritesBegan, WritesEnded
 from tests.sim.record_agents import AgentBegan, ConfigSet, JobEnded, PauseSeen, Rewound, ShutdownEnded, TimelineTaken
@@ -201,11 +201,11 @@ def _followed_by(record: Record, kind: type[E]) -> Iterator[tuple[E, E | None]]:
     yield from zip(found, [*found[1:], None], strict=False)
 
 
-LAWS = (
-    Law("free key is taken", led_again, modes=PRIMARIES - {Mode.FAILSAFE}),
-    Law("failed primary is started", brought_back, modes=PRIMARIES - {Mode.FAILSAFE}),
-    Law("key released when start fails", key_set_free, modes=PRIMARIES - SYNCHRONOUS - {Mode.FAILSAFE}),
-    Law("rewound once", rejoins_once, modes=PRIMARIES),
-    Law("rewound member streams", rejoins, end=True),
-    Law("end of pause is noticed", resumes),
+INVARIANTS = (
+    Invariant("free key is taken", led_again, modes=PRIMARIES - {Mode.FAILSAFE}),
+    Invariant("failed primary is started", brought_back, modes=PRIMARIES - {Mode.FAILSAFE}),
+    Invariant("key released when start fails", key_set_free, modes=PRIMARIES - SYNCHRONOUS - {Mode.FAILSAFE}),
+    Invariant("rewound once", rejoins_once, modes=PRIMARIES),
+    Invariant("rewound member streams", rejoins, end=True),
+    Invariant("end of pause is noticed", resumes),
 )

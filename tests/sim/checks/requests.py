@@ -1,6 +1,6 @@
-"""Laws of switchover and failover requests: each is carried out once at most, and comes to an end."""
+"""Invariants of switchover and failover requests: each is carried out once at most, and comes to an end."""
 
-from tests.sim.checks.law import HELD, Law, Seen
+from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.record import HandedOver, Record, RequestSet
 
 
@@ -26,7 +26,7 @@ def come_to_an_end(record: Record) -> Seen:
         yield HELD
 
 
-LAWS = (
-    Law("request carried out once", carried_out_once),
-    Law("requests come to an end", come_to_an_end, end=True),
+INVARIANTS = (
+    Invariant("request carried out once", carried_out_once),
+    Invariant("requests come to an end", come_to_an_end, end=True),
 )

@@ -1,6 +1,6 @@
-"""Laws of replication slots: the log is kept for whoever will want it."""
+"""Invariants of replication slots: the log is kept for whoever will want it."""
 
-from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen
+from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import GONE, KEPT, STRAY, Mode
 from tests.sim.record import Record
 from tests.sim.record_agents import SlotChanged, SlotMoved
@@ -50,9 +50,9 @@ def moved_no_further(record: Record) -> Seen:
             yield moves if past else HELD
 
 
-LAWS = (
-    Law("slot never ahead of replay", moved_no_further, modes=frozenset({Mode.LOGICAL})),
-    Law("WAL kept for every member", log_kept, end=True, modes=PRIMARIES),
-    Law("ignored slots kept", ignored_kept, modes=PRIMARIES),
-    Law("unused slots dropped", strays_dropped, end=True, modes=PRIMARIES),
+INVARIANTS = (
+    Invariant("slot never ahead of replay", moved_no_further, modes=frozenset({Mode.LOGICAL})),
+    Invariant("WAL kept for every member", log_kept, end=True, modes=PRIMARIES),
+    Invariant("ignored slots kept", ignored_kept, modes=PRIMARIES),
+    Invariant("unused slots dropped", strays_dropped, end=True, modes=PRIMARIES),
 )

@@ -1,6 +1,6 @@
-"""Laws of a standby cluster: it takes writes only where an order made it none."""
+"""Invariants of a standby cluster: it accepts writes only where an order made it none."""
 
-from tests.sim.checks.law import HELD, Law, Seen
+from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.modes import TURNS, Mode
 from tests.sim.record import ActBegan, KeySet, Record, WritesBegan
 
@@ -8,7 +8,7 @@ BEGUN = 40.0
 """Seconds after the end of an order in which what it began may still come about: a lease, and the longest promotion."""
 
 
-def nobody_takes_writes(record: Record) -> Seen:
+def nobody_accepts_writes(record: Record) -> Seen:
     """But by an order that took the section away; what that one began may still end after the next one."""
     ordered = [event for event in record.events if isinstance(event, ActBegan) and event.kind in TURNS]
     for event in record.events:
@@ -17,7 +17,7 @@ def nobody_takes_writes(record: Record) -> Seen:
         if isinstance(event, WritesBegan):
             before = [each for each in ordered if each.at <= event.at]
             if not before or (before[-1].kind == "demote cluster" and before[-1].at + BEGUN < event.at):
-                yield f"at {event.at:.3f} {event.member} takes writes ({event.how})"
+                yield f"at {event.at:.3f} {event.member} accepts writes ({event.how})"
 
 
 def renounced(record: Record) -> float:
@@ -26,4 +26,4 @@ def renounced(record: Record) -> float:
     return max(demoted) + BEGUN if demoted else 0.0
 
 
-LAWS = (Law("standby cluster takes no writes", nobody_takes_writes, modes=frozenset({Mode.STANDBY})),)
+INVARIANTS = (Invariant("standby cluster accepts no writes", nobody_accepts_writes, modes=frozenset({Mode.STANDBY})),)

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from tests.sim.checks import quiet
-from tests.sim.checks.law import HELD, PRIMARIES, Law, Seen
+from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import OPEN, Mode
 from tests.sim.record import ActBegan, Record, WritesBegan
 from tests.sim.record_agents import StatusTaken
@@ -83,8 +83,8 @@ def nothing_lost_as_predicted(record: Record) -> Seen:
 
 
 _JUDGED = PRIMARIES - {Mode.UPGRADE}
-LAWS = (
-    Law("healthy means that clients commit", healthy_means_commits, modes=PRIMARIES),
-    Law("failover goes as predicted", failover_as_predicted, modes=_JUDGED),
-    Law("no data loss comes true", nothing_lost_as_predicted, modes=_JUDGED),
+INVARIANTS = (
+    Invariant("healthy means that clients commit", healthy_means_commits, modes=PRIMARIES),
+    Invariant("failover goes as predicted", failover_as_predicted, modes=_JUDGED),
+    Invariant("no data loss comes true", nothing_lost_as_predicted, modes=_JUDGED),
 )

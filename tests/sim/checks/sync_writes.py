@@ -1,6 +1,6 @@
-"""Laws of how `/sync` and the names are written: upon what was read, in the safe order, and never beyond what is proven."""
+"""`/sync` and the names are written upon what was read, in the safe order, and never beyond what is proven."""
 
-from tests.sim.checks.law import HELD, ON_ITS_WAY, PRIORITY, SYNCHRONOUS, Law, Seen
+from tests.sim.checks.invariant import HELD, ON_ITS_WAY, PRIORITY, SYNCHRONOUS, Invariant, Seen
 from tests.sim.checks.synchrony import states
 from tests.sim.modes import Mode
 from tests.sim.record import DataRemoved, NamesSet, Record, SyncSet
@@ -86,10 +86,10 @@ def winners_have_everything(record: Record) -> Seen:
             yield HELD
 
 
-LAWS = (
-    Law("/sync written upon what was read", upon_what_was_read, modes=SYNCHRONOUS),
-    Law("enters /sync with every commit", enters_with_everything, modes=PRIORITY),
-    Law("leaves /sync before the names", leaves_in_order, modes=PRIORITY),
-    Law("leaves the names before the voters", voters_in_order, modes=frozenset({Mode.QUORUM})),
-    Law("elected with every commit", winners_have_everything, modes=frozenset({Mode.QUORUM})),
+INVARIANTS = (
+    Invariant("/sync written upon what was read", upon_what_was_read, modes=SYNCHRONOUS),
+    Invariant("enters /sync with every commit", enters_with_everything, modes=PRIORITY),
+    Invariant("leaves /sync before the names", leaves_in_order, modes=PRIORITY),
+    Invariant("leaves the names before the voters", voters_in_order, modes=frozenset({Mode.QUORUM})),
+    Invariant("elected with every commit", winners_have_everything, modes=frozenset({Mode.QUORUM})),
 )

@@ -1,4 +1,4 @@
-"""Laws of synchronous replication: `/sync`, synchronous_standby_names, and who may be promoted."""
+"""Invariants of synchronous replication: `/sync`, synchronous_standby_names, and who may be promoted."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pgctl.model.sync import SyncState
 from tests.sim import sync_names_model
 from tests.sim.checks import quiet
-from tests.sim.checks.law import HELD, PRIORITY, SYNCHRONOUS, Law, Seen, Watch, watched
+from tests.sim.checks.invariant import HELD, PRIORITY, SYNCHRONOUS, Invariant, Seen, Watch, watched
 from tests.sim.modes import OPEN, STALL, Mode
 from tests.sim.record import ActBegan, Event, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import AgentBegan
@@ -49,7 +49,7 @@ def promoted_from_sync(record: Record) -> Seen:
 
 
 def listed_confirm(record: Record) -> Seen:
-    """Priority mode: who takes writes and maintains `/sync` waits for every standby listed there; also without the key."""
+    """Priority mode: who accepts writes and maintains `/sync` waits for every standby listed there; also without the key."""
     for event, now, state in states(record):
         leader = state.sync.leader
         if leader is None or leader not in now.guarded or now.holder not in (leader, None):
@@ -130,12 +130,12 @@ TAKEN_OVER_WITHIN = 60.0
 """Seconds: the longest lease, a boot, the race, and a slow start and promotion."""
 REPLACED_WITHIN = 12.0
 """Seconds: maximum_delay_on_syncnode, and the cycles that notice it and take the steps."""
-LAWS = (
-    Law("a synchronous standby takes over", taken_over, modes=PRIORITY),
-    Law("a stalled standby is replaced", stalled_replaced, modes=SYNCHRONOUS),
-    Law("only a synchronous standby promoted", promoted_from_sync, modes=PRIORITY),
-    Law("standbys in /sync confirm commits", listed_confirm, modes=PRIORITY),
-    Law("/sync names the primary first", claimed_before_promotion, modes=SYNCHRONOUS),
-    Law("voters and names overlap", overlapping, modes=frozenset({Mode.QUORUM})),
-    Law("strict mode never confirms alone", strict_never_alone, modes=frozenset({Mode.STRICT})),
+INVARIANTS = (
+    Invariant("a synchronous standby takes over", taken_over, modes=PRIORITY),
+    Invariant("a stalled standby is replaced", stalled_replaced, modes=SYNCHRONOUS),
+    Invariant("only a synchronous standby promoted", promoted_from_sync, modes=PRIORITY),
+    Invariant("standbys in /sync confirm commits", listed_confirm, modes=PRIORITY),
+    Invariant("/sync names the primary first", claimed_before_promotion, modes=SYNCHRONOUS),
+    Invariant("voters and names overlap", overlapping, modes=frozenset({Mode.QUORUM})),
+    Invariant("strict mode never confirms alone", strict_never_alone, modes=frozenset({Mode.STRICT})),
 )

@@ -1,13 +1,13 @@
-"""Laws of upgrades to another major version: one version serves, and the plan comes to an end."""
+"""Invariants of upgrades to another major version: one version serves, and the plan comes to an end."""
 
-from tests.sim.checks.law import HELD, Law, Seen
+from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.modes import GO_BACK, UPGRADE, UPGRADE_LIVE, Mode
 from tests.sim.record import ActBegan, DataRemoved, JobStarted, Record, WritesBegan
 from tests.sim.record_agents import AgentBegan, InitializeSet, JobEnded
 
 
 def one_version(record: Record) -> Seen:
-    """Once a server of the new version has taken writes, none of a former one does, unless the cluster returned."""
+    """Once a server of the new version has accepted writes, none of a former one does, unless the cluster returned."""
     left, serving = set[str](), ""
     for event in record.events:
         if isinstance(event, InitializeSet):
@@ -15,7 +15,7 @@ def one_version(record: Record) -> Seen:
         if not isinstance(event, WritesBegan) or event.how == "made":
             continue
         if event.identifier in left:
-            yield f"at {event.at:.3f} {event.member} takes writes with data of a version that the cluster has left"
+            yield f"at {event.at:.3f} {event.member} accepts writes with data of a version that the cluster has left"
         if serving and event.identifier != serving:
             left.add(serving)
             yield HELD
@@ -75,8 +75,8 @@ def equipped(record: Record, at: float) -> set[str]:
     return having
 
 
-LAWS = (
-    Law("one version serves", one_version, modes=frozenset({Mode.UPGRADE})),
-    Law("new version copied once", copied_once, modes=frozenset({Mode.UPGRADE})),
-    Law("upgrades come to an end", come_to_an_end, end=True, modes=frozenset({Mode.UPGRADE})),
+INVARIANTS = (
+    Invariant("one version serves", one_version, modes=frozenset({Mode.UPGRADE})),
+    Invariant("new version copied once", copied_once, modes=frozenset({Mode.UPGRADE})),
+    Invariant("upgrades come to an end", come_to_an_end, end=True, modes=frozenset({Mode.UPGRADE})),
 )

@@ -142,7 +142,7 @@ def test_a_health_check_and_its_headers(site: Site) -> None:
     assert json.loads(body)["role"] == "primary"
 
 
-def test_a_leader_without_the_store_is_promised_the_lead(site: Site) -> None:
+def test_a_leader_without_the_store_is_promised_the_leader_lock(site: Site) -> None:
     """At once and by this thread: no loop takes orders here. The next status says so."""
     site.published_state.set_view(
         View(CLOCK.now(), CLOCK.wall(), snapshots.host(), snapshots.standby(), snapshots.cluster("b", FAILSAFE))

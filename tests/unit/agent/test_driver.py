@@ -102,7 +102,7 @@ def test_every_request_has_its_function(agent: FakeAgent, request_type: type[Req
 
 
 @pytest.mark.parametrize("take", [HoldLease(), ReclaimLease(Revision(0))])
-def test_taking_the_lead_sets_lease_and_fence(agent: FakeAgent, take: Request[Answer]) -> None:
+def test_acquiring_the_leader_lock_sets_lease_and_fence(agent: FakeAgent, take: Request[Answer]) -> None:
     assert agent.driver.perform(take) == APPLIED
     deadline = Instant(agent.clock.now() + 12)
     assert agent.lease.read().deadline == deadline
@@ -112,7 +112,7 @@ def test_taking_the_lead_sets_lease_and_fence(agent: FakeAgent, take: Request[An
 
 
 @pytest.mark.parametrize("take", [HoldLease(writable=True), ReclaimLease(Revision(0), writable=True)])
-def test_a_server_that_takes_writes_is_fenced_before_the_key_is_asked_for(agent: FakeAgent, take: Request[Answer]) -> None:
+def test_a_server_that_accepts_writes_is_fenced_before_the_key_is_asked_for(agent: FakeAgent, take: Request[Answer]) -> None:
     """An agent that is frozen before the answer comes arms nothing, and the key may be its own by then."""
     assert agent.driver.perform(take) == APPLIED
     asked, had = agent.fence.told
@@ -130,23 +130,23 @@ def test_a_fence_that_was_armed_for_a_key_that_may_be_mine_stays_armed(agent: Fa
     assert [what for what, *_ in agent.fence.told] == ["arm"]
 
 
-def test_a_standby_leader_takes_the_lead_and_leaves_the_fence_open(agent: FakeAgent) -> None:
+def test_a_standby_leader_acquires_the_leader_lock_and_leaves_the_fence_open(agent: FakeAgent) -> None:
     assert agent.driver.perform(HoldLease(arm=False)) == APPLIED
     assert agent.lease.read().held and agent.fence.told == []
 
 
-def test_the_lead_is_not_taken_without_a_fence(agent: FakeAgent) -> None:
+def test_the_leader_lock_is_not_acquired_without_a_fence(agent: FakeAgent) -> None:
     agent.fence.lives = False
     assert agent.driver.perform(HoldLease()).outcome is EffectOutcome.REJECTED
     assert leader_revision(agent) == 0
 
 
-def test_the_lead_is_not_taken_when_a_guarded_key_changed(agent: FakeAgent) -> None:
+def test_the_leader_lock_is_not_acquired_when_a_guarded_key_changed(agent: FakeAgent) -> None:
     assert agent.driver.perform(HoldLease({"sync": Revision(7)})).outcome is EffectOutcome.REJECTED
     assert not agent.lease.read().held and agent.fence.told == []
 
 
-def test_a_lost_reply_to_taking_the_lead_gives_nothing_to_believe(agent: FakeAgent) -> None:
+def test_a_lost_reply_to_acquiring_the_leader_lock_gives_nothing_to_believe(agent: FakeAgent) -> None:
     agent.fail_calls()
     assert agent.driver.perform(HoldLease()).outcome is EffectOutcome.UNKNOWN
     assert not agent.lease.read().held
@@ -154,14 +154,14 @@ def test_a_lost_reply_to_taking_the_lead_gives_nothing_to_believe(agent: FakeAge
 
 
 @pytest.mark.parametrize("fate", [CallOutcome.SERVED, CallOutcome.REPLY_LOST, CallOutcome.REQUEST_LOST])
-def test_giving_the_lead_up_counts_even_if_the_answer_is_lost(agent: FakeAgent, fate: CallOutcome) -> None:
+def test_giving_the_leader_lock_up_counts_even_if_the_answer_is_lost(agent: FakeAgent, fate: CallOutcome) -> None:
     agent.driver.perform(HoldLease())
     agent.fail_calls(fate)
     agent.driver.perform(ReleaseLease(leader_revision(agent)))
     assert not agent.lease.read().held and not agent.services.published_state.read().lease.held
 
 
-def test_a_callback_may_end_before_the_lead_is_given_up(agent: FakeAgent) -> None:
+def test_a_callback_may_end_before_the_leader_lock_is_released(agent: FakeAgent) -> None:
     """The next leader may take the address at once."""
     agent.driver.perform(HoldLease())
     seen: list[bool] = []
@@ -174,8 +174,8 @@ def test_a_callback_may_end_before_the_lead_is_given_up(agent: FakeAgent) -> Non
     ("state", "pause", "killed"),
     [("in production", False, True), ("in production", True, False), ("shut down", False, False)],
 )
-def test_orphans_of_a_crash_are_killed_before_the_lead_is_given_up(agent: FakeAgent, state, pause, killed) -> None:
-    """The lead is given up also if they do not end."""
+def test_orphans_of_a_crash_are_killed_before_the_leader_lock_is_released(agent: FakeAgent, state, pause, killed) -> None:
+    """The leader lock is released also if they do not end."""
     agent.driver.perform(HoldLease())
     agent.server.control = ControlData(state, "7000000000000000001", Lsn(1000), 1)
     agent.server.fails["end_orphans"] = [ServerError("the server cannot be killed")]
@@ -336,7 +336,7 @@ def test_quitting_is_noted(agent: FakeAgent) -> None:
     assert agent.driver.quitting == "another cluster's data"
 
 
-def test_a_promise_keeps_the_lead_from_being_taken(agent: FakeAgent) -> None:
+def test_a_promise_keeps_the_leader_lock_from_being_taken(agent: FakeAgent) -> None:
     agent.promise.accept(Ping("b", "", ""), Instant(agent.clock.now() + 9), agent.clock.now)
     answer = agent.driver.perform(HoldLease())
     assert answer.outcome is EffectOutcome.REJECTED and "promised to b" in answer.reason

@@ -49,7 +49,7 @@ def test_the_next_agent_withdraws_only_what_its_predecessor_requested(leader: st
     assert store.read(budget=soon).failover_request == (request if stays else None)
 
 
-def test_it_ends_as_soon_as_the_lead_is_given_up() -> None:
+def test_it_ends_as_soon_as_the_leader_lock_is_released() -> None:
     leader = EndingLeader("b")
     leader.command()
     leader.services.lease.give_up()

@@ -32,14 +32,14 @@ def test_a_lowered_ttl_is_believed_before_it_is_asked_for() -> None:
     assert cell.extend(token, Instant(21), NOW).deadline == 21
 
 
-def test_without_the_lead_there_is_nothing_to_limit() -> None:
+def test_without_the_leader_lock_there_is_nothing_to_limit() -> None:
     cell = SharedLease()
     cell.granted(Instant(40))
     assert cell.limit(Instant(20)) is None
     assert cell.session == 40
 
 
-def test_a_renewal_without_the_lead_moves_the_session_alone() -> None:
+def test_a_renewal_without_the_leader_lock_moves_the_session_alone() -> None:
     cell = SharedLease()
     cell.granted(Instant(10))
     assert cell.session == 10
@@ -49,7 +49,7 @@ def test_a_renewal_without_the_lead_moves_the_session_alone() -> None:
     assert cell.session == 20
 
 
-def test_an_answer_sent_before_the_lead_was_taken_does_not_count() -> None:
+def test_an_answer_sent_before_the_leader_lock_was_acquired_does_not_count() -> None:
     cell = SharedLease()
     token = cell.token()
     cell.hold(Instant(30))
@@ -58,7 +58,7 @@ def test_an_answer_sent_before_the_lead_was_taken_does_not_count() -> None:
     assert cell.read().held
 
 
-def test_an_answer_sent_before_the_lead_was_given_up_does_not_bring_it_back() -> None:
+def test_an_answer_sent_before_the_leader_lock_was_released_does_not_bring_it_back() -> None:
     cell = SharedLease()
     cell.hold(Instant(30))
     token = cell.token()

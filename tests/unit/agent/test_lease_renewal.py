@@ -251,7 +251,7 @@ def test_an_agent_whose_loop_no_longer_turns_does_not_tick(agent: RenewingAgent)
     agent.stop()
 
 
-def test_a_renewal_pings_the_watchdog_and_the_lead_ends_before_the_reset(tmp_path: Path) -> None:
+def test_a_renewal_pings_the_watchdog_and_the_leader_lock_ends_before_the_reset(tmp_path: Path) -> None:
     agent = RenewingAgent("automatic", str(tmp_path))
     agent.lead()
     agent.watchdog.arm(12)

@@ -43,7 +43,7 @@ def agent() -> EndingAgent:
     return EndingAgent()
 
 
-def test_a_leader_alone_stops_its_server_says_how_far_it_got_and_gives_the_lead_up(agent: EndingAgent) -> None:
+def test_a_leader_alone_stops_its_server_says_how_far_it_got_and_gives_the_leader_lock_up(agent: EndingAgent) -> None:
     agent.lead()
     keys = agent.end()
     assert agent.server.calls == ["checkpoint", "stop fast", "wait for callback"]
@@ -53,7 +53,7 @@ def test_a_leader_alone_stops_its_server_says_how_far_it_got_and_gives_the_lead_
     assert agent.lease_renewer.noted
 
 
-def test_on_stop_is_run_before_the_lead_is_given_up(agent: EndingAgent) -> None:
+def test_on_stop_is_run_before_the_leader_lock_is_released(agent: EndingAgent) -> None:
     """Whoever leads next may take the address at once."""
     agent.lead()
     decision = Decision("lead.90", "", "", (), Memory().put(Notified("primary", (9, 1.0))), Instant(0))

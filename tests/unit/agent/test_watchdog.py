@@ -21,7 +21,7 @@ class WatchedLeader:
         self.watchdog: FakeWatchdog = fake_watchdog(self.device, self.clock, mode, str(tmp_path), margin)
 
     def extend(self, left: float, ttl: float = TTL) -> float:
-        """Seconds for which the lead is believed, of a lease with so many left."""
+        """Seconds for which the leader lock is believed, of a lease with so many left."""
         return self.watchdog.extend(Instant(self.clock.now() + left), ttl) - self.clock.now()
 
 

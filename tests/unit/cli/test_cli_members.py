@@ -317,7 +317,7 @@ def hand_over(cluster: FakeCluster, refused_s: object = 0.4) -> Callable[[Mappin
     return answer
 
 
-def test_the_lead_moves_before_the_leader_s_server_restarts(prod: FakeCluster) -> None:
+def test_the_leader_lock_moves_before_the_leader_s_server_restarts(prod: FakeCluster) -> None:
     answer_all(prod, "POST", "/restart", DONE)
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
     result = prod.run("restart", "--switchover", "--force")
@@ -327,7 +327,7 @@ def test_the_lead_moves_before_the_leader_s_server_restarts(prod: FakeCluster) -
     assert [len(prod.agent(name).changes()) for name in ("b", "c")] == [1, 1]
 
 
-def test_the_lead_moves_from_cron_only_where_a_restart_waits_and_without_a_word(prod: FakeCluster) -> None:
+def test_the_leader_lock_moves_from_cron_only_where_a_restart_waits_and_without_a_word(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)
     order = ("restart", "--pending", "--switchover", "--force")
     nothing = prod.run(*order)
@@ -337,7 +337,7 @@ def test_the_lead_moves_from_cron_only_where_a_restart_waits_and_without_a_word(
     assert (moved.exit_code, moved.stdout, moved.stderr) == (0, "", "") and len(prod.agent("a").changes()) == 1
 
 
-def test_a_run_on_another_host_has_moved_the_lead_already(prod: FakeCluster, while_waiting) -> None:
+def test_a_run_on_another_host_has_moved_the_leader_lock_already(prod: FakeCluster, while_waiting) -> None:
     prod.member("a", "primary", pending_restart=True, pending_restart_reason=REASON)
     prod.put("failover", {"leader": "a"})
     prod.agent("a").answers["POST", "/restart"] = (503, "restart conditions are not satisfied")
@@ -352,7 +352,7 @@ def test_a_run_on_another_host_has_moved_the_lead_already(prod: FakeCluster, whi
     assert prod.agent("a").changes() == [("POST", "/restart", {"restart_pending": True})]
 
 
-def test_where_the_lead_cannot_move_the_leader_s_server_is_left_alone(prod: FakeCluster) -> None:
+def test_where_the_leader_lock_cannot_move_the_leader_s_server_is_left_alone(prod: FakeCluster) -> None:
     answer_all(prod, "POST", "/restart", DONE)
     for name in ("b", "c"):
         prod.member(name, tags={"nofailover": True})
@@ -367,7 +367,7 @@ def test_where_the_lead_cannot_move_the_leader_s_server_is_left_alone(prod: Fake
     assert not any(prod.agent(name).changes() for name in ("a", "b", "c"))
 
 
-def test_the_lead_does_not_move_where_the_server_is_new_enough(prod: FakeCluster) -> None:
+def test_the_leader_lock_does_not_move_where_the_server_is_new_enough(prod: FakeCluster) -> None:
     order = ("restart", "a", "--switchover", "--force", "--pg-version")
     assert "conditions are not met" in prod.run(*order, "16.4").stdout
     prod.agent("a").answers["POST", "/switchover"] = hand_over(prod)

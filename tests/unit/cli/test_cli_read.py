@@ -162,7 +162,7 @@ def test_explain_says_first_why_nobody_is_promoted(prod: FakeCluster) -> None:
         **EXPLANATION,
         "name": "b",
         "rule": "race.50",
-        "sentence": "this member may not take the lead",
+        "sentence": "this member may not acquire the leader lock",
         "reason": "tagged nofailover",
         "leader": None,
         "leaderless_s": 12.0,
@@ -177,7 +177,7 @@ def test_explain_says_first_why_nobody_is_promoted(prod: FakeCluster) -> None:
         == "There is no leader, for 12s. z was the last leader, and is unreachable. Why each member is not promoted:"
     )
     assert lines[1].startswith("  a: ") and lines[1] != "  a: "
-    assert lines[2] == "  b: this member may not take the lead (tagged nofailover)"
+    assert lines[2] == "  b: this member may not acquire the leader lock (tagged nofailover)"
 
 
 def test_explain_says_that_no_agent_runs(prod):

@@ -193,7 +193,7 @@ def replace_leader(wanted: FailoverRequest) -> FailoverRequest:
 
 
 def test_a_bootstrap_begins_the_journal_and_is_told_once() -> None:
-    """Also where my own key is not there yet: the lead taken right after is part of it."""
+    """Also where my own key is not there yet: the leader lock taken right after is part of it."""
     born = view(me="a", timeline=1, known=Journal(), members=())
     memory = did(born, Bootstrap(), 3.0, rule="empty.30")
     memory = begun(replace(born, memory=memory), "unrecorded.10", (HoldLease(),), "adopt")
@@ -244,7 +244,7 @@ def test_a_standby_cluster_back_on_its_remotes_timeline_does_not_tell_its_first_
 
 
 def test_another_leader_of_a_standby_cluster_on_its_remotes_timeline_was_not_promoted() -> None:
-    """It took the lead over before it was rewound to that timeline, which is older than the one that was told of."""
+    """It took the leader lock over before it was rewound to that timeline, which is older than the one that was told of."""
     known = Journal((), Reported("a", 2, members={"a": "", "b": ""}), True)
     back = view(timeline=1, known=known)
     back = replace(back, server=replace(back.server, phase=Phase.STANDBY))

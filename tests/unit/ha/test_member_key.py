@@ -171,7 +171,7 @@ def test_a_server_that_follows_another_major_version_is_no_replica_to_anybody() 
     [
         (Phase.STANDBY, 745, False, True),
         (Phase.STANDBY, 100, False, False),
-        (Phase.STANDBY, 745, True, False),  # it is never to take writes
+        (Phase.STANDBY, 745, True, False),  # it is never to accept writes
         (Phase.PRIMARY, 745, False, False),
     ],
 )

@@ -1,4 +1,4 @@
-"""When the lead may return to the preferred leader, and what stands against it."""
+"""When the leader lock may return to the preferred leader, and what stands against it."""
 
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -46,7 +46,7 @@ def event(days_ago: float, by: str = preferred.REQUESTED_BY, **fields: object) -
     return Event(at, "switchover", "b", "a", "b", by=by)._replace(**fields)
 
 
-def test_a_member_that_has_been_fit_for_long_may_have_the_lead_back() -> None:
+def test_a_member_that_has_been_fit_for_long_may_have_the_leader_lock_back() -> None:
     assert preferred.why_not_now(looked(leading())) is None
 
 
@@ -76,7 +76,7 @@ def test_a_break_begins_the_wait_anew(view: View, why: str) -> None:
     assert preferred.why_not_now(again) == "b has been eligible for 0s, of 5min to wait"
 
 
-def test_the_lead_does_not_return_again_and_again() -> None:
+def test_the_leader_lock_does_not_return_again_and_again() -> None:
     """Within a day; orders that came to nothing count, too, and those of others do not."""
     tries = (event(0.9), event(0.5), event(0.1, what="unfulfilled"))
     assert preferred.why_not_now(leading(*tries)) == "it was tried 3 times within a day"
@@ -84,7 +84,7 @@ def test_the_lead_does_not_return_again_and_again() -> None:
     assert preferred.why_not_now(leading(event(0.5, by="alice"), *tries[1:])) is None
 
 
-def test_whom_an_operator_has_chosen_by_name_keeps_the_lead() -> None:
+def test_whom_an_operator_has_chosen_by_name_keeps_the_leader_lock() -> None:
     """A switchover without a candidate was not a choice."""
     chosen = event(0.5, by="alice", source="b", target="a", rule="race.40")
     assert preferred.why_not_now(leading(chosen)) == "an operator has chosen a"

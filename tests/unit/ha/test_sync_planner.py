@@ -22,7 +22,7 @@ QUORUM = {
     "z joins two of two": "xy 0  xy 2  xyz 2 -> quorum 1 xyz; sync 2 xyz",
     "cut short, z alive": "xyz 2  xy 1  xyz 1 -> sync 1 xyz",
     "cut short, z gone": "xyz 2  xy 1  xy 1 -> quorum 1 xy",
-    "the law is broken": "xyz 0  xyz 1  xyz 1 -> quorum 2 xyz",
+    "the invariant is broken": "xyz 0  xyz 1  xyz 1 -> quorum 2 xyz",
     "only x of three": "xy 1  xyz 3  x 3 -> quorum 0 x; sync 1 x",
     "x is gone": "xy 0  xyz 3  yz 3 -> quorum 0 yz; sync 2 yz",
     "y is gone": "xy 1  xyz 3  xz 3 -> quorum 0 xz; sync 2 xz",

@@ -17,7 +17,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.timeline import Switch, TimelineHistory
 from pgctl.primitives.units import Instant, Wall
-from tests.laws.views import views
+from tests.properties.views import views
 
 
 def view(

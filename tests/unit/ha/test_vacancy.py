@@ -1,4 +1,4 @@
-"""Whether the leader before this one may still take writes."""
+"""Whether the leader before this one may still accept writes."""
 
 from dataclasses import replace
 

@@ -288,7 +288,7 @@ def test_only_servers_that_run_an_old_program_restart(prod: FakeCluster) -> None
     assert restarts(prod) == ["b"]
 
 
-def test_the_leader_is_the_last_and_hands_over_the_lead(prod: FakeCluster) -> None:
+def test_the_leader_is_the_last_and_hands_over_the_leader_lock(prod: FakeCluster) -> None:
     installed(prod, "a", "b", "c")
     steps = [line.split()[:2] for line in prod.run("upgrade", "--check").stdout.splitlines()]
     assert steps[3:6] == [["b", "is"], ["c", "is"], ["a", "hands"]]

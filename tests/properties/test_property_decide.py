@@ -1,4 +1,4 @@
-"""Laws of the core, over views that nobody would think of."""
+"""Properties of the core, over views that nobody would think of."""
 
 from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, readings
@@ -13,8 +13,8 @@ from pgctl.ha.types.view import View
 from pgctl.model.server import Phase
 from pgctl.model.settings import SyncMode
 from pgctl.model.sync import parse_sync_names
-from tests.laws.together import Properties
-from tests.laws.views import views
+from tests.properties.together import Properties
+from tests.properties.views import views
 
 holds = Properties(views())
 
@@ -29,7 +29,7 @@ def jobs(view: View) -> list[j.Job]:
 
 @holds
 def deciding_is_total_and_repeatable(view: View) -> None:
-    """Law 1: the same view, the same decision; and there always is one, which wakes again in time."""
+    """The same view, the same decision; and there always is one, which wakes again in time."""
     first, second = decide.decide(view, RULES), decide.decide(view, RULES)
     assert first == second
     assert view.now <= first.wake_at <= view.now + view.settings.loop_wait
@@ -76,7 +76,7 @@ def a_member_that_promised_not_to_lead_does_not_try(view: View) -> None:
 
 @holds
 def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
-    """It does not take the lead, is not promoted, and a primary that leads is stopped."""
+    """It does not acquire the leader lock, is not promoted, and a primary that leads is stopped."""
     if not view.host.watchdog_error:
         return
     if view.server.phase is Phase.STANDBY and remote_primary.section(view) is None:
@@ -87,7 +87,7 @@ def without_the_watchdog_it_requires_a_member_is_no_primary(view: View) -> None:
 
 
 @holds
-def only_a_round_that_all_accepted_prolongs_the_lead(view: View) -> None:
+def only_a_round_that_all_accepted_prolongs_the_leader_lock(view: View) -> None:
     """Not past the lease that the store or the members have granted."""
     for effect in decide.decide(view, RULES).effects:
         if isinstance(effect, e.ExtendLease):
@@ -159,7 +159,7 @@ def a_member_tagged_nofailover_never_stands(view: View) -> None:
 
 @holds
 def another_clusters_data_is_never_touched(view: View) -> None:
-    """Not started, followed, promoted or removed; a server that takes writes is stopped, for nobody guards it."""
+    """Not started, followed, promoted or removed; a server that accepts writes is stopped, for nobody guards it."""
     if situation(view) is Situation.ALIEN:
         stopped = [j.Stop] if view.server.phase is Phase.PRIMARY else []
         assert [type(job) for job in jobs(view)] == stopped
@@ -179,7 +179,7 @@ def pause_touches_nothing_without_an_order(view: View) -> None:
 
 
 @holds
-def the_lead_is_given_up_only_by_a_server_that_cannot_write(view: View) -> None:
+def the_leader_lock_is_released_only_by_a_server_that_cannot_write(view: View) -> None:
     """Stopped, or no primary; or another cluster's data, which was never this cluster's primary."""
     released = any(isinstance(effect, e.ReleaseLease) for effect in decide.decide(view, RULES).effects)
     alien = situation(view) is Situation.ALIEN or decide.decide(view, RULES).rule == "paused.05"
@@ -201,7 +201,7 @@ def data_is_removed_only_where_it_is_allowed(view: View) -> None:
 
 @holds
 def a_primary_that_sees_another_leader_stops(view: View) -> None:
-    """Its server takes writes that no lease covers."""
+    """Its server accepts writes that no lease covers."""
     if situation(view) is Situation.FOLLOW and view.server.phase is Phase.PRIMARY:
         assert [type(job) for job in jobs(view)] == [j.Stop]
 

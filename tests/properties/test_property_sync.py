@@ -1,4 +1,4 @@
-"""Laws of the synchronous planner, against a second, dumb account of which commits are where.
+"""Properties of the synchronous planner, against a second, dumb account of which commits are where.
 
 The account: every (S, k) that was ever in force may have acknowledged a commit that only some k of S hold, the primary
 apart; a member proven under the one in force holds all that came before. A promotion by what is published must never

@@ -1,4 +1,4 @@
-"""Laws of the parsers: whatever somebody writes or sends is read, or refused in words, and what is in force can be used."""
+"""Properties of the parsers: any input is read, or refused in words, and what is in effect can be used."""
 
 import re
 import ssl
@@ -28,7 +28,7 @@ from pgctl.primitives import units
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.rest import certificates
-from tests.laws.test_law_codec import JSON
+from tests.properties.test_property_codec import JSON
 
 ODD_TEXTS = st.text(st.characters(codec=None), max_size=30)
 """Halves of surrogate pairs and control characters too."""

@@ -1,7 +1,7 @@
-"""What a law is: a name, a pure function from a record to what is seen for and against it, and where it applies.
+"""What an invariant is: a name, a pure function from a record to what is seen for and against it, and where it applies.
 
-A law's function yields `HELD` for each occasion that put the law to the test and passed it, and a sentence for each that
-broke it. One that yields nothing says that nothing in this history put the law to the test.
+The function yields `HELD` for each occasion that put the invariant to the test and passed it, and a sentence for each that
+broke it. One that yields nothing says that nothing in this history put the invariant to the test.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,13 +26,13 @@ EVERYWHERE = frozenset(Mode)
 SYNCHRONOUS = frozenset({Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM})
 PRIORITY = frozenset({Mode.SYNCHRONOUS, Mode.STRICT})
 PRIMARIES = EVERYWHERE - {Mode.STANDBY}
-"""Modes whose leader takes writes."""
+"""Modes whose leader accepts writes."""
 ON_ITS_WAY = 0.5
 """Seconds that a request may take to the store, where nothing delays it."""
 
 
 @dataclass(frozen=True)
-class Law:
+class Invariant:
     """`end`: needs to see how the history ended, and is unknown without.
 
     A cluster that is stranded (see `End`) cannot heal. Of the invariants of the end only those with `stranded` judge it.
@@ -45,7 +45,7 @@ class Law:
     stranded: bool = False
 
     def applies(self, modes: frozenset[Mode]) -> bool:
-        """A law of the plain mode is ruled out by any mode that it does not name; another is brought in by any that it does.
+        """One of the plain mode is ruled out by any mode that it does not name; another is brought in by any that it does.
 
         Strict mode goes with quorum commit too, and is then no priority mode.
         """
@@ -64,7 +64,7 @@ class Stint:
     how: str = "goes on"
     handed: bool = False
     taken: float = float("inf")
-    """When somebody else began to take writes."""
+    """When somebody else began to accept writes."""
     made: bool = False
     ours: bool = True
     """False for a server that was made again and never led: another one's data became the cluster's."""
@@ -99,7 +99,7 @@ def stints(record: Record) -> list[Stint]:
 
 @dataclass
 class Watch:
-    """What is so at one event of a record: who takes writes, whom pause has set free, who holds the key."""
+    """What is so at one event of a record: who accepts writes, whom pause has set free, who holds the key."""
 
     writable: set[str]
     free: set[str]
@@ -108,7 +108,7 @@ class Watch:
     """Whose lease the store ended early, until somebody holds the key again: it is kept free for as long as that one may
     believe in its lease."""
     new: set[str] = field(default_factory=set)
-    """Who takes writes as a cluster of its own making, and has not led yet."""
+    """Who accepts writes as a cluster of its own making, and has not led yet."""
     frozen: set[str] = field(default_factory=set)
     """Machines on which nothing runs. What one acknowledges as it resumes is judged by `synchronous commits kept`."""
 

@@ -1,4 +1,4 @@
-"""The laws that a cluster has to keep, whatever happens: each says in sentences who broke it."""
+"""The invariants that a cluster has to keep, whatever happens: each says in sentences who broke it."""
 
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence, Set

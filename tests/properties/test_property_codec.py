@@ -1,4 +1,4 @@
-"""Laws of the codec: no text makes a reader raise, and what is written reads back as the same value."""
+"""Properties of the codec: no text makes a reader raise, and what is written reads back as the same value."""
 
 import json
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Laws of replication slots, over any slots beside any cluster: what is never dropped, and how far one is moved."""
+"""Properties of replication slots, over any slots beside any cluster: what is never dropped, and how far one is moved."""
 
 from dataclasses import replace
 
@@ -12,8 +12,8 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import slot_name
 from pgctl.model.server import Phase, Slot
 from pgctl.model.server_config import LogicalPlan, Upstream
-from tests.laws.together import Properties
-from tests.laws.views import lsns, views
+from tests.properties.together import Properties
+from tests.properties.views import lsns, views
 
 NAMES = ("a", "b", "c", "gone", "feed", "spare", "stray")
 FEED = {"type": "logical", "database": "app", "plugin": "pgoutput"}

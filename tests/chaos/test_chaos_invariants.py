@@ -1,4 +1,4 @@
-"""Each law can be broken, and is then heard of: by a second writer made by hand, and by rows that are missing."""
+"""Each invariant can be broken, and is then heard of: by a second writer made by hand, and by rows that are missing."""
 
 import time
 from contextlib import closing
@@ -8,9 +8,9 @@ import psycopg2
 import pytest
 
 from pgctl.model.events import Event, Refused
-from tests.chaos import laws, status
+from tests.chaos import invariants, status
 from tests.chaos.clients import Outage
-from tests.chaos.laws import Taken, Watch
+from tests.chaos.invariants import Taken, Watch
 from tests.chaos.status import Status
 from tests.contract.pg_fixtures import PASSWORDS, member
 from tests.e2e.witness import Span
@@ -38,18 +38,18 @@ def test_a_second_writer_made_by_hand_is_seen(tmp_path, pg_bindir):
             session.cursor().execute(TABLE)
         b.clone_of(a)
         with Watch(SimpleNamespace(names=("a", "b"), connect=connect)) as watch:
-            assert list(laws.one_writer(watch.spans, (), 5.0)) == []
+            assert list(invariants.one_writer(watch.spans, (), 5.0)) == []
             b.sql("SELECT pg_promote()")
             until = time.monotonic() + 20
-            while not (found := list(laws.one_writer(watch.spans, (), 5.0))) and time.monotonic() < until:
+            while not (found := list(invariants.one_writer(watch.spans, (), 5.0))) and time.monotonic() < until:
                 time.sleep(0.05)
     assert found and set(found[0].members) == {"a", "b"} and not found[0].void
 
 
 def test_two_writers_on_a_machine_that_stood_still_prove_nothing():
     spans = (Span("a", "1", 0.0, 11.0), Span("b", "1", 10.0, 40.0))
-    assert [violation.void for violation in laws.one_writer(spans, [(4.0, 6.0)], 5.0)] == [True]
-    assert [violation.void for violation in laws.one_writer(spans, [(1.0, 2.0)], 5.0)] == [False]
+    assert [violation.void for violation in invariants.one_writer(spans, [(4.0, 6.0)], 5.0)] == [True]
+    assert [violation.void for violation in invariants.one_writer(spans, [(1.0, 2.0)], 5.0)] == [False]
 
 
 def judged(rows, *, taken=(), spans=LATER, data_lost=(), synchronous=False):
@@ -57,7 +57,9 @@ def judged(rows, *, taken=(), spans=LATER, data_lost=(), synchronous=False):
     watch = Watch(SimpleNamespace(names=tuple(rows)))
     watch.rows = {name: [(9.0, last)] for name, last in rows.items()}
     watch._spans = {(span.member, span.life): span for span in spans}
-    return [violation.members for violation in laws.no_row_lost([ROW], watch, taken, data_lost, synchronous=synchronous)]
+    return [
+        violation.members for violation in invariants.no_row_lost([ROW], watch, taken, data_lost, synchronous=synchronous)
+    ]
 
 
 def test_no_row_may_be_lost_with_synchronous_replication():
@@ -105,13 +107,13 @@ def test_a_row_may_not_be_lost_without_a_new_leader():
 def test_a_cluster_that_does_not_heal_is_told(real, own, broken):
     """What others cost this machine is left out, up to a third of all."""
     looks = iter([["b"], []])
-    found = list(laws.everybody_streams(lambda: next(looks), SimpleNamespace(real=real, own=own)))
+    found = list(invariants.everybody_streams(lambda: next(looks), SimpleNamespace(real=real, own=own)))
     assert [violation.members for violation in found] == [("b",)] * broken
 
 
 def test_a_consumer_that_has_caught_up_may_lack_no_row():
-    assert list(laws.no_gap({1, 2, 3}, {1, 2, 3, 4}, "a")) == []
-    assert [violation.what[-14:] for violation in laws.no_gap({1, 2, 3, 4}, {1, 4}, "a")] == ["2 rows, 2 to 3"]
+    assert list(invariants.no_gap({1, 2, 3}, {1, 2, 3, 4}, "a")) == []
+    assert [violation.what[-14:] for violation in invariants.no_gap({1, 2, 3, 4}, {1, 4}, "a")] == ["2 rows, 2 to 3"]
 
 
 def untrue(reported, measured, *, at=100.0, taken=(), stalls=()):
@@ -121,7 +123,7 @@ def untrue(reported, measured, *, at=100.0, taken=(), stalls=()):
         *(Outage(100 + n / 10, 100 + n / 10, 100.1 + n / 10) for n in range(99)),
     ]
     events = [(at, Event("", "failover", "b", refused=Refused(*reported)))]
-    return [violation.void for violation in laws.true_downtime(events, outages, taken, stalls)]
+    return [violation.void for violation in invariants.true_downtime(events, outages, taken, stalls)]
 
 
 @pytest.mark.parametrize(("reported", "measured"), [((1.2, 4.7), 9.3), ((1.0, 1.0), 17.7), ((2.5, 2.5), 33), ((9, None), 2)])
