@@ -1,5 +1,6 @@
 """`pgctl backup bootstrap`: the bootstrap method by which a cluster begins with a backup where `pgctl setup` cannot run."""
 
+import os
 import re
 import shlex
 import tempfile
@@ -15,8 +16,6 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.model.values import json_values
-from pgctl.postgresql import files
-from pgctl.postgresql.config import text as config_text
 from pgctl.primitives.errors import PgctlError, RequestRefused, explained
 from pgctl.setup import host
 
@@ -49,7 +48,7 @@ def bootstrap(context: CommandContext, location: str, to: str | None, label: str
         chosen = from_backup.find(context, source, target, label)
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():
-            files.write(directory / name, text, 0o600)
+            _write(directory / name, text)
         _restore(origin.bootstrap_method(chosen, directory, data_dir), data_dir)
         _keep_former_settings(directory, data_dir)
 
@@ -59,15 +58,24 @@ def _restore(method: Mapping[str, object], data_dir: Path) -> None:
     host.run(shlex.split(str(method["command"])), timeout=_RESTORED_WITHIN)
     recovery = {name: str(value) for name, value in json_values.fields(method["recovery_conf"]).items()}
     path = data_dir / "postgresql.auto.conf"
-    files.write(path, (files.read_text(path) or "") + config_text.assignments(recovery))
-    files.write(data_dir / "recovery.signal", "")
+    escaped = {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in recovery.items()}
+    _write(path, "".join(f"{name} = '{value}'\n" for name, value in escaped.items()), "a")
+    _write(data_dir / "recovery.signal", "")
+
+
+def _write(path: Path, text: str, mode: str = "w") -> None:
+    """A new file is for the owner alone. Raises OSError."""
+    with open(path, mode, encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def _keep_former_settings(directory: Path, data_dir: Path) -> None:
     """Leaves a file for `pgctl edit-config --apply` beside the data."""
-    settings, rules = (files.read_text(directory / f"former-{name}") or "" for name in origin.FORMER)
+    settings, rules = (host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER)
     patch = former_settings(former.with_rules(json_values.fields(json_values.load(settings)), rules))
-    files.write(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch), 0o600)
+    _write(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch))
 
 
 def former_settings(before: Mapping[str, object]) -> dict[str, object]:
