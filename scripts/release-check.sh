@@ -60,7 +60,7 @@ part_python() (
     bin=$(scripts/program.sh python "$1") && place=$(mktemp -d) || exit
     trap 'rm -rf "$place"' EXIT
     chmod 755 "$place"
-    git ls-files -z | xargs -0 cp --parents -t "$place" && cd "$place" || exit
+    git ls-files -z | xargs -0 cp -P --parents -t "$place" && cd "$place" || exit
     PYTHON=$bin/python3 pytest tests/unit tests/scenarios tests/contract/test_contract_fence.py tests/e2e/test_e2e_life.py
 )
 
