@@ -25,6 +25,8 @@ EXAMPLES = 20000
 MINUTES = 30
 SEED = 1
 SYNC =
+# make chaos, make overload: FAST=1 turns fast failover on
+FAST =
 FIRST = 0
 
 # make mutate: RULES="lead down.60", and how many seeds the simulator plays against each mutant
@@ -88,10 +90,10 @@ simulate: venv
 	@.venv/bin/python -m tests.sim.simulate $(START) $(SEEDS) $(MODE) --jobs $(JOBS)
 
 chaos:
-	@scripts/run.sh python -m tests.chaos --minutes $(MINUTES) --seed $(SEED) --first $(FIRST) $(if $(DCS),--dcs $(DCS)) $(if $(SYNC),--sync)
+	@scripts/run.sh python -m tests.chaos --minutes $(MINUTES) --seed $(SEED) --first $(FIRST) $(if $(DCS),--dcs $(DCS)) $(if $(SYNC),--sync) $(if $(FAST),--fast-failover)
 
 overload:
-	@scripts/run.sh python -m tests.e2e.overload --minutes $(MINUTES) $(if $(DCS),--dcs $(DCS))
+	@scripts/run.sh python -m tests.e2e.overload --minutes $(MINUTES) $(if $(DCS),--dcs $(DCS)) $(if $(FAST),--fast-failover)
 
 mutate: venv
 	@.venv/bin/python -m tests.mutants.mutate --start $(START) --seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),0) $(RULES)

@@ -22,13 +22,14 @@ from tests.chaos.hosts import APART
 @click.option("--rounds", default=10**9, help="How many rounds at most.")
 @click.option("--dcs", default="etcd3", show_default=True)
 @click.option("--sync", is_flag=True, help="With synchronous replication.")
-def main(minutes: float, seed: int, first: int, rounds: int, dcs: str, sync: bool) -> None:
+@click.option("--fast-failover", "fast", is_flag=True, help="With that setting; it needs --sync.")
+def main(minutes: float, seed: int, first: int, rounds: int, dcs: str, sync: bool, fast: bool) -> None:
     if "CHAOS_USER" not in os.environ:
         os.environ.update(CHAOS_USER=str(os.getuid()), CHAOS_GROUP=str(os.getgid()))
         os.execvp(APART[0], [*APART, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # the first process of a namespace would not hear of it
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
-        sys.exit(play.play(Path(directory), dcs, seed, range(first, first + rounds), minutes, synchronous=sync))
+        sys.exit(play.play(Path(directory), dcs, seed, range(first, first + rounds), minutes, synchronous=sync, fast=fast))
 
 
 if __name__ == "__main__":

@@ -48,8 +48,8 @@ def say(words: str) -> None:
 class Judge:
     """Knows what clients and witnesses have seen of a cluster since `with`."""
 
-    def __init__(self, cluster: HostsCluster, *, synchronous: bool) -> None:
-        self._cluster, self._synchronous = cluster, synchronous
+    def __init__(self, cluster: HostsCluster, *, synchronous: bool, fast: bool) -> None:
+        self._cluster, self._synchronous, self._fast = cluster, synchronous, fast
         self._stack = ExitStack()
         self._taken: list[Taken] = []
         self._told: set[Violation] = set()
@@ -123,7 +123,8 @@ class Judge:
             found += invariants.no_row_lost(rows, self._watch, self._taken, gone, synchronous=self._synchronous)
             found += self._gaps()
             found += self._untrue_downtimes()
-        found += invariants.one_writer(self._watch.spans, self._stalls.seen, SETTINGS["ttl"])
+        if not self._fast:  # with fast failover a frozen primary is writable when it resumes
+            found += invariants.one_writer(self._watch.spans, self._stalls.seen, SETTINGS["ttl"])
         found += status.healthy_means_commits(
             self._statuses, self._writer.acknowledged, self._stalls.seen, self._cluster.names
         )
@@ -237,16 +238,19 @@ def served(directory: Path, dcs: str, settings: Mapping[str, object]) -> Iterato
             yield cluster
 
 
-def play(directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *, synchronous: bool) -> int:
+def play(directory: Path, dcs: str, seed: int, rounds: range, minutes: float, *, synchronous: bool, fast: bool) -> int:
     """Until the time is over; a cluster that has broken an invariant is replaced by a new one. Returns 1 when one has."""
     lay_cables()
     say(f"seed {seed}, {dcs}, {'synchronous' if synchronous else 'asynchronous'}")
     until = time.monotonic() + 60 * minutes
-    settings = {**SETTINGS, "synchronous_mode": synchronous}
+    settings = {**SETTINGS, "synchronous_mode": synchronous, "fast_failover": fast}
     left = takewhile(lambda _: time.monotonic() < until, rounds)
     faults = broken = 0
     for first in left:
-        with served(directory / str(first), dcs, settings) as cluster, Judge(cluster, synchronous=synchronous) as judge:
+        with (
+            served(directory / str(first), dcs, settings) as cluster,
+            Judge(cluster, synchronous=synchronous, fast=fast) as judge,
+        ):
             for number in chain([first], left):
                 say(f"round {number}")
                 cluster.mark()

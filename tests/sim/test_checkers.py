@@ -333,7 +333,8 @@ def test_what_cannot_be_judged_does_not_pass() -> None:
 @pytest.mark.parametrize("mode", list(Mode))
 def test_every_mode_has_invariants_of_its_safety_and_its_life(mode: Mode) -> None:
     names = {invariant.name for invariant in checkers.INVARIANTS if mode in invariant.modes}
-    assert {"one writable server", "leader key never overwritten", "no diverged timeline followed"} <= names
+    one_writer = "no commit after the successor's start" if mode is Mode.FAST else "one writable server"
+    assert {one_writer, "leader key never overwritten", "no diverged timeline followed"} <= names
     assert {"one leader in the end", "all standbys stream in the end", "healthy again in time"} <= names
     assert {"acknowledged commits kept", "synchronous commits kept"} & names
 
@@ -383,3 +384,9 @@ def test_a_standby_cluster_is_healed_when_its_leader_alone_follows_the_remote() 
     assert healed("a", "ra")
     assert not healed("a", "rr") and not healed("b", "ra") and not healed(None, "ra")
     assert not healed("a", "ra", writable=True)
+
+
+@pytest.mark.parametrize(("promoted_at", "found"), [(3, True), (6, False)])
+def test_with_fast_failover_a_deposed_primary_may_be_writable_but_must_not_commit(promoted_at: float, found: bool) -> None:
+    names = broken(in_mode(Mode.FAST, *A_LEADS, replace(B_OPENS, at=promoted_at), WritesEnded(8, "a", "stopped")))
+    assert ("no commit after the successor's start" in names, "one writable server" in names) == (found, False)

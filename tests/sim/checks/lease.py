@@ -92,6 +92,18 @@ def confirms_as_holder(record: Record) -> Seen:
                     excused.discard(member)
 
 
+def none_confirms_after_successor(record: Record) -> Seen:
+    """A deposed primary may still be writable, and acknowledges no commit once another one is."""
+    began = [event for event in record.events if isinstance(event, WritesBegan)]
+    for at, _, member in record.acknowledged:
+        latest = [event.member for event in began if event.at <= at]
+        if latest and latest[-1] != member:
+            yield f"{member} confirms commits at {at:.3f}, after {latest[-1]} has become writable"
+            return
+        if len(set(latest)) > 1:
+            yield HELD
+
+
 def lease_believed(record: Record) -> Seen:
     """No holder believes in a lease for longer than the store promises it to the others."""
     for event in record.events:
@@ -152,13 +164,14 @@ def stale_never_takes(record: Record) -> Seen:
 
 
 BY_LEASE = EVERYWHERE - {Mode.FAST}
-"""Fast failover does not wait for the lease. `synchronous commits kept` judges it."""
+"""Fast failover does not wait for the lease. What it keeps of that is `no commit after the successor's start`."""
 
 INVARIANTS = (
     Invariant("only the key's holder is promoted", promoted_as_holder),
     Invariant("promoted only within the lease", promoted_with_lease),
     Invariant("leader key never overwritten", key_never_overwritten),
     Invariant("one writable server", one_writable, modes=BY_LEASE),
+    Invariant("no commit after the successor's start", none_confirms_after_successor, modes=frozenset({Mode.FAST})),
     Invariant("lease never believed too long", lease_believed, modes=BY_LEASE),
     Invariant("key never held beside a believer", never_held_twice, modes=BY_LEASE),
     Invariant("only the key's holder confirms", confirms_as_holder, modes=PRIMARIES - {Mode.FAILSAFE, Mode.FAST}),
