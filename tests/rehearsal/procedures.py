@@ -142,11 +142,7 @@ def restore_table(stage, section):
     stage.instead = {pages.TARGET: time.strftime('--to "%Y-%m-%d %H:%M:%S"', time.gmtime(moment))}
     time.sleep(1)
     hosts.sql("db1", "DROP TABLE orders")
-    try:
-        stage.play(section.commands)
-    except Failed:
-        stage.make_tables()
-        raise
+    stage.play(section.commands)
     return moment
 
 

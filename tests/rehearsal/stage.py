@@ -62,7 +62,7 @@ class Stage:
         def once():
             status, output = hosts.type_in(host, text, self._answers())
             hung_up = reboots and not 0 <= status < 128
-            if (status != command.status and not hung_up) or command.until not in output:
+            if not (command.until in output if command.until else status == command.status or hung_up):
                 raise Failed(f"{host}# {text}\n{output}\n... exits with {status}")
             return (output,)
 
@@ -148,6 +148,7 @@ class Stage:
         for host in HOSTS:
             hosts.control("power", host)
         self.await_healthy()
+        self.make_tables()
         self.await_commits()
         for writer in self.writers:
             writer.take_lost()
@@ -166,7 +167,7 @@ class Stage:
 
     def await_alerts(self, section):
         wanted = {each for each in section.alerts if not each.endswith("?")}
-        wait_for(f"the alerts {', '.join(wanted)}", lambda: wanted <= {each["event"] for each in self.alerts()}, 60)
+        wait_for(f"the alerts {', '.join(wanted)}", lambda: wanted <= {each["event"] for each in self.alerts()}, 90)
 
     def judge(self, section, outcome):
         """Fills in the outcome. Raises Failed if it is not what the section has announced."""

@@ -18,8 +18,8 @@ _EVERY = 30.0
 """Seconds between two checks of this host."""
 _CERTIFICATE_EVERY = 5.0
 """Seconds for which a host stays shut out after its clock was far ahead."""
-_SILENT_EVERY = 5.0
-"""Seconds for which a member of etcd that is back still counts as unreachable: too few for an alert."""
+_TROUBLE_EVERY = 5.0
+"""Seconds for which a member of etcd that is back, or has joined, still counts as missing: too few for an alert."""
 _VOTES_WITHIN = Seconds(2.0)
 
 
@@ -45,7 +45,7 @@ class HostCare:
         runner.repeat(_CERTIFICATE_EVERY, self._renew)
         if self._has_etcd():
             runner.repeat(etcd_leader.EVERY, self._place_etcd_leader)
-            runner.repeat(_SILENT_EVERY, self._ask_silent_again)
+            runner.repeat(_TROUBLE_EVERY, self._recheck_votes)
 
     def _has_etcd(self) -> bool:
         return self._own().store.options.get("cacert") == self._own().rest.cafile
@@ -57,8 +57,8 @@ class HostCare:
                 admission.name_etcd_hosts(self._own(), self._state.votes)
         self._repair()
 
-    def _ask_silent_again(self) -> None:
-        if any(vote.problem for vote in self._state.votes):
+    def _recheck_votes(self) -> None:
+        if len(self._state.votes) == 2 or any(vote.problem for vote in self._state.votes):
             with suppress(StoreUnreachable, OutcomeUnknown):
                 self._read_votes()
 
