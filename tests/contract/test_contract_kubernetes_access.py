@@ -26,7 +26,7 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.contract import services_kubernetes
 from tests.contract.certificates import Authority
-from tests.contract.kubernetes_namespace import CLOCK, RUNNING, SOON, TTL, Namespace, applied, values, works
+from tests.contract.kubernetes_namespace import CLOCK, LABELS, RUNNING, SOON, TTL, Namespace, applied, values, works
 from tests.contract.kubernetes_proxy import KubernetesProxy
 from tests.contract.services import wait_for
 from tests.contract.services_kubernetes import KubeApi
@@ -59,6 +59,19 @@ def grant(
     namespace.server.make(f"{rights}/rolebindings", {**binding, "subjects": [subject]})
 
 
+def surround(namespace: Namespace, pod: str) -> None:
+    """Gives the pod a StatefulSet of one, and the cluster a Service for reads."""
+    template = {"metadata": {"labels": LABELS}, "spec": {"containers": [{"name": "a", "image": "a"}]}}
+    spec = {"replicas": 1, "selector": {"matchLabels": LABELS}, "template": template}
+    made = namespace.server.ask(
+        "POST", f"/apis/apps/v1/namespaces/{namespace.name}/statefulsets", {"metadata": {"name": "prod"}, "spec": spec}
+    )
+    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "prod", "uid": made["metadata"]["uid"]}
+    namespace.server.patch(f"{namespace.path}/pods/{pod}", {"metadata": {"ownerReferences": [owner]}})
+    spec = {"clusterIP": "None", "selector": {**LABELS, "role": "replica"}, "ports": [{"port": 5432}]}
+    namespace.server.make(f"{namespace.path}/services", {"metadata": {"name": "reads"}, "spec": spec})
+
+
 def lives(namespace: Namespace, way: str, patience: float) -> None:
     """All that a member asks for, once. A watch without its right only reports nothing, for `patience` seconds."""
     store = namespace.open("a", token="ha", **WAYS[way])
@@ -76,6 +89,8 @@ def lives(namespace: Namespace, way: str, patience: float) -> None:
         f"{namespace.path}/pods/a", {"metadata": {"annotations": {"status": RUNNING.replace("running", "stopped")}}}
     )
     wait_for(lambda: {"sync", "members/a"} <= frozenset().union(*heard), within=patience, what="the changes")
+    assert store.services(budget=SOON).get("replica") == (f"reads.{namespace.name}.svc", 5432)
+    assert store.removed(["prod-0", "prod-1"], budget=SOON) == {"prod-1"}
     applied(store.delete("leader", budget=SOON))
     store.close()
     watching.join()
@@ -101,6 +116,7 @@ def lives_without(server: KubeApi, way: str, without: tuple[str, str]) -> bool:
     """Whether a member can live with all the rights of a manifest but that one."""
     namespace = Namespace(server)
     namespace.pod("a", "10.1.2.3")
+    surround(namespace, "a")
     grant(namespace, "ha", "User", way=way, without=without)
     some = next(each for each in rights(way) if each != without)
     wait_for(partial(allowed, namespace, *some), within=60, what="the rights to be known")
