@@ -151,7 +151,7 @@ class Rotation:
             raise PgctlError(f"etcd on {name} is unreachable", detail=str(error)) from error
         if not ca.is_issued_by(shown, authority.anchor_of(hosts.LAYOUT)):
             member, token = hosts.new_token(self._context).split()[-2:]
-            hint = f"Run this on {name}: pgctl rotate ca --witness {member} {token} ."
+            hint = f"Run this on {name}: `pgctl rotate ca --witness {member} {token}`."
             raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
 
     def _ask(self, step: Step, *names: str, **more: object) -> dict[str, Progress]:
