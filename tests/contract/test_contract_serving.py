@@ -129,10 +129,10 @@ def test_an_inspection_finds_subscriptions_collations_and_dead_addresses(alpha: 
         alpha.sql("CREATE DATABASE german TEMPLATE template0 ENCODING 'UTF8' LOCALE_PROVIDER icu ICU_LOCALE 'de'")
         assert inspect().collations["ICU de"] == icu[0][0]
 
-    alpha.sql("CREATE UNLOGGED TABLE carts (name text PRIMARY KEY)")
+    alpha.sql("CREATE UNLOGGED TABLE public.carts (name text PRIMARY KEY)")
     if icu:
-        alpha.sql('CREATE COLLATION sorted FROM "de-x-icu"')
-        alpha.sql("CREATE INDEX ON carts (name COLLATE sorted)")
+        alpha.sql('CREATE COLLATION public.sorted FROM "de-x-icu"')
+        alpha.sql("CREATE INDEX ON public.carts (name COLLATE public.sorted)")
     with connection.local(alpha.server.configured(), "inspection", soon()) as conn:
         assert "postgres" in inspection.databases(conn, soon())
         found = inspection.read_database(conn, soon())
