@@ -43,6 +43,7 @@ OTHERS = {
     ),
     "a stalled standby is replaced": in_mode(Mode.SYNCHRONOUS, *FAILOVER, ActBegan(7, STALL, "a", 30)),
     "one writable server": record(*A_LEADS, WritesBegan(4, "b", "promoted", (1,))),
+    "no commit after the successor's start": in_mode(Mode.FAST, *A_LEADS, WritesBegan(3, "b", "promoted", (1,))),
     "only the key's holder confirms": record(*A_LEADS, KeySet(1.1, "a", "primary"), KeySet(3, None), KeySet(9, "b")),
     "old timeline never takes the key": record(*FAILOVER, KeySet(9, "a", "primary", 1, 2)),
     "acknowledged commits kept": record(*FAILOVER, log=(1,)),
