@@ -135,6 +135,7 @@ def test_commits_that_wait_for_a_standby_are_no_writes(agent: Agent) -> None:
 
 def test_members_are_asked_only_while_people_look(agent: Agent) -> None:
     site.well(agent)
+    agent.server.handler._members = Members(agent.members, FakeClock())  # an answer is kept for a second
     for path in ("/primary", "/patroni", "/cluster", "/metrics", "/explain", "/events", "/ui"):
         ask(agent, path)
     assert agent.members.asked == 0
