@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import evidence as sync_evidence
-from pgctl.ha.sync import planner, slow
+from pgctl.ha.sync import host_loss, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import CurrentSync, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.effects import Answer, EffectOutcome, NudgeStandbys, WriteSync
@@ -155,7 +155,7 @@ def current_sync(view: ReadView) -> CurrentSync:
         PublishedVoters(sync_evidence.member_spellings(view, found.standbys), found.quorum),
         RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
         view.recall(SyncEvidence).proven,
-        frozenset(sync_evidence.streaming(view)) - slow.stalled(view),
+        frozenset(sync_evidence.streaming(view)) - host_loss.lost(view),
     )
 
 
