@@ -172,6 +172,8 @@ bootstrap:
     # synchronous_mode_strict: false  # block commits when there is no synchronous standby
     # synchronous_node_count: 1  # how many synchronous standbys to keep
     failsafe_mode: true  # stay primary without the DCS while all members agree
+    # fast_failover: false  # a synchronous standby replaces a lost primary without waiting for its lease
+    # host_silence_timeout: 1.5  # time after which a silent host is lost, 1 or more; 0: no probes
     # pause: false  # maintenance: touch nothing, do not fail over
     # member_slots_ttl: 1800  # how long the slot of a member that is gone is kept; 0: not at all
     # maximum_backup_age: 691200  # the last base backup is reported when it is older; 0: any age will do

@@ -158,13 +158,7 @@ TABLE: tuple[Setting, ...] = (
     Setting("synchronous_node_count", Kind.COUNT, "how many synchronous standbys to keep", 1),
     Setting("failsafe_mode", Kind.FLAG, "stay primary without the DCS while all members agree"),
     Setting("fast_failover", Kind.FLAG, "a synchronous standby replaces a lost primary without waiting for its lease"),
-    Setting(
-        "host_silence_timeout",
-        Kind.SECONDS,
-        "time, 1 s or more, within which a silent synchronous standby is replaced, or with `fast_failover` a silent "
-        "primary; 0: no probes",
-        0,
-    ),
+    Setting("host_silence_timeout", Kind.SECONDS, "time after which a silent host is lost, 1 or more; 0: no probes", 0),
     Setting("pause", Kind.FLAG, "maintenance: touch nothing, do not fail over"),
     Setting("standby_cluster", Kind.STANDBY, "follow a primary outside this cluster"),
     Setting("member_slots_ttl", Kind.SECONDS, "how long the slot of a member that is gone is kept; 0: not at all", 0),
