@@ -4,19 +4,12 @@ A healthy standby is always here. The agent points it at the leader, and carries
 reinitialization. It rewinds or replaces data that can no longer follow. An operator only has to act if a rule says so.
 """
 
-from pgctl.ha.actions import data, lead, sync
-from pgctl.ha.facts import cluster, leadership, server
+from pgctl.ha.actions import data, lead
+from pgctl.ha.facts import cluster, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 FOLLOW = (
-    # First: the cluster accepts no writes.
-    rule(
-        "follow.12",
-        "the leader's host is lost, and fast failover lets this synchronous standby take over: delete the leader key",
-        [leadership.leader_host_lost, leadership.eligible_without_leader],
-        sync.depose,
-    ),
     rule("follow.15", "the server does not answer: stop it", [server.unresponsive], lead.stop_now),
     # Before the rows that stop the server: commits on the primary would hang meanwhile.
     common.release_from_commits("follow.18"),

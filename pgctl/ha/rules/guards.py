@@ -7,7 +7,7 @@ restart or replace it.
 A guard reports under the id of the present situation, if it has one for it, and otherwise under its first.
 """
 
-from pgctl.ha.actions import lead, reconcile, standby_cluster
+from pgctl.ha.actions import lead, reconcile, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
@@ -104,12 +104,23 @@ def primary_without_leader(view: View) -> bool:
     return server.primary(view) and situation(view) is Situation.RACE
 
 
+@fact("the server here is the leader's standby, and no job runs", "the server here is not free to follow a leader")
+def follows(view: View) -> bool:
+    return situation(view) is Situation.FOLLOW
+
+
 GUARDS = (
     local_rule(
         "follow.10 restored.10 upgrade.10 alien.05",
         "the server accepts writes, and this member is not the leader: stop it",
         [accepts_writes, deposed, ~jobs.busy],
         stop_deposed,
+    ),
+    rule(
+        "follow.12",
+        "the leader's host is lost, and fast failover lets this synchronous standby take over: delete the leader key",
+        [leadership.leader_host_lost, follows, leadership.eligible_without_leader],
+        sync.depose,
     ),
     rule(
         "lame.05 empty.10 alien.10 upgrade.50 paused.05 backup.15",
