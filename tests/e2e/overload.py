@@ -47,7 +47,7 @@ class OnSetupsEtcd(Cluster):
         for n, own in enumerate(ports):
             command = replace(server, ports=tuple(own)).command(self.plan.path(f"etcd{n}"))
             command += [f"--name=etcd{n}", f"--initial-cluster={peers}", *options]
-            members.append(self._spawn(command, self.plan.log_file(f"etcd{n}")))
+            members.append(self._spawn(command, self.plan.path(f"etcd{n}.log")))
         self.store, *self.others = members
 
     def stop(self) -> None:
