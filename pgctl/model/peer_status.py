@@ -59,6 +59,8 @@ class PeerStatus:
     """The last line of `/history` that it has kept beside its data."""
     unbound: bool = False
     """It knows for certain that no promise to a leader in failsafe mode binds it."""
+    may_lead_in: float = 0.0
+    """Seconds until the promises have ended that it may have made before its host booted."""
     failsafe: bool = False
     """It is the leader in failsafe mode, or has promised such a leader not to take over."""
     live: bool = True

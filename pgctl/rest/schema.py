@@ -137,6 +137,7 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
         next_record_end=json_values.position(own.get("next_record_end")),
         last_promotion=cluster_documents.read_promotion(own),
         unbound=json_values.flag(own.get("unbound")),
+        may_lead_in=json_values.seconds(own.get("may_lead_in_s")) or 0.0,
         up_to_date="pgctl" not in body or any(map(json_values.flag, (body.get("cluster_unlocked"), own.get("current_lsn")))),
         failsafe=json_values.flag(body.get("failsafe_mode_is_active")),
         live="pgctl" not in body,

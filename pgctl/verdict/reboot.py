@@ -3,6 +3,7 @@
 Only what the host provides counts: a standby that is broken may be rebooted, however degraded the cluster is.
 """
 
+import math
 from collections.abc import Iterator
 
 from pgctl.model import hazards, health
@@ -45,6 +46,8 @@ def _of_leader(reading: Reading, cluster: Cluster, verdict: Verdict) -> Iterator
     best = verdict.failover.candidates[0]
     if cluster.alarms:
         yield f"it is the leader, and {cluster.alarms[0].problem}"
+    if wait := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can release it earlier
+        yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait)} s"
     if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader):
         yield f"{best} would take over, which {hazard}"
     if _commits_would_wait(reading, cluster, best):

@@ -29,6 +29,7 @@ CASES = {
     "an etcd member is lost": (read(healthy(), votes=(*VOTES[:2], EtcdStatus("c", "", "timed out"))), "ab"),
     "one proxy is left": (read(healthy(settings=PROXY), own={"a": {"proxy": {"unreached": ["a", "c"]}}}), "b"),
     "the standbys sort differently": (read(healthy(), own=SORTS), "a"),
+    "the standbys have just booted": (read(healthy(), own={name: {"may_lead_in_s": 6.5} for name in "bc"}), "a"),
     "no leader": (read(site.cluster("b", "c", leader=None)), "bc"),
     "no answer": (read(healthy(), lost="abc"), "abc"),
     "no DCS": (read(None, seen=healthy(), last=healthy(), store_error=StoreUnreachable("no etcd")), "abc"),
