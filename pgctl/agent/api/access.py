@@ -78,7 +78,8 @@ class Requester:
     def description(self) -> str:
         """The client for the event history: the name that it gives, and its address."""
         name = "".join(char for char in self.claimed_name if char.isascii() and char.isprintable()).strip()[:64]
-        return f"{name} (from {self.address})" if name else self.address
+        address = parse(self.address) or self.address
+        return f"{name} (from {address})" if name else str(address)
 
 
 class Access:

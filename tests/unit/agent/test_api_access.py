@@ -209,3 +209,8 @@ def test_a_web_page_has_to_call_this_member_by_a_name_of_its_own(host: str, allo
     found = Access(replace(section, allowlist=("balancer.example", "10.0.0.0/8")))
     refusal = found.refusal(Requester("10.0.0.1", browser_asks=host), frozenset)
     assert (refusal.status if refusal else 200) == status
+
+
+def test_the_history_names_an_ipv4_client_of_a_dual_stack_listener_by_its_own_address() -> None:
+    assert Requester("::ffff:192.0.2.1", claimed_name="root@db1").description == "root@db1 (from 192.0.2.1)"
+    assert Requester("2001:db8::1").description == "2001:db8::1"
