@@ -67,7 +67,8 @@ def run(host, command):
 
 
 def sql(host, statements, database="shop"):
-    return run(host, f"cd / && runuser -u postgres -- psql -qXAt {database} -c {shlex.quote(statements)}").strip()
+    psql = "psql -qXAt -h /var/run/postgresql,/tmp"  # the second is that of the archive's later major version
+    return run(host, f"cd / && runuser -u postgres -- {psql} {database} -c {shlex.quote(statements)}").strip()
 
 
 def prepare(host):

@@ -74,12 +74,16 @@ def restart_without_repository(stage, section):
         check_call(["ip", "rule", "delete", *rule])
 
 
+def _await_pending_restarts():
+    for host in HOSTS:
+        wait_for("a pending restart", lambda host=host: hosts.sql(host, "SELECT 1 FROM pg_settings WHERE pending_restart"))
+
+
 def _cron_restarts():
     """A parameter needs a restart, and the line of the page's crontab runs on all hosts at once."""
     limit = int(hosts.sql("db1", "SHOW max_connections")) + 10
     hosts.run("db1", f"pgctl edit-config --force -q -p max_connections={limit}")
-    for host in HOSTS:
-        wait_for("a pending restart", lambda host=host: hosts.sql(host, "SELECT 1 FROM pg_settings WHERE pending_restart"))
+    _await_pending_restarts()
 
     def cron(host):
         lines = hosts.run(host, "cat /etc/cron.d/pgctl* 2>/dev/null || true")
@@ -132,8 +136,8 @@ def remove_member(stage, section):
 
 
 def add_member(stage, section):
+    """Whether the host's absence is an alert depends on the procedure before: the same trouble is not sent twice."""
     hosts.run("db3", "pgctl leave --yes")
-    stage.await_alerts(section)
     stage.play(section.commands)
 
 
@@ -189,6 +193,10 @@ def minor_upgrade(stage, section):
 
 
 def major_upgrade(stage, section):
+    if hosts.sql("db1", "SHOW wal_level") != "logical":  # the page refers to that of the slots for this
+        hosts.run("db1", "pgctl edit-config --force -q -p wal_level=logical")
+        _await_pending_restarts()
+        hosts.run("db1", "pgctl restart --pending --force")
     later = _upgrade(stage, section, "major")
     if {each.partition(".")[0] for each in on_all(lambda host: hosts.sql(host, "SHOW server_version"))} != {later}:
         raise Failed(f"a server does not run PostgreSQL {later}")
