@@ -31,6 +31,11 @@ def on_terminal(context: CommandContext) -> bool:
     return context.output_format is Format.PRETTY and sys.stdout.isatty()
 
 
+def for_people(context: CommandContext) -> bool:
+    """Whether tables may have pgctl's own words, as no script reads them."""
+    return context.own_words and on_terminal(context)
+
+
 def lines_left() -> int:
     """While a screen is drawn: how many more lines fit on it, below the time and above the cursor."""
     used = sum(each.getvalue().count("\n") for each in (sys.stdout, sys.stderr) if isinstance(each, _Picture))

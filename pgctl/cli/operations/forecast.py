@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from pgctl.cli import watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import prompt
@@ -34,7 +35,7 @@ def costs(forecast: Forecast) -> tuple[str, str]:
 
 def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str) -> None:
     """Shows the cluster and the steps, and asks. Raises Declined, and UsageError when there is no answer to read."""
-    context.print_tables(cluster_view.render((cluster,)))
+    context.print_tables(cluster_view.render((cluster,), for_people=watch.for_people(context)))
     context.print_message(*steps)
     prompt.confirm(question)
 

@@ -412,6 +412,13 @@ def test_forget_asks_the_leader_for_each_member_that_is_gone(prod: FakeCluster) 
     assert (refused["member"], refused["result"]) == ("old-1", "refused") and "member_slots_ttl" in refused["detail"]
 
 
+def test_the_question_calls_a_lost_member_as_status_does(prod: FakeCluster) -> None:
+    prod.put("status", {"optime": 1, "retain_slots": ["a", "b", "c", "old"]})
+    with prod.terminal("forget", "old") as terminal:
+        terminal.until("[y/N]")
+    assert "unreachable" in terminal.shown and "silent" not in terminal.shown
+
+
 def test_forget_waits_until_the_key_is_gone(prod: FakeCluster, while_waiting) -> None:
     """A member without an answer may be cut off from here alone, and then renews its key."""
     prod.member("b", reachable=False, tags={"replicatefrom": "c"})

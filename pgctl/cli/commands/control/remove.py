@@ -2,7 +2,7 @@
 
 import click
 
-from pgctl.cli import options
+from pgctl.cli import options, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -31,7 +31,7 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
         confirm = cluster
     found = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
-        context.print_tables(cluster_view.render((found,)))
+        context.print_tables(cluster_view.render((found,), for_people=watch.for_people(context)))
     check_names(found, *(_ask_names(found) if confirm is None else (confirm, confirm_leader)))
     context.sent_requests.append(f"removal of {found.scope}")
     count = context.store(found.scope).remove_cluster(budget=context.budget())

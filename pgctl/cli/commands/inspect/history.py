@@ -57,7 +57,7 @@ def history(
     if events:
         return context.print_output(events_view.render(found.journal, start, limit))
     lines = _select(found.history, found.journal, start, limit)
-    for_people = summary or (context.own_words and watch.on_terminal(context))
+    for_people = summary or watch.for_people(context)
     return context.print_output((events_view.timelines if for_people else render)(lines, found.journal))
 
 

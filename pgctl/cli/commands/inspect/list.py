@@ -64,7 +64,7 @@ def show(
 
     With an `interval` it also shows the latest events, if the terminal has room for them.
     """
-    for_people, stamp = context.own_words and watch.on_terminal(context), _now(context) if timestamp else ""
+    for_people, stamp = watch.for_people(context), _now(context) if timestamp else ""
     render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people)
     try:
         clusters = read_clusters(context, names, journal=check or watch.on_terminal(context))
