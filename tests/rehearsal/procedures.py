@@ -227,11 +227,11 @@ def new_release(stage, section):
 
 
 ORDER = {
+    "lose-host": lose_host,  # first, as in the guide, whose history has nothing else
     "change-parameter": as_printed,
     "restart-cron": restart_from_cron,
     "move-primary": as_printed,
     "reboot": as_printed,
-    "lose-host": lose_host,
     "replace-member": replace_member,
     "remove-member": remove_member,
     "add-member": add_member,
