@@ -123,6 +123,10 @@ crash() { # N: without power it does not even refuse connections
         [ -d "$groups/$tag-$1" ] || break
         find "$groups/$tag-$1" -depth -type d -exec rmdir {} + 2>/dev/null || sleep 0.1
     done
+    # Its network namespace outlives it, and a virtual address must not.
+    for each in $(ip -n "$tag-$1" -o address show dev eth0 2>/dev/null | awk '$4 ~ /\/(32|128)$/ { print $4 }'); do
+        ip -n "$tag-$1" address delete "$each" dev eth0
+    done
 }
 
 case ${1:-} in

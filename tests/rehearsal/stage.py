@@ -66,7 +66,7 @@ class Stage:
                 raise Failed(f"{host}# {text}\n{output}\n... exits with {status}")
             return (output,)
 
-        print(f"{host}# {text}\n", end="")  # in one piece, beside other threads
+        print(f"{time.strftime('%X')} {host}# {text}\n", end="")  # in one piece, beside other threads
         (output,) = wait_for(f'"{command.until}"', once) if command.until else once()
         print(output.rpartition("\n")[2] if text.startswith("apt") else output)
         self._note(output)
