@@ -5,8 +5,11 @@ Open connections keep their context. Each new one asks for the current context, 
 
 import logging
 import os
+import ssl
 import threading
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import wraps
 from typing import Any, Generic, TypeVar
 
 from pgctl.primitives.errors import ConfigError
@@ -14,6 +17,36 @@ from pgctl.primitives.errors import ConfigError
 Context = TypeVar("Context")
 
 log = logging.getLogger(__name__)
+
+_SCRATCH = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+
+
+def _leaving_no_error(method: Callable[..., Any]) -> Any:
+    @wraps(method)
+    def call(*arguments: object, **keywords: object) -> object:
+        try:
+            return method(*arguments, **keywords)
+        except OSError as error:
+            if error.errno and not isinstance(error, ssl.SSLError):
+                with suppress(ssl.SSLError):
+                    _SCRATCH.set_ciphers("")  # fails, and empties the queue: Python has no call just for that
+            raise
+
+    return call
+
+
+class _Socket(ssl.SSLSocket):
+    """Keeps the failure of one connection from the others of its thread.
+
+    With OpenSSL 3.5, Python 3.13 leaves a failed system call in the thread's error queue. Every later read that has to wait
+    then raises that error again, on any connection, until the thread makes a handshake.
+    """
+
+    read = _leaving_no_error(ssl.SSLSocket.read)
+    write = _leaving_no_error(ssl.SSLSocket.write)
+    send = _leaving_no_error(ssl.SSLSocket.send)
+    do_handshake = _leaving_no_error(ssl.SSLSocket.do_handshake)
+    unwrap = _leaving_no_error(ssl.SSLSocket.unwrap)
 
 
 class RenewedContext(Generic[Context]):
@@ -47,6 +80,7 @@ class RenewedContext(Generic[Context]):
         context: Any = self._load()
         flags = context.verify_flags
         context.verify_flags = flags & ~type(flags).VERIFY_X509_STRICT
+        context.sslsocket_class = _Socket
         return context  # type: ignore[no-any-return]
 
     def _renew(self) -> None:

@@ -12,7 +12,8 @@ class Authority:
     def __init__(self, directory: Path) -> None:
         directory.mkdir(exist_ok=True)
         self._directory = directory
-        self._openssl("req", "-x509", *NEW, "-days", "2", "-subj", "/CN=ca", "-keyout", "ca.key", "-out", "ca.pem")
+        about = ("-subj", "/CN=ca", "-addext", "keyUsage=keyCertSign")
+        self._openssl("req", "-x509", *NEW, "-days", "2", *about, "-keyout", "ca.key", "-out", "ca.pem")
         self.cacert = self._file("ca.pem")
 
     def issue(self, name: str, subject: str) -> tuple[str, str]:

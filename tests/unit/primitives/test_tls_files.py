@@ -7,7 +7,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -184,3 +184,27 @@ def test_the_rest_server_shows_its_renewed_certificate(authority: Authority, tmp
     assert shown() == "old"
     write(authority, "new", tmp_path, ("key",))
     assert shown() == "new"
+
+
+def test_a_broken_connection_does_not_break_the_others_of_its_thread(authority: Authority, tmp_path: Path) -> None:
+    """It takes Python 3.13 or later, and OpenSSL 3.5, to get this wrong."""
+    write(authority, "old", tmp_path)
+    section = replace(RestSection(), certfile=str(tmp_path / "tls.crt"), keyfile=str(tmp_path / "tls.key"))
+    with ExitStack() as stack:
+
+        def connect() -> tuple[ssl.SSLSocket, ssl.SSLSocket]:
+            ours, theirs = socket.socketpair()
+            served = listener.context(section).wrap_socket(ours, server_side=True, do_handshake_on_connect=False)
+            greeting = threading.Thread(target=served.do_handshake)
+            greeting.start()
+            peer = Tls(verify=False).context().wrap_socket(theirs)
+            greeting.join()
+            return stack.enter_context(served), stack.enter_context(peer)
+
+        (broken, gone), (idle, _) = connect(), connect()
+        gone.close()
+        with pytest.raises(OSError, match="Broken pipe|EOF"):
+            broken.send(b"x")
+        idle.setblocking(False)
+        with pytest.raises(ssl.SSLWantReadError):
+            idle.recv(1)
