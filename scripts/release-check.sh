@@ -52,7 +52,7 @@ part_postgresql() {
 part_etcd() { with etcd "$1" -k etcd tests/contract tests/e2e/test_e2e_stores.py tests/e2e/test_e2e_emptied_dcs.py; }
 # shellcheck disable=SC2046
 part_pgbackrest() { with pgbackrest "$1" $(grep -l 'which("pgbackrest")' tests/e2e/test_*.py); }
-part_haproxy() { with haproxy "$1" tests/e2e/test_e2e_haproxy.py tests/e2e/test_e2e_pgbouncer.py; }
+part_haproxy() { with haproxy "$1" tests/unit/setup/test_setup_takeover.py tests/e2e/test_e2e_haproxy.py tests/e2e/test_e2e_pgbouncer.py; }
 part_pgbouncer() { with pgbouncer "$1" tests/e2e/test_e2e_pgbouncer.py; }
 
 # In a copy of the checkout, which gets a virtual environment of its own.

@@ -109,7 +109,7 @@ def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
 
     hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
     # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
-    checked = servers(f"check port {site.rest_port} check-ssl rise 1 on-marked-down shutdown-sessions tcp-ut 30s")
+    checked = servers(f"check port {site.rest_port} check-ssl rise 1 tcp-ut 30s")
     clients = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
@@ -171,6 +171,10 @@ backend primary
     # tcp-ut ends them. pgctl-proxy.service ends all of them sooner once another member is the primary.
     http-check expect error-status L7OKC status 200
     {hop} inter 250ms fall 10
+    # In these versions the option can leave a client hanging that still waits for the server.
+.if version_before(2.7) || version_atleast(3.2)
+    default-server on-marked-down shutdown-sessions
+.endif
     {checked}
     # Without a primary a new client waits: this server never answers, and is tried again after each timeout, which is
     # short so that no client waits long for a lost host.
@@ -192,7 +196,7 @@ backend standbys
     balance leastconn
     option httpchk OPTIONS /replica
     http-check expect error-status L7OKC status 200
-    {hop} inter 1s fall 3
+    {hop} inter 1s fall 3 on-marked-down shutdown-sessions
     {checked}
 
 # From the HAProxy of any host to this host's server, which sees the client's own address.

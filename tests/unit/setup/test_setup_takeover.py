@@ -54,20 +54,45 @@ def test_only_an_undisputed_primary_displaces_the_others(claims, primary):
     assert takeover.sole_primary([Server(name, True, name in claims) for name in "abc"]) == primary
 
 
+def start(stack, place, configuration):
+    """Member a is the primary, and both lead to one server."""
+    agents, ports, master = {name: FakeAgent() for name in "ab"}, free_ports(2), str(place / "m")
+    server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+    server.settimeout(60)
+    for name, agent in agents.items():
+        agent.answers["GET", "/primary"] = (200 if name == "a" else 503), ""
+        stack.callback(agent.close)
+    checks = {name: agent.url.rpartition(":")[2].partition("/")[0] for name, agent in agents.items()}
+    (place / "cfg").write_text(configuration.format(ports=ports, server=server.getsockname()[1], **checks))
+    haproxy = stack.enter_context(subprocess.Popen([HAPROXY, "-W", "-q", "-f", place / "cfg", "-S", master]))
+    stack.callback(haproxy.terminate)
+    return agents, ports, server, haproxy, Takeover(master)
+
+
+@needs_haproxy
+def test_a_client_that_still_waits_for_the_lost_primary_gets_the_new_one(tmp_path):
+    silent = "port {a} ssl verify none\n    timeout connect 250ms\n    retries 1000\n    option redispatch 1"
+    with ExitStack() as stack:
+        agents, ports, server, _, watch = start(stack, tmp_path, CONFIGURATION.replace("port {a}", silent))
+        until(lambda: watch.servers() == (Server("a", True, True), Server("b", False, False)))
+        client = stack.enter_context(socket.create_connection(("127.0.0.1", ports[0]), 60))
+        client.sendall(b"hello")
+        stack.enter_context(server.accept()[0])  # the handshake with a gets no answer
+
+        agents["a"].close()
+        until(lambda: watch.servers() == (Server("a", True, False), Server("b", False, False)))
+        agents["b"].answers["GET", "/primary"] = 200, ""
+        until(lambda: watch.poll()[1])
+        while (wire := stack.enter_context(server.accept()[0])).recv(5) != b"hello":
+            pass
+        wire.sendall(b"!")
+        assert client.recv(1) == b"!"
+
+
 @needs_haproxy
 def test_sessions_to_a_lost_primary_end_with_the_takeover_also_those_from_before_a_reload(tmp_path):
     with ExitStack() as stack:
-        agents, ports, master = {name: FakeAgent() for name in "ab"}, free_ports(2), str(tmp_path / "m")
-        server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-        server.settimeout(60)
-        for name, agent in agents.items():
-            agent.answers["GET", "/primary"] = (200 if name == "a" else 503), ""
-            stack.callback(agent.close)
-        checks = {name: agent.url.rpartition(":")[2].partition("/")[0] for name, agent in agents.items()}
-        (tmp_path / "cfg").write_text(CONFIGURATION.format(ports=ports, server=server.getsockname()[1], **checks))
-        haproxy = stack.enter_context(subprocess.Popen([HAPROXY, "-W", "-q", "-f", tmp_path / "cfg", "-S", master]))
-        stack.callback(haproxy.terminate)
-        watch = Takeover(master)
+        agents, ports, server, haproxy, watch = start(stack, tmp_path, CONFIGURATION)
 
         def sessions():
             until(lambda: watch.servers() == (Server("a", True, True), Server("b", False, False)))
@@ -77,8 +102,10 @@ def test_sessions_to_a_lost_primary_end_with_the_takeover_also_those_from_before
             return made
 
         clients = sessions()
+        (old,) = watch.workers()
         haproxy.send_signal(signal.SIGUSR2)
         until(lambda: len(watch.workers()) == 2)
+        until(lambda: re.search(rf"\nPid: (?!{old}\b)", watch._ask("@1 show info")))  # 3.2 lists it before it serves
         clients += sessions()
 
         agents["a"].close()
