@@ -197,6 +197,9 @@ def major_upgrade(stage, section):
         hosts.run("db1", "pgctl edit-config --force -q -p wal_level=logical")
         _await_pending_restarts()
         hosts.run("db1", "pgctl restart --pending --force")
+    for command in section.commands:
+        if "--check" in command.text:  # it also fails for a blocker of the other way, which is not played
+            command.comment = 'until "live: no blockers"'
     later = _upgrade(stage, section, "major")
     if {each.partition(".")[0] for each in on_all(lambda host: hosts.sql(host, "SHOW server_version"))} != {later}:
         raise Failed(f"a server does not run PostgreSQL {later}")
