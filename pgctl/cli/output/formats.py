@@ -24,22 +24,27 @@ class Narrow(NamedTuple):
     """The ways to fit a table into a narrow terminal. Columns are given by index.
 
     `headings` are shorter headings. `spare` are groups of columns to leave out, the least important first. `prose` is a
-    column that may be wrapped.
+    column that may be wrapped. `instead` are lines below the table, each for the case that its column is left out.
     """
 
     headings: tuple[str, ...] = ()
     spare: tuple[tuple[int, ...], ...] = ()
     prose: int | None = None
+    instead: tuple[tuple[int, str], ...] = ()
 
 
 class Table(NamedTuple):
-    """A table of text. `right` holds the indices of right-aligned columns. A `title` is drawn in the top border."""
+    """A table of text. `right` holds the indices of right-aligned columns. A `title` is drawn in the top border.
+
+    `below` are the lines that `fit` has put in the place of columns.
+    """
 
     columns: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
     right: frozenset[int] = frozenset()
     title: str = ""
     narrow: Narrow = Narrow()
+    below: tuple[str, ...] = ()
 
 
 def draw(table: Table) -> str:
@@ -135,7 +140,8 @@ def _without(table: Table, left_out: Collection[int]) -> Table:
     kept = [index for index in range(len(table.columns)) if index not in left_out]
     columns, *rows = (tuple(row[index] for index in kept) for row in (table.columns, *table.rows))
     right = frozenset(new for new, old in enumerate(kept) if old in table.right)
-    return Table(columns, tuple(rows), right, table.title)
+    below = tuple(line for index, line in table.narrow.instead if index in left_out)
+    return Table(columns, tuple(rows), right, table.title, below=below)
 
 
 _COLOURS = (
@@ -195,7 +201,8 @@ def _block(block: Table | str, colours: bool) -> str:
     if isinstance(block, str):
         return f"{block}\n"
     coloured = colours and width and messages.redraws() and not load.environment().get("NO_COLOR")  # see no-color.org
-    return highlight(draw(block)) if coloured else draw(block)
+    below = "".join(_block(line, colours) for line in block.below)
+    return (highlight(draw(block)) if coloured else draw(block)) + below
 
 
 def highlight(table: str) -> str:

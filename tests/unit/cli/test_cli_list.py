@@ -3,6 +3,8 @@
 import json
 import time
 
+import pytest
+
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, interrupt
 
 KEYS_OF_OLD = {"Cluster", "Member", "Host", "Role", "State", "TL"}
@@ -307,3 +309,14 @@ def test_status_can_be_watched(prod: FakeCluster, while_waiting) -> None:
     first, *_, last = result.stdout.splitlines()
     assert "stopped" not in first and "stopped" in last
     assert prod.run("status", "--nagios", "-W").exit_code == 2
+
+
+@pytest.mark.parametrize(("columns", "below"), [("80", True), ("200", False)])
+def test_a_terminal_of_any_width_shows_what_a_restart_is_pending_for(prod: FakeCluster, columns: str, below: bool) -> None:
+    reason = {"max_connections": {"old_value": "100", "new_value": "200"}}
+    for name in "bc":
+        prod.member(name, pending_restart=True, pending_restart_reason=reason)
+    with prod.terminal("list", COLUMNS=columns) as terminal:
+        terminal.end()
+    assert terminal.shown.count("max_connections: 100->200") == (1 if below else 2)
+    assert (" Restart pending on b, c for max_connections: 100->200" in terminal.shown) == below
