@@ -1,7 +1,7 @@
 """Shell completion of cluster and member names. The DCS has half a second to answer, and an error offers nothing."""
 
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import click
 
@@ -49,13 +49,13 @@ def _matching(names: Iterable[str], incomplete: str) -> list[str]:
 
 
 def _cluster_names(context: CommandContext) -> tuple[str, ...]:
-    with suppress(PgctlError):
+    with closing(context), suppress(PgctlError):
         return context.cluster_names(BUDGET)
     return ()
 
 
 def _member_names(context: CommandContext, scope: str | None) -> tuple[str, ...]:
-    with suppress(PgctlError):
+    with closing(context), suppress(PgctlError):
         cluster = context.store(context.scope(scope)).read(budget=BUDGET)
         return tuple(sorted(member.name for member in health.with_silent(cluster)))
     return ()

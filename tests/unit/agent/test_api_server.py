@@ -707,9 +707,8 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     place = tmp_path_factory.mktemp("certificates")
     new = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2")
     for name in ("ca", "other"):
-        openssl(
-            "req", "-x509", *new, "-subj", f"/CN={name}", "-keyout", f"{place}/{name}.key", "-out", f"{place}/{name}.pem"
-        )
+        about = ("-subj", f"/CN={name}", "-addext", "keyUsage=keyCertSign")
+        openssl("req", "-x509", *new, *about, "-keyout", f"{place}/{name}.key", "-out", f"{place}/{name}.pem")
     (place / "names").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
     for name in ("server", "client"):
         openssl("req", *new, "-subj", f"/CN={name}", "-keyout", f"{place}/{name}.key", "-out", f"{place}/{name}.csr")

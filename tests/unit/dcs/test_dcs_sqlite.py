@@ -1,6 +1,7 @@
 """The SQLite store where files go wrong, and between a root command line and agents of another user."""
 
 import errno
+import gc
 import os
 import signal
 import socket
@@ -12,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from queue import SimpleQueue
 from types import FrameType
@@ -31,10 +32,17 @@ from pgctl.primitives.units import Seconds
 
 SOON = Seconds(10)
 CLOCK = SystemClock()
+OPEN = ExitStack()
+
+
+@pytest.fixture(autouse=True)
+def close_the_stores() -> Iterator[None]:
+    with OPEN:
+        yield
 
 
 def opened(path: Path) -> SqliteStore:
-    return SqliteStore(StoreSection("sqlite", {"path": str(path)}, scope="prod"), CLOCK)
+    return OPEN.enter_context(closing(SqliteStore(StoreSection("sqlite", {"path": str(path)}, scope="prod"), CLOCK)))
 
 
 @contextmanager
@@ -192,12 +200,15 @@ time.sleep(60)
     assert isinstance(store.put("config", "3", budget=SOON), Applied)
 
 
+# Ctrl-C right after `connect` drops a connection that nobody has got yet. Python closes it, from 3.13 on with a warning.
+@pytest.mark.filterwarnings("ignore:unclosed database:ResourceWarning")
 def test_ctrl_c_at_any_step_of_a_reader_leaves_a_file_that_can_be_closed(tmp_path: Path) -> None:
     opened(tmp_path / "store").put("config", "1", budget=SOON)
     step = 0
     while interrupted_at(step, store := opened(tmp_path / "store")):
         store.close()
         step += 1
+    gc.collect()
     assert step > 100
 
 

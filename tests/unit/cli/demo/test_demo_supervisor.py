@@ -81,6 +81,6 @@ def _state(pid: int) -> str:
 
 
 def test_it_gives_up_on_what_dies_at_its_start_and_the_reason_is_found(plan: Plan) -> None:
-    supervisor.run(plan, {"pg1": [sys.executable, "-S", "-c", "import absent"]}, threading.Event())
+    supervisor.run(plan, {"pg1": [sys.executable, "-c", "import absent"]}, threading.Event())
     assert Path(plan.log_file("pg1")).read_text().count("Traceback") == 5
     assert files.last_error(plan) == "pg1: ModuleNotFoundError: No module named 'absent'"
