@@ -158,9 +158,11 @@ class ZookeeperConnection:
         """Ends the session, and its keys at once, if the server can be reached; else it expires."""
         if self.lost:
             self.abandon()
+        self.abandoned = True
         with contextlib.suppress(Exception):
             self._client.stop()
             self._client.close()
+        self._connected.set()  # ends every wait
 
     def _begin(self) -> None:
         retry = KazooRetry(max_tries=-1, delay=0.1, backoff=2, max_delay=1.0, max_jitter=0.4)

@@ -1,7 +1,9 @@
 """The section `zookeeper` as kazoo's arguments; what is said when kazoo is missing."""
 
+import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
@@ -11,7 +13,8 @@ from kazoo.security import make_acl
 from pgctl.dcs.zookeeper import client as zookeeper_client
 from pgctl.dcs.zookeeper import options as zookeeper_options
 from pgctl.dcs.zookeeper import tree
-from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
 
 WITHOUT = """
 import sys
@@ -122,3 +125,16 @@ def test_a_node_without_data_is_an_empty_key() -> None:
     """zkCli's `create /path` stores null, which kazoo returns as None."""
     stat = SimpleNamespace(mzxid=7, version=0, ephemeralOwner=0, numChildren=0)
     assert tree.node_of(None, stat).value == ""
+
+
+def test_the_end_of_a_session_ends_the_wait_for_its_connection() -> None:
+    """Else a request that is under way when its lease ends would use up its whole budget."""
+    clock = SystemClock()
+    with socket.socket() as refusing, ThreadPoolExecutor(1) as pool:
+        refusing.bind(("127.0.0.1", 0))
+        hosts = {"hosts": f"127.0.0.1:{refusing.getsockname()[1]}"}
+        connection = zookeeper_client.ZookeeperConnection(hosts, 4, clock, reopens=False)
+        waiting = pool.submit(connection.wait_connected, clock.now() + 60)
+        connection.end()
+        with pytest.raises(StoreUnreachable, match="was closed"):
+            waiting.result(30)
