@@ -15,7 +15,7 @@ from pgctl.dcs.cluster_store import ClusterStore, read_clusters
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
 from pgctl.model.cluster import Revision
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
 from tests.contract.conftest import EVERY_SERVER, LEASES, ONE_SERVER, Backend
 from tests.contract.services import PATIENCE, in_processes, wait_for
@@ -309,7 +309,7 @@ def test_writing_a_key_does_not_extend_the_lease(backend: Backend) -> None:
     def expired() -> bool:
         try:
             put = a.put("members/a", "1", ttl=SHORT, budget=SOON)
-        except (OutcomeUnknown, StoreUnreachable):  # ZooKeeper's session ended during the write, or the read before it
+        except OutcomeUnknown:  # ZooKeeper's session ended during the write
             put = None
         assert (isinstance(put, Applied) and put.deadline == deadline) or CLOCK.now() >= deadline
         time.sleep(0.1)

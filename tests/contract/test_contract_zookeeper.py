@@ -14,6 +14,7 @@ from kazoo.security import make_digest_acl_credential
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import ABSENT, Applied, Rejected, Store
+from pgctl.dcs.zookeeper import tree
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Seconds
@@ -102,6 +103,22 @@ def test_an_expired_session_is_a_lost_lease(port: int, opened: Open) -> None:
         assert isinstance(store.renew(ttl=Seconds(1), budget=SOON), Rejected)
         assert not store.snapshot(budget=SOON).items["leader"].mine
         store.close()
+
+
+def test_a_write_whose_session_ends_before_it_is_sent_gets_a_new_lease(port: int, opened: Open, monkeypatch) -> None:
+    """As in every other DCS. The leader lock has ended with the former lease, which the next renewal reports."""
+    store, read_some = opened(port), tree.read_some
+    applied(store.hold("a", ttl=TTL, budget=SOON))
+
+    def end_first(session, *arguments):
+        monkeypatch.undo()
+        session.end()
+        return read_some(session, *arguments)
+
+    monkeypatch.setattr(tree, "read_some", end_first)
+    applied(store.put("members/a", "1", ttl=TTL, budget=SOON))
+    assert {key: item.mine for key, item in store.snapshot(budget=SOON).items.items()} == {"members/a": True}
+    assert isinstance(store.renew(ttl=TTL, budget=SOON), Rejected)
 
 
 def test_the_session_lasts_a_ttl_from_a_ping_that_the_ensemble_knows_of(servers: Servers, opened: Open) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Mapping
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
+from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.lease_turn import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Item, Listener, Snapshot, WriteResult
 from pgctl.dcs.zookeeper import options as zookeeper_options
@@ -73,14 +74,31 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         expected: Mapping[str, Revision],
         end: Instant,
     ) -> WriteResult:
-        session, path = grant.id if grant else self._reader(), self._base + key
-        if (
-            grant is None
-            and value is not None
-            and not expected
-            and (revision := tree.overwrite_node(session, path, value, end)) is not None
-        ):
-            return Applied(revision)
+        if grant is None:
+            reader = self._reader()
+            if value is not None and not expected:
+                revision = tree.overwrite_node(reader, self._base + key, value, end)
+                if revision is not None:
+                    return Applied(revision)
+            return self._compare_and_write(reader, key, value, expected, end, ephemeral=False)
+        try:
+            return self._compare_and_write(grant.id, key, value, expected, end, ephemeral=True)
+        except StoreUnreachable as error:
+            if (grant.id.lost or grant.id.abandoned) and not self._closed.is_set():
+                raise LeaseGone("ZooKeeper", "the session has ended") from error
+            raise
+
+    def _compare_and_write(
+        self,
+        session: ZookeeperSession,
+        key: str,
+        value: str | None,
+        expected: Mapping[str, Revision],
+        end: Instant,
+        *,
+        ephemeral: bool,
+    ) -> WriteResult:
+        path = self._base + key
         for _ in range(_ATTEMPTS):
             nodes = tree.read_some(session, [path, *(self._base + name for name in expected)], end)
             found = {name: nodes[self._base + name] for name in expected}
@@ -88,7 +106,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
                 return store.COMPARISON_FAILED
             if value is None and nodes[path] is None:
                 return Applied(Revision(session.last_transaction))
-            revision = tree.write_node(session, path, value, nodes, end, ephemeral=grant is not None)
+            revision = tree.write_node(session, path, value, nodes, end, ephemeral=ephemeral)
             if revision is not None:
                 return Applied(revision)
         raise StoreUnreachable("ZooKeeper is too busy", detail=f"other clients wrote {key} first each time")
