@@ -18,8 +18,6 @@ Context = TypeVar("Context")
 
 log = logging.getLogger(__name__)
 
-_SCRATCH = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-
 
 def _leaving_no_error(method: Callable[..., Any]) -> Any:
     @wraps(method)
@@ -28,8 +26,8 @@ def _leaving_no_error(method: Callable[..., Any]) -> Any:
             return method(*arguments, **keywords)
         except OSError as error:
             if error.errno and not isinstance(error, ssl.SSLError):
-                with suppress(ssl.SSLError):
-                    _SCRATCH.set_ciphers("")  # fails, and empties the queue: Python has no call just for that
+                with suppress(ssl.SSLError):  # it fails, and empties the queue: Python has no call just for that
+                    ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers("")
             raise
 
     return call
