@@ -3,8 +3,8 @@
 #
 # A part that passes is recorded in build/release-check, for this state of the source. So a run that was interrupted, or that
 # had a failure, continues with what is left. Each part's output is kept there too. Needs root, and `make services`.
-# Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. PYTEST_ARGS narrows the tests of a part,
-# which is then not recorded.
+# Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. So is each file of scripts/hosts-test, such
+# as hosts-faults; "hosts" names all of those. PYTEST_ARGS narrows the tests of a part, which is then not recorded.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -12,7 +12,8 @@ cd "$(dirname "$0")/.."
 # The parts deb and hosts try this machine's own Debian.
 ends=$(awk -F ' *[|] *' '$3 ~ /^[0-9.]+$/ { print tolower($2) "-" $3; print tolower($2) "-" $4 }' docs/reference/versions.md |
     uniq | grep -vx "debian-$(. /etc/os-release && echo "${VERSION_ID:-}")" | xargs)
-all="lowest slow e2e upgrades patroni deb hosts chaos $ends"
+hosts=$(find scripts/hosts-test -name '*.sh' ! -name lib.sh -exec basename {} .sh \; | sort | sed 's/^/hosts-/' | xargs)
+all="lowest slow e2e upgrades patroni deb $hosts chaos $ends"
 
 pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 
@@ -21,7 +22,7 @@ part_e2e() { pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_
 part_upgrades() { pytest --slow -m slow -k e2e_upgrade; }
 part_patroni() { pytest --slow -m slow -k e2e_patroni; }
 part_deb() { scripts/deb-test.sh; }
-part_hosts() { scripts/hosts-test.sh; }
+part_hosts() { scripts/hosts-test.sh "$1"; }
 part_chaos() { make -s chaos MINUTES=10 SYNC=1; }
 
 # The lowest versions that setup.cfg allows, in front of the virtual environment's.
@@ -71,15 +72,17 @@ part_debian() (
     scripts/deb-test.sh "$package" && IP=4 scripts/hosts-test.sh "$package" faults rehearsal
 )
 
+named=
 for part; do
-    case " $all " in *" $part "*) ;; *) fail "there is no part \"$part\"" "The parts are: $all." ;; esac
+    case " hosts $all " in *" $part "*) ;; *) fail "there is no part \"$part\"" "The parts are: $all." ;; esac
+    if [ "$part" = hosts ]; then named="$named $hosts"; else named="$named $part"; fi
 done
 [ "$(id -u)" = 0 ] || [ $# -gt 0 ] || fail "only root can make the hosts that some parts need" "Run it by sudo, or name parts."
 results=build/release-check/$(fingerprint pgctl tests scripts systemd kubernetes setup.cfg)
 mkdir -p "$results"
 trap 'exit 130' INT
 failed=
-for part in ${*:-$all}; do
+for part in ${named:-$all}; do
     if [ $# = 0 ] && [ -e "$results/$part.passed" ]; then
         say "release-check: $part has passed already"
         continue
@@ -87,7 +90,7 @@ for part in ${*:-$all}; do
     say "release-check: $part"
     begun=$(date +%s)
     rm -f "$results/$part.passed"
-    { "part_${part%-*}" "${part#*-}" && : >"$results/$part.passed"; } 2>&1 | tee "$results/$part.log"
+    { "part_${part%%-*}" "${part#*-}" && : >"$results/$part.passed"; } 2>&1 | tee "$results/$part.log"
     if [ -e "$results/$part.passed" ]; then result=passed; else result=failed failed="$failed $part"; fi
     [ -z "${PYTEST_ARGS:-}" ] || rm -f "$results/$part.passed"
     say "release-check: $part $result after $(($(date +%s) - begun)) s"
