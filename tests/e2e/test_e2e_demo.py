@@ -11,6 +11,7 @@ import pytest
 
 from pgctl.cli.demo import files
 from pgctl.cli.demo.plan import Plan
+from pgctl.cli.doctor import read
 from tests import process
 from tests.e2e.cluster import PGCTL, command_line
 
@@ -87,6 +88,9 @@ def test_detached_listed_and_stopped(demo: Demo) -> None:
     assert demo.run("demo", "status").returncode == 0
     listed = demo.run("-c", str(demo.user_file), "list")
     assert listed.returncode == 0 and "pg1" in listed.stdout and "pg2" in listed.stdout
+    asked = demo.run("-c", str(demo.user_file), "query", "-c", "SELECT 6 * 7")
+    assert asked.returncode == 0 and "42" in asked.stdout, asked.stderr
+    assert read.read_host(str(demo.user_file)) is None, "doctor takes the file for an agent's"
     again = demo.run("demo", "--detach")
     assert again.returncode == 0 and "runs already" in again.stdout
     other = demo.run("demo", "--nodes", "5", "--detach")

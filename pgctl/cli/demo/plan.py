@@ -221,6 +221,7 @@ def ctl_document(plan: Plan) -> dict[str, object]:
         **store_section(plan),
         "restapi": {"connect_address": f"127.0.0.1:{plan.nodes[0].rest_port}"},
         "ctl": {"authentication": _login(plan, "restapi", "pgctl")},
+        "postgresql": {"authentication": {"superuser": _login(plan, "superuser", SUPERUSER)}},
     }
 
 

@@ -187,7 +187,8 @@ def _now(context: CommandContext) -> datetime:
 def read_host(path: str | None) -> LocalAgent | None:
     """Reads the local agent's configuration, or returns None if there is none. Raises ConfigError for invalid YAML."""
     document, source, known = load.ctl_document(path)
-    if not isinstance(document.get("postgresql"), dict):
+    section = document.get("postgresql")
+    if not isinstance(section, dict) or section.keys() == {"authentication"}:  # a login alone is for `psql` and `query`
         return None
     load.act_for_files(document, agent=True)
     reader = Reader(document)

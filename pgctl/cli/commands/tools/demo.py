@@ -185,6 +185,7 @@ def what_to_try(made: Plan) -> list[str]:
         "  pgctl switchover           make another member the primary",
         "  pgctl explain              why each member does what it does",
         f"  {f'http://127.0.0.1:{made.nodes[0].rest_port}/ui':<26} the same in a browser",
+        "  pgctl psql                 a session on the primary; any other client connects like this:",
         f'  PGPASSFILE={shlex.quote(made.path("pgpass"))} psql "$(pgctl dsn) user={SUPERUSER} dbname=postgres"',
         "Then crash something: kill -9 the first process in a member's data/postmaster.pid.",
         f"Data, logs and configuration are in {made.directory}",
