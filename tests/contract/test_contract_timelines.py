@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.model import lsn as lsns
 from pgctl.model.server import Phase
 from pgctl.model.server_config import KnownTimelines, StopMode
 from pgctl.model.timeline import Parting, TimelineHistory
@@ -182,19 +183,21 @@ def test_a_standby_of_the_new_leader_has_its_log(pair):
     assert alpha.server.upstream_history(beta.upstream(), Seconds(60)).parted is None
 
 
-@pytest.mark.parametrize("how", ["crashed", "replay was paused", "started again"])
+@pytest.mark.parametrize("how", ["crashed", "replay was paused", "started again", "started again, and records end alike"])
 def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, pg_bindir, how):
     """It would replay its own WAL beyond the switch point, and receive nothing ever after."""
     alpha, beta = pair
     with member(tmp_path, "gamma", pg_bindir) as gamma:
         gamma.clone_of(alpha)
-        alpha.sql("CREATE TABLE public.t AS SELECT 1 AS i")
+        alpha.sql("CREATE TABLE public.t (i int)")
+        alpha.sql("SELECT pg_switch_wal()")  # so that no page header interrupts what follows
+        alpha.sql("INSERT INTO public.t VALUES (1)")
         assert beta.caught_up(alpha)
         if how == "replay was paused":
             beta.sql("SELECT pg_wal_replay_pause()")
         assert gamma.caught_up(alpha)
         stop_fast(gamma)
-        alpha.sql("INSERT INTO public.t SELECT generate_series(1, 5)")
+        alpha.sql("INSERT INTO public.t SELECT generate_series(1, 40)")
         goal, until = alpha.look().lsn, soon()
         while beta.look().lsn < goal and CLOCK.now() < until:
             CLOCK.sleep(Seconds(0.02))
@@ -204,11 +207,13 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
         alpha.server.kill()
         gamma.server.start(replace(gamma.standby_conf(alpha), upstream=None), deadline=soon())
         assert promoted(gamma) == 2
+        down = beta.look_until(Phase.DOWN)
+        if how.endswith("alike"):
+            write_up_to(gamma, down.wal_end.lsn)
         gamma.sql("INSERT INTO public.t SELECT generate_series(1, 100)")
         switch = gamma.server.timeline_history(2).switches[-1].lsn
-        down = beta.look_until(Phase.DOWN)
         assert down.control.minimum_recovery_lsn <= switch < down.wal_end.lsn
-        if how == "started again":
+        if how.startswith("started again"):
             theirs, own = (Path(one.section.data_dir) / "pg_wal" / "00000002.history" for one in (gamma, beta))
             own.write_text(theirs.read_text())  # as an archive gives it before the start
             beta.server.start(beta.standby_conf(gamma), deadline=soon())
@@ -221,6 +226,14 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
         assert beta.caught_up(gamma)
         assert history(beta, gamma).parted is None
         assert beta.sql("SELECT count(*) FROM public.t") == [(101,)]
+
+
+def write_up_to(one, end):
+    """Writes records of 56 and 64 bytes, the last of which ends there."""
+    one.sql("CHECKPOINT")
+    while (left := end - lsns.parse(one.sql("SELECT pg_current_wal_insert_lsn()::text")[0][0])) > 0:
+        one.sql(f"SELECT pg_logical_emit_message(false, '', repeat('x', {8 if left % 56 else 0}))")
+    assert left == 0
 
 
 def history(one, upstream):

@@ -29,8 +29,8 @@ from pgctl.primitives.units import Instant
 
 _HEAD = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
-_PAGE, _PAGE_HEADER = 1024, 40
-"""The smallest page of WAL, and the longest header before its first record."""
+_TAIL = 128 * 1024
+"""Bytes before a position in which the record that ends there is looked for."""
 _READ = "SELECT encode(pg_read_binary_file(%s, %s::bigint, %s::bigint, true), 'hex')"
 _FLUSHED = """SELECT pg_walfile_name(pg_current_wal_flush_lsn()), pg_current_wal_flush_lsn()::text
 WHERE NOT pg_is_in_recovery()"""
@@ -52,9 +52,9 @@ def parting(
     if control is None:
         return None
     timeline = max(control.last_timeline, segments.newest_timeline(instance) or 0)
-    if replayed is not None and _within_record(instance, timeline, replayed, deadline):
-        return Parting.SEEN_BY_REWIND
     own = timeline_history.local(instance, timeline) or TimelineHistory(timeline)
+    if replayed is not None and _ends_former_timeline(instance, own, replayed, deadline):
+        return Parting.SEEN_BY_REWIND
     if not timelines.agree(own, theirs):
         return Parting.UNSEEN if timeline == theirs.timeline else Parting.SEEN_BY_REWIND
     begin = own.switches[-1].lsn if own.switches else Lsn(0)
@@ -70,15 +70,17 @@ def parting(
     return None
 
 
-def _within_record(instance: Instance, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
-    """Whether the replay position lies inside a record of this timeline, and not at a record's boundary.
+def _ends_former_timeline(instance: Instance, own: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
+    """Whether a standby has replayed an earlier timeline beyond its switch point, up to the end of its local WAL.
 
-    That happens when a standby has replayed an older timeline beyond the point where the new one forks.
+    It does so if it gets the next history file before that timeline's WAL. No record ever follows its last one.
     """
-    with suppress(ServerError):
-        following = _first_record(instance, timeline, replayed, deadline)
-        return following is not None and following > replayed + (0 if replayed % _PAGE else _PAGE_HEADER)
-    return False
+    present = segments.timelines_with(instance)
+    return any(
+        waldump.find_end(instance, switch.timeline, Lsn(max(switch.lsn, replayed - _TAIL)), deadline) == replayed
+        for switch in own.switches
+        if switch.lsn < replayed and switch.timeline in present
+    )
 
 
 def _ahead(instance: Instance, upstream: Upstream, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
