@@ -1,5 +1,6 @@
 """Data that cannot become consistent any more: what real servers and pg_rewind leave, and what is made of it."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ from pgctl.model.server import Phase
 from pgctl.model.server_config import StopMode
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
-from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon, stop_fast
+from tests.contract.pg_fixtures import CLOCK, DYNAMIC, Member, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
@@ -47,7 +48,9 @@ def test_a_copy_that_lacks_its_first_wal_names_it(tmp_path: Path, pg_bindir: Pat
             assert found in beta.look().problem
 
 
-def test_a_rewind_that_was_cut_short_is_not_started_and_can_be_done_again(tmp_path: Path, pg_bindir: Path) -> None:
+@pytest.fixture
+def half_rewound(tmp_path: Path, pg_bindir: Path) -> Iterator[tuple[Member, Member]]:
+    """A member whose rewind was cut short and that is not started, and its source."""
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
         beta.clone_of(alpha.bootstrap())
         assert beta.caught_up(alpha)
@@ -63,10 +66,25 @@ def test_a_rewind_that_was_cut_short_is_not_started_and_can_be_done_again(tmp_pa
         obstacle.chmod(0o600)
         with pytest.raises(ServerError, match="a rewind of the data was cut short"):
             alpha.server.start(conf, deadline=soon())
-        alpha.server.rewind(beta.upstream(), conf)
-        alpha.server.start(conf, deadline=soon())
-        assert alpha.caught_up(beta)
-        alpha.server.stop(StopMode.FAST, deadline=soon())
+        yield alpha, beta
+
+
+@pytest.mark.pg(">= 14")
+def test_a_rewind_that_was_cut_short_is_not_started_and_can_be_done_again(half_rewound: tuple[Member, Member]) -> None:
+    alpha, beta = half_rewound
+    conf = alpha.standby_conf(beta)
+    alpha.server.rewind(beta.upstream(), conf)
+    alpha.server.start(conf, deadline=soon())
+    assert alpha.caught_up(beta)
+    alpha.server.stop(StopMode.FAST, deadline=soon())
+
+
+def test_a_rewind_that_left_no_pg_control_is_named_as_the_cause(half_rewound: tuple[Member, Member]) -> None:
+    """pg_rewind 13 does so by itself: it empties each file before it fetches any."""
+    alpha, _ = half_rewound
+    Path(alpha.section.data_dir, "global", "pg_control").write_bytes(b"")
+    found = alpha.look()
+    assert found.phase is Phase.UNREADABLE and "an interrupted rewind" in found.problem and "reinitialize" in found.problem
 
 
 def test_obstacles_to_a_rewind_are_not_taken_for_broken_data(tmp_path: Path, pg_bindir: Path) -> None:

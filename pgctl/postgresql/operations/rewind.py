@@ -45,9 +45,10 @@ _CAUSES = (
 )  # fmt: skip
 _OF_SOURCE = (
     r"could not connect|connection to server|server closed the connection|terminating connection|could not (send|receive)"
-    r"|could not (run query|clear search_path|prepare|fetch)|error running query"
+    r"|could not (run query|clear search_path|prepare|fetch|translate host name)|error running query"
+    r"|pg_rewind: fatal: (FATAL:|timeout expired|fe_sendauth|SSL|could not make a writable)"
 )
-"""pg_rewind's messages about its session with the source. Source: libpq_source.c."""
+"""pg_rewind's messages about its session with the source; the last are those of libpq 13. Source: libpq_source.c."""
 
 
 def prepare_source(instance: Instance, source: Upstream) -> int:

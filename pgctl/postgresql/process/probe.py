@@ -15,7 +15,7 @@ from pgctl.model.server import UNANSWERED, ControlData, Phase, Postmaster, Serve
 from pgctl.postgresql import files
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, holdups, missing_wal, pending_restart, without_session
+from pgctl.postgresql.process import controldata, holdups, missing_wal, pending_restart, rewinding, without_session
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection, queries, wraparound
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, SessionRefused
@@ -117,6 +117,8 @@ class Probe:
             files.is_empty(data_dir)
         except OSError as error:
             return f'"{data_dir}" cannot be read: {error.strerror}'
+        if rewinding.cut_short(data_dir):  # pg_rewind 13 empties pg_control first
+            return f'an interrupted rewind left "{data_dir}" without its pg_control; reinitialize the member to replace it'
         return f'"{data_dir}" is not empty, but holds no global/pg_control; reinitialize the member to replace it'
 
     def _not_up(self, phase: Phase, postmaster: Postmaster | None) -> ServerState:
