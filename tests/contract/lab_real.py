@@ -174,12 +174,18 @@ class RealLab:
         send_all(self._stopped.pop(member, ()), signal.SIGCONT)
 
     def fill_disk(self, member: str) -> None:
-        with open(self._ballast, "wb", buffering=0) as ballast, suppress(OSError):
-            while ballast.write(FILL):
-                pass
-        with closing(self.session(member)) as found, found.cursor() as cursor, suppress(psycopg2.Error):
-            while True:
-                cursor.execute("SELECT pg_logical_emit_message(true, 'a test', repeat('x', 200000))")
+        """Clients keep writing: crash recovery may find room for its checkpoint, and then free a segment."""
+
+        def has_ended() -> bool:
+            with open(self._ballast, "ab", buffering=0) as ballast, suppress(OSError):
+                while ballast.write(FILL):
+                    pass
+            with suppress(psycopg2.Error), closing(self.session(member)) as found, found.cursor() as cursor:
+                while True:
+                    cursor.execute("SELECT pg_logical_emit_message(true, 'a test', repeat('x', 200000))")
+            return self.look(member).phase is Phase.DOWN
+
+        self.until(has_ended)
 
     def empty_disk(self, member: str) -> None:
         self._ballast.unlink()
@@ -197,3 +203,4 @@ class RealLab:
             jobs.cancel("the end of a test")
             jobs.wait(Seconds(20.0))
         self._stack.close()
+        self._ballast.unlink(missing_ok=True)

@@ -169,8 +169,10 @@ def test_a_subscription_goes_on_with_the_new_password_of_its_role(pair: tuple[Me
     follow_with("former")
     run(serving, "INSERT INTO public.item VALUES (1)")
     assert arrives(2, PATIENCE)
-    ended = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_replication WHERE usename = 'follower'"
-    run(serving, "ALTER ROLE follower PASSWORD 'new'", ended, "INSERT INTO public.item VALUES (2)")
+    run(serving, "ALTER ROLE follower PASSWORD 'new'")
+    ended = "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE usename = 'follower'"
+    wait_for(lambda: not serving.sql(ended), what="its session to end")
+    run(serving, "INSERT INTO public.item VALUES (2)")
     log = instance_of(serving).start_log
     wait_for(lambda: 'authentication failed for user "follower"' in log.read_text("utf-8"), what="it to be refused")
     assert not arrives(3, 0)
@@ -213,7 +215,8 @@ CREATE SCHEMA shop; SET search_path = shop, public; CREATE TABLE rate (id int PR
 CREATE FUNCTION inner_() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM rate); END';
 CREATE FUNCTION outer_() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN shop.inner_(); END';
 CREATE FUNCTION unused() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN inner_(); END';
-CREATE VIEW rates AS SELECT outer_(); CREATE MATERIALIZED VIEW report AS TABLE rates; CREATE VIEW plain AS SELECT unused();
+CREATE VIEW rates AS SELECT outer_(); CREATE VIEW plain AS SELECT unused();
+CREATE MATERIALIZED VIEW report AS TABLE rates WITH NO DATA;  -- from 17 on it cannot be filled
 ALTER ROLE rewinder IN DATABASE postgres SET default_transaction_read_only = off;
 ALTER ROLE replicator SET default_transaction_read_only = false; ALTER ROLE rewinder SET default_transaction_read_only = on;
 CREATE FUNCTION on_ddl() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';

@@ -54,6 +54,8 @@ def all_connections_taken(of: Member) -> Iterator[None]:
 def test_a_refused_session_does_not_make_a_server_silent(pair: tuple[Member, Member]) -> None:
     """Neither the one that the agent has, nor one that it cannot get."""
     alpha, beta = pair
+    alpha.sql("CREATE TABLE public.t ()")  # a WAL sender shows its position once it has sent something
+    assert beta.caught_up(alpha)
     kept = {one.name: one.look() for one in pair}
     wrong = Credentials("postgres", "no")
     for one, phase in ((alpha, Phase.PRIMARY), (beta, Phase.STANDBY)):
