@@ -105,8 +105,10 @@ END
 printf '%s\n' /etc/needrestart/conf.d/pgctl.conf /etc/apt/apt.conf.d/02autoremove-pgctl >"$root/DEBIAN/conffiles"
 cat >"$root/DEBIAN/prerm" <<'END'
 #!/bin/sh
-[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now pgctl-proxy.path pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
-[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl stop pgctl-keepalived pgctl-pgbouncer pgctl-haproxy
+[ "$1" = remove ] && [ -d /run/systemd/system ] || exit 0
+systemctl disable --now pgctl-proxy.path # first: it would start the next one again
+systemctl disable --now pgctl-proxy pgctl-agent pgctl-etcd pgctl-watchdog
+systemctl stop pgctl-keepalived pgctl-pgbouncer pgctl-haproxy
 END
 chmod 755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"
 
