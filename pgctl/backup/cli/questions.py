@@ -50,7 +50,7 @@ class Given(NamedTuple):
 def read(text: str, given: Given, salt: str, *, lasting: bool = True) -> repository.Repository:
     """The repository at this location; its passphrase is empty unless one was given. Raises UsageError, PgctlError.
 
-    `lasting`: the cluster goes on using its keys. Call it before root becomes another user, who could not read root's files.
+    `lasting`: the cluster keeps using its keys. Call it before root becomes another user, who could not read root's files.
     """
     location, extra = repository.read_location(text), dict(map(tuning.read_option, given.extra))
     passphrase = _secret(given.passphrase_file, "PGCTL_PASSPHRASE")

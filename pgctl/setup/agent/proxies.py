@@ -1,6 +1,6 @@
 """The agent's part in the cluster's choice of proxies: it says whether this host can follow, and wakes the follower.
 
-Only root can start the proxies, so pgctl-proxy.service does that, and takes its orders from the DCS alone. A host without
+Only root can start the proxies, so pgctl-proxy.service does that, and takes its settings from the DCS alone. A host without
 proxies runs no such process: pgctl-proxy.path starts it when the agent writes a file.
 """
 
