@@ -16,6 +16,7 @@ for n in 1 2 3; do
     say "host $n loses its disk, and joins again"
     scripts/hosts.sh crash $n
     writes_continue
+    await on $other "pgctl list | grep -q 'db$n .*unreachable'" # until its lease has ended, the name is taken
     scripts/hosts.sh wipe $n
     install $n
     refused "valid only once" join $n "pgctl join $(address $other) ${line##* }"
