@@ -4,7 +4,7 @@
 # A part that passes is recorded in build/release-check, for this state of the source. So a run that was interrupted, or that
 # had a failure, continues with what is left. Each part's output is kept there too. Needs root, and `make services`.
 # Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. So is each file of scripts/hosts-test, such
-# as hosts-faults; "hosts" names all of those. PYTEST_ARGS narrows the tests of a part, which is then not recorded.
+# as hosts-faults; "hosts" names all of those. PYTEST_ARGS and IP narrow a part, which is then not recorded.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -92,7 +92,7 @@ for part in ${named:-$all}; do
     rm -f "$results/$part.passed"
     { "part_${part%%-*}" "${part#*-}" && : >"$results/$part.passed"; } 2>&1 | tee "$results/$part.log"
     if [ -e "$results/$part.passed" ]; then result=passed; else result=failed failed="$failed $part"; fi
-    [ -z "${PYTEST_ARGS:-}" ] || rm -f "$results/$part.passed"
+    [ -z "${PYTEST_ARGS:-}${IP:-}" ] || rm -f "$results/$part.passed"
     say "release-check: $part $result after $(($(date +%s) - begun)) s"
 done
 [ -z "$failed" ] || fail "these parts failed:$failed" "Their output is in $results."
