@@ -29,6 +29,8 @@ from pgctl.primitives.units import Instant
 
 _HEAD = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
+_PAGE, _PAGE_HEADER = 1024, 40
+"""The smallest page of WAL, and the longest header before its first record."""
 _TAIL = 128 * 1024
 """Bytes before a position in which the record that ends there is looked for."""
 _READ = "SELECT encode(pg_read_binary_file(%s, %s::bigint, %s::bigint, true), 'hex')"
@@ -53,7 +55,7 @@ def parting(
         return None
     timeline = max(control.last_timeline, segments.newest_timeline(instance) or 0)
     own = timeline_history.local(instance, timeline) or TimelineHistory(timeline)
-    if replayed is not None and _ends_former_timeline(instance, own, replayed, deadline):
+    if replayed is not None and _passed_switch_point(instance, own, replayed, deadline):
         return Parting.SEEN_BY_REWIND
     if not timelines.agree(own, theirs):
         return Parting.UNSEEN if timeline == theirs.timeline else Parting.SEEN_BY_REWIND
@@ -70,11 +72,16 @@ def parting(
     return None
 
 
-def _ends_former_timeline(instance: Instance, own: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
-    """Whether a standby has replayed an earlier timeline beyond its switch point, up to the end of its local WAL.
+def _passed_switch_point(instance: Instance, own: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
+    """Whether a standby has replayed an earlier timeline beyond its switch point, so that no record follows its last one.
 
-    It does so if it gets the next history file before that timeline's WAL. No record ever follows its last one.
+    Its position is then inside a record of this timeline. If a record happens to end there, only the end of the earlier
+    timeline's local WAL shows it.
     """
+    with suppress(ServerError):
+        following = _first_record(instance, own.timeline, replayed, deadline)
+        if following is not None and following > replayed + (0 if replayed % _PAGE else _PAGE_HEADER):
+            return True
     present = segments.timelines_with(instance)
     return any(
         waldump.find_end(instance, switch.timeline, Lsn(max(switch.lsn, replayed - _TAIL)), deadline) == replayed
