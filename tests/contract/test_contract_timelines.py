@@ -189,15 +189,15 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
     alpha, beta = pair
     with member(tmp_path, "gamma", pg_bindir) as gamma:
         gamma.clone_of(alpha)
-        alpha.sql("CREATE TABLE public.t (i int)")
-        alpha.sql("SELECT pg_switch_wal()")  # so that no page header interrupts what follows
-        alpha.sql("INSERT INTO public.t VALUES (1)")
+        alpha.sql("CREATE TABLE public.t AS SELECT 1 AS i")
         assert beta.caught_up(alpha)
         if how == "replay was paused":
             beta.sql("SELECT pg_wal_replay_pause()")
         assert gamma.caught_up(alpha)
         stop_fast(gamma)
-        alpha.sql("INSERT INTO public.t SELECT generate_series(1, 40)")
+        if how.endswith("alike"):  # beyond the page images that a promoted server writes, and far from a page header
+            write_up_to(alpha, (alpha.look().lsn // 8192 + 16) * 8192 + 2048)
+        alpha.sql("INSERT INTO public.t SELECT generate_series(1, 5)")
         goal, until = alpha.look().lsn, soon()
         while beta.look().lsn < goal and CLOCK.now() < until:
             CLOCK.sleep(Seconds(0.02))
@@ -230,10 +230,12 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
 
 def write_up_to(one, end):
     """Writes records of 56 and 64 bytes, the last of which ends there."""
-    one.sql("CHECKPOINT")
-    while (left := end - lsns.parse(one.sql("SELECT pg_current_wal_insert_lsn()::text")[0][0])) > 0:
-        one.sql(f"SELECT pg_logical_emit_message(false, '', repeat('x', {8 if left % 56 else 0}))")
-    assert left == 0
+    one.sql(f"""DO $$ DECLARE room bigint; BEGIN LOOP
+        room := '{lsns.show(end)}' - pg_current_wal_insert_lsn();
+        EXIT WHEN room = 0;
+        ASSERT room > 0;
+        PERFORM pg_logical_emit_message(false, '', repeat('x', CASE WHEN mod(room, 56) = 0 THEN 0 ELSE 8 END));
+    END LOOP; END $$""")
 
 
 def history(one, upstream):
