@@ -152,11 +152,11 @@ class Stage:
     def _move_address(self, wanted: list[int]) -> None:
         if self._holders() not in ([n] for n in wanted):
             others = [n for n in HOSTS if n not in wanted]
-            for n in others:
-                hosts("on", n, "systemctl stop pgctl-keepalived")
+            for n in others:  # whenever pgctl-proxy starts again, it starts keepalived
+                hosts("on", n, "systemctl stop pgctl-proxy pgctl-keepalived")
             wait("the address to move", lambda: self._holders() in ([n] for n in wanted))
             for n in others:
-                hosts("on", n, "systemctl start pgctl-keepalived")
+                hosts("on", n, "systemctl start pgctl-proxy")
 
     def _prepare(self, loss: Loss) -> int:
         """Returns the host to lose."""
@@ -228,4 +228,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except subprocess.CalledProcessError as failure:
+        sys.exit(f"{failure}\n{failure.stderr}")

@@ -49,10 +49,10 @@ make_leader() { # N: only a synchronous standby may take over
     await on "$1" "pgctl list | grep -c 'Sync Standby' | grep -qx 1"
 }
 holds() { [ "$(holder)" = "$1" ]; }
-make_holder() { # N
-    for each in 1 2 3; do [ $each = "$1" ] || on $each systemctl stop pgctl-keepalived; done
+make_holder() { # N: whenever pgctl-proxy starts again, it starts keepalived
+    for each in 1 2 3; do [ $each = "$1" ] || on $each systemctl stop pgctl-proxy pgctl-keepalived; done
     await holds "$1"
-    for each in 1 2 3; do on $each systemctl start pgctl-keepalived; done
+    for each in 1 2 3; do on $each systemctl start pgctl-proxy; done
 }
 settled() { healthy "$1" >/dev/null && await on "$1" "pgctl doctor | grep 'no errors'"; }
 timeouts() { grep -c 'Query read timeout' "$place/errors-node" || true; }

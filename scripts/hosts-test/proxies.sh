@@ -27,9 +27,9 @@ for port in 5000 6432; do await writes 50 $port; done
 await on 1 pgctl status
 
 say "a path that is broken is not healthy"
-for n in 1 2 3; do on $n systemctl stop pgctl-keepalived; done
+for n in 1 2 3; do on $n systemctl stop pgctl-proxy pgctl-keepalived; done
 unhealthy "$virtual"
-for n in 1 2 3; do on $n systemctl start pgctl-keepalived; done
+for n in 1 2 3; do on $n systemctl start pgctl-proxy; done
 await on 1 pgctl status
 
 say "the ways back"
