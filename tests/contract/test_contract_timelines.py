@@ -183,7 +183,10 @@ def test_a_standby_of_the_new_leader_has_its_log(pair):
     assert alpha.server.upstream_history(beta.upstream(), Seconds(60)).parted is None
 
 
-@pytest.mark.parametrize("how", ["crashed", "replay was paused", "started again", "started again, and records end alike"])
+@pytest.mark.parametrize(
+    "how",
+    ["crashed", "replay was paused", "started again", "started again, and records end alike", "started again, WAL switch"],
+)
 def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, pg_bindir, how):
     """It would replay its own WAL beyond the switch point, and receive nothing ever after."""
     alpha, beta = pair
@@ -198,6 +201,8 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
         if how.endswith("alike"):  # beyond the page images that a promoted server writes, and far from a page header
             write_up_to(alpha, (alpha.look().lsn // 8192 + 16) * 8192 + 2048)
         alpha.sql("INSERT INTO public.t SELECT generate_series(1, 5)")
+        if how.endswith("switch"):
+            alpha.sql("SELECT pg_switch_wal()")
         goal, until = alpha.look().lsn, soon()
         while beta.look().lsn < goal and CLOCK.now() < until:
             CLOCK.sleep(Seconds(0.02))
@@ -210,6 +215,8 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
         down = beta.look_until(Phase.DOWN)
         if how.endswith("alike"):
             write_up_to(gamma, down.wal_end.lsn)
+        if how.endswith("switch"):  # as archive_timeout does on both
+            gamma.sql("SELECT pg_switch_wal()")
         gamma.sql("INSERT INTO public.t SELECT generate_series(1, 100)")
         switch = gamma.server.timeline_history(2).switches[-1].lsn
         assert down.control.minimum_recovery_lsn <= switch < down.wal_end.lsn

@@ -18,7 +18,7 @@ from contextlib import suppress
 from pgctl.model import lsn as lsns
 from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
-from pgctl.model.server import ControlData
+from pgctl.model.server import ControlData, WalEnd
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
@@ -31,8 +31,6 @@ _HEAD = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
 _PAGE, _PAGE_HEADER = 1024, 40
 """The smallest page of WAL, and the longest header before its first record."""
-_TAIL = 128 * 1024
-"""Bytes before a position in which the record that ends there is looked for."""
 _READ = "SELECT encode(pg_read_binary_file(%s, %s::bigint, %s::bigint, true), 'hex')"
 _FLUSHED = """SELECT pg_walfile_name(pg_current_wal_flush_lsn()), pg_current_wal_flush_lsn()::text
 WHERE NOT pg_is_in_recovery()"""
@@ -82,9 +80,10 @@ def _passed_switch_point(instance: Instance, own: TimelineHistory, replayed: Lsn
         following = _first_record(instance, own.timeline, replayed, deadline)
         if following is not None and following > replayed + (0 if replayed % _PAGE else _PAGE_HEADER):
             return True
-    present = segments.timelines_with(instance)
+    size = segments.size(instance)
+    present = segments.timelines_with(instance, segments.suffix(Lsn(replayed - 1), size)) if size else []
     return any(
-        waldump.find_end(instance, switch.timeline, Lsn(max(switch.lsn, replayed - _TAIL)), deadline) == replayed
+        waldump.read_end(instance, deadline, switch.timeline) == WalEnd(switch.timeline, replayed)
         for switch in own.switches
         if switch.lsn < replayed and switch.timeline in present
     )

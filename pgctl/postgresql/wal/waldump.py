@@ -153,10 +153,13 @@ _last: list[tuple[bytes, WalEnd]] = []
 """The last page that was read, and the end that it showed."""
 
 
-def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
-    """The end of the WAL on the latest local timeline. None if no file shows it, UNKNOWN_END if the deadline passes."""
+def read_end(instance: Instance, deadline: Instant, timeline: int | None = None) -> WalEnd | None:
+    """The end of the local WAL on a timeline, by default the latest.
+
+    None if no file shows it, UNKNOWN_END if the deadline passes.
+    """
     try:
-        segment = _last_segment(instance)
+        segment = _last_segment(instance, timeline)
         if segment is None:
             return None
         name, (begin, size, page) = segment
@@ -171,10 +174,10 @@ def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
             content = os.pread(file.fileno(), page, (fits - 1) * page)
     except OSError:
         return None
-    for last, end in _last:
-        if last == content:
-            return end
     since, timeline = Lsn(begin + max(0, fits - _PAGES_BEFORE) * page), int(name[:8], 16)
+    for last, end in _last:
+        if last == content and end.timeline == timeline:
+            return end
     end = WalEnd(timeline, find_end(instance, timeline, since, deadline))
     if instance.clock.now() >= deadline:
         return UNKNOWN_END
@@ -182,10 +185,10 @@ def read_end(instance: Instance, deadline: Instant) -> WalEnd | None:
     return end
 
 
-def _last_segment(instance: Instance) -> tuple[str, _FirstPage] | None:
+def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, _FirstPage] | None:
     """The last segment in use, whose first page has the address that matches its name."""
     names = segments.names(instance)
-    names = [name for name in names if name[:8] == names[-1][:8]]
+    names = [name for name in names if int(name[:8], 16) == (timeline or int(names[-1][:8], 16))]
 
     def is_recycled(name: str) -> bool:
         first = _first_page(instance, name)
