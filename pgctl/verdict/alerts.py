@@ -74,6 +74,7 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
     """The state after one poll, and the alert that this member has to send now."""
     others = {each.name: published for each in reading.answers if (published := _published(own_fields(each)))}
     others.pop(me, None)
+    sends = _sends(me, {**others, me: state})  # by what the others know of this member, which this poll may outdate
     state = _with_record(state, _latest((state.record, *(each.record for each in others.values()))), now)
     verdict, failover = judge.judge(reading), _last_failover(reading)
     last, seen = state.record, _keys(verdict)
@@ -100,9 +101,11 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
         lasted = now - _since(state.better_since, now) >= state.calm_for
     else:
         lasted = bool(old) and now - _since(state.better_since, now) >= WORSE_FOR
-    if not (news or lasted) or now < state.retry_at or not _sends(me, {**others, me: state}):
+    if not (news or lasted) or now < state.retry_at or not sends:
         return state, None
     record = Record(last.serial + 1, verdict.level, seen, news.at if news else last.failover)
+    if news and verdict.level is Level.HEALTHY:  # a recovery has an alert of its own, once it has lasted
+        record = record._replace(level=last.level, findings=last.findings)
     if fewer and not news:  # not worth an alert, but what has ended is news when it returns
         return _with_record(state, record, now), None
     text = _text(verdict, me, leader_change.describe(reading.known.journal, news) if news and reading.known else "")

@@ -10,6 +10,7 @@ from tests.unit.agent import site
 from tests.unit.verdict.readings import healthy, read
 
 STOPPED = site.changed(healthy(), "c", state="stopped")
+LEADERLESS = site.cluster("a", "b", "c", leader=None, journal=healthy().journal)
 
 
 class Members:
@@ -18,15 +19,14 @@ class Members:
         self.now, self.texts = 0.0, []
         assert self.live(20, healthy()) == [], "the failover of an hour ago is not news"
 
-    def live(self, seconds, cluster, *, lost="", refused="", without_dcs=""):
-        """Returns (member, kind) of the alerts that were delivered."""
+    def live(self, seconds, cluster, *, lost="", refused="", without_dcs="", at_once=False):
+        """Returns (member, kind) of the alerts that were delivered. With `at_once` all ask before any has judged."""
         sent = []
         for _ in range(seconds // 5):
             self.now += 5
+            asked = dict(self.states) if at_once else self.states
             for name in (each for each in "cab" if each not in lost):
-                own = {
-                    each: {"alerts": json.loads(json.dumps(alerts.to_mapping(state)))} for each, state in self.states.items()
-                }
+                own = {each: {"alerts": json.loads(json.dumps(alerts.to_mapping(state)))} for each, state in asked.items()}
                 reading = read(cluster, lost=lost, own=own)
                 if name in without_dcs:
                     reading = read(
@@ -64,7 +64,7 @@ def test_a_rolling_restart_is_not_reported_and_endless_restarts_are():
 
 def test_a_moment_of_trouble_during_a_recovery_is_not_reported():
     members = Members()
-    assert members.live(30, site.cluster("a", "b", "c", leader=None, journal=healthy().journal)) == [("a", "down")]
+    assert members.live(30, LEADERLESS) == [("a", "down")]
     assert members.live(30, healthy()) + members.live(5, STOPPED) + members.live(30, healthy()) == [("a", "healthy")]
 
 
@@ -119,6 +119,13 @@ def test_another_member_reports_the_failover_and_the_returning_one_does_not_repe
     assert members.live(120, after) == [("a", "healthy")]
 
 
+def test_a_failover_that_ends_an_outage_is_followed_by_the_recovery():
+    """A pager closes its incident on `healthy`."""
+    members = Members()
+    assert members.live(30, LEADERLESS) == [("a", "down")]
+    assert members.live(600, failed_over()) == [("a", "failover"), ("a", "healthy")]
+
+
 def test_an_agent_that_starts_right_after_a_failover_does_not_hide_it():
     members = Members()
     members.states["a"] = Alerting()
@@ -135,13 +142,17 @@ def test_a_point_in_time_recovery_is_not_sent_as_a_failover():
 def test_alerts_need_no_leader_and_no_dcs():
     members = Members()
     assert members.live(60, healthy(), without_dcs="abc") == [("a", "degraded")]
-    assert members.live(60, site.cluster("a", "b", "c", leader=None, journal=healthy().journal), without_dcs="abc") == [
-        ("a", "down")
-    ]
+    assert members.live(60, LEADERLESS, without_dcs="abc") == [("a", "down")]
 
 
 def test_a_member_that_reads_the_dcs_goes_first():
     assert Members().live(60, STOPPED, without_dcs="a") == [("b", "degraded")]
+
+
+def test_members_agree_on_the_sender_while_the_dcs_returns():
+    members = Members()
+    assert members.live(20, LEADERLESS, without_dcs="abc") == []
+    assert members.live(30, LEADERLESS, without_dcs="a", at_once=True) == [("a", "down")]
 
 
 def test_another_member_tries_when_a_delivery_fails():
