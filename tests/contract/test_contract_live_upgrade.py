@@ -270,8 +270,16 @@ def test_large_tables_have_as_many_rows_but_for_those_that_are_written_meanwhile
 
             return rows.same_number(one, other, wide, CLOCK, caught_up, soon())
 
+        def wait_for_statistics(count: int) -> None:
+            """Rows that are reported late would count as written meanwhile."""
+            query, until = "SELECT n_tup_ins + n_tup_del FROM pg_stat_user_tables WHERE relname = 'wide'", soon()
+            while one.row(query, None, until) != (count,):
+                CLOCK.sleep(Seconds(0.1))
+
+        wait_for_statistics(20000)
         assert wide.large and same()
         assert same("INSERT INTO public.wide SELECT n FROM generate_series(1, 50) n", "DELETE FROM public.wide WHERE n = 7")
+        wait_for_statistics(20052)
         other.rows("DELETE FROM public.wide WHERE n = 5", None, soon())
         assert not same()
 

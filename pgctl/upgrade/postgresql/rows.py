@@ -1,7 +1,8 @@
 """Compares a table on two servers: a small one in full, a large one by its latest rows and its row count.
 
 Counting a large table takes long, and clients would have to wait. So it is counted while they still write. The subscriber
-lags then, so the counts may differ by the number of rows written meanwhile.
+lags then, so the counts may differ by the number of rows written meanwhile. The statistics that give it come late, so it
+may include those of the moments before.
 """
 
 from collections.abc import Callable
