@@ -254,7 +254,9 @@ def test_a_replay_that_ends_short_is_no_success_and_continues(build, tmp_path):
     found = cluster.pgctl("recover", "--to", moment, "--force", timeout=120)
     assert found.returncode == 1 and f"pgctl reinit demo {name}" in found.stderr, found
     assert cluster.leader() == leader and cluster.writable(leader)
-    cluster.kill_agent(name)
+    cluster.signal_agent(name, signal.SIGTERM)  # after a kill its server might be starting, and miss the file
+    cluster.agents[name].wait(timeout=60)
+    assert cluster.server(name) is None
     Path(cluster.plan.data_dir(cluster.plan.node(name)), "recovery.signal").unlink()
     away.unlink()
     cluster.start_agent(name)
