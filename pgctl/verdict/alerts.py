@@ -59,6 +59,7 @@ class Alerting(NamedTuple):
     """Alerts were on when this agent started, so it may have forgotten a record."""
     troubles: Mapping[str, float] = MappingProxyType({})
     """Each present trouble → since when it has lasted."""
+    is_sender: bool = False
 
 
 class Alert(NamedTuple):
@@ -74,7 +75,6 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
     """The state after one poll, and the alert that this member has to send now."""
     others = {each.name: published for each in reading.answers if (published := _published(own_fields(each)))}
     others.pop(me, None)
-    sends = _sends(me, {**others, me: state})  # by what the others know of this member, which this poll may outdate
     state = _with_record(state, _latest((state.record, *(each.record for each in others.values()))), now)
     verdict, failover = judge.judge(reading), _last_failover(reading)
     last, seen = state.record, _keys(verdict)
@@ -101,7 +101,9 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
         lasted = now - _since(state.better_since, now) >= state.calm_for
     else:
         lasted = bool(old) and now - _since(state.better_since, now) >= WORSE_FOR
-    if not (news or lasted) or now < state.retry_at or not sends:
+    # A new sender waits a poll: the former one may be sending, or only seem absent. A failover cannot wait.
+    was_sender, state = state.is_sender, state._replace(is_sender=_sends(me, {**others, me: state}))
+    if not (news or (lasted and was_sender)) or now < state.retry_at or not state.is_sender:
         return state, None
     record = Record(last.serial + 1, verdict.level, seen, news.at if news else last.failover)
     if news and verdict.level is Level.HEALTHY:  # a recovery has an alert of its own, once it has lasted

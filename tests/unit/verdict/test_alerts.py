@@ -155,6 +155,13 @@ def test_members_agree_on_the_sender_while_the_dcs_returns():
     assert members.live(30, LEADERLESS, without_dcs="a", at_once=True) == [("a", "down")]
 
 
+def test_a_member_that_finds_no_other_for_a_moment_does_not_repeat_an_alert():
+    """When the DCS returns, the members' keys have expired."""
+    members = Members()
+    assert members.live(20, LEADERLESS) + members.live(5, LEADERLESS, lost="bc") == [("a", "down")]
+    assert members.live(5, LEADERLESS, lost="ab") + members.live(30, LEADERLESS) == []
+
+
 def test_another_member_tries_when_a_delivery_fails():
     assert Members().live(600, STOPPED, refused="a") == [("b", "degraded")]
 
