@@ -21,6 +21,9 @@ from tests.versions import beside_others, later_version, side_by_side
 
 TESTS = Path(__file__).parent
 
+collect_ignore = ["hosts"]
+"""The tests on hosts need root and take minutes each. They are collected only if they are named, as by `make hosts-test`."""
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--rewrite", action="store_true", help="write what the scenarios give now, to be read before commit")
@@ -78,7 +81,7 @@ def pytest_xdist_auto_num_workers() -> int:
     return (os.cpu_count() or 1) + 2
 
 
-ORDER = ("unit", "scenarios", "properties", "docs", "mutants", "checks", "sim", "chaos", "contract", "e2e")
+ORDER = ("unit", "scenarios", "properties", "docs", "mutants", "checks", "sim", "chaos", "contract", "e2e", "hosts")
 """The folders of tests, the quick ones first."""
 
 
