@@ -200,6 +200,8 @@ class ServerState:
     replay_paused: bool = False
     replay_blockers: tuple[str, ...] = ()
     """The sessions that replay waits for, in words."""
+    apply_delay: float = 0.0
+    """A standby's recovery_min_apply_delay in seconds."""
     delayed_by: float = 0.0
     """recovery_min_apply_delay in seconds, while replay has WAL that it holds back for that reason."""
     awaits_wal: bool = False

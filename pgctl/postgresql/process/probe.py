@@ -236,6 +236,7 @@ class Probe:
             replication_state="streaming" if streaming else archive,
             next_record_end=waldump.next_record_end(self._instance, replayed) if replayed else None,
             detached=row["detached"],
+            apply_delay=float(row["apply_delay"]) if recovering else 0.0,
             upstream_lsn=queries.position(heard),
             senders=queries.senders(row["senders"]),
             slots=queries.slots(row["slots"]),
