@@ -87,13 +87,18 @@ old_foundation= old_sources=
 if [ -r "$stamp" ]; then
     { read -r old_foundation && read -r old_sources; } <"$stamp" || true
 fi
-if [ "$old_foundation" != "$foundation" ]; then
+# The foundation's last word stands for the requirements. pip can add those to an environment that exists.
+if [ "${old_foundation% *}" != "${foundation% *}" ]; then
     say "making a virtual environment in $venv"
     [ -L .venv ] && rm -f .venv
     rm -rf "$venv"
     # `python -m venv`, which Ctrl-C ends without a traceback.
     "$python" -c 'import signal, sys, venv; signal.signal(signal.SIGINT, signal.SIG_DFL); venv.main(sys.argv[1:])' "$venv"
     pip 'setuptools>=66' wheel
+    pip_pgctl '[all,dev]'
+elif [ "$old_foundation" != "$foundation" ]; then
+    say "bringing the packages in $venv up to date"
+    rm -f "$stamp"
     pip_pgctl '[all,dev]'
 elif [ "$old_sources" != "$sources" ]; then
     say "bringing pgctl in $venv up to date"
