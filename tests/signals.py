@@ -8,7 +8,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 STANDS = 10.0
@@ -16,7 +16,7 @@ STANDS = 10.0
 
 
 def send(process: "subprocess.Popen[bytes]", number: signal.Signals) -> None:
-    """`number` to a child of ours; returns once it has stopped, when that was asked. One that has ended gets nothing."""
+    """Sends the signal, unless the process has ended. After SIGSTOP it returns once the process has stopped."""
     process.send_signal(number)
     if number is signal.SIGSTOP and process.returncode is None:
         _wait_stopped(process.pid)
@@ -30,8 +30,16 @@ def send_all(pids: Iterable[int], number: signal.Signals) -> None:
 
 
 def _wait_stopped(pid: int) -> None:
-    """The parent hears of it when all threads stand: waitpid(2), WUNTRACED. What is heard here others can hear still."""
+    """Waits until each thread has stopped or ended."""
     began = time.monotonic()
-    while os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG) is None:
+    while not all(state in "TtZX" for state in _thread_states(pid)):
         assert time.monotonic() - began < STANDS, f"process {pid} has not stopped within {STANDS} s"
         time.sleep(0.001)
+
+
+def _thread_states(pid: int) -> Iterator[str]:
+    """Yields the state of each thread, as a letter of proc(5)."""
+    with suppress(FileNotFoundError, ProcessLookupError):
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            with suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/task/{thread}/stat", "rb") as file:
+                yield file.read().rpartition(b")")[2].split()[0].decode()

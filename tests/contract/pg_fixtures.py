@@ -4,6 +4,9 @@
 """
 
 import atexit
+import base64
+import hashlib
+import hmac
 import os
 import shutil
 import subprocess
@@ -59,6 +62,18 @@ _INITIALIZED: dict[str, Path] = {}
 """What initdb made, by what it was given."""
 
 
+def _secret_of_one_round(password: str) -> str:
+    """Returns the password as a SCRAM secret (RFC 5802), which PostgreSQL stores as it is.
+
+    With the usual 4096 rounds, each login would cost the client more processor time than the session costs the server.
+    """
+    salt = os.urandom(16)
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 1)
+    stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    server_key = hmac.digest(salted, b"Server Key", "sha256")
+    return "SCRAM-SHA-256$1:{}${}:{}".format(*(base64.b64encode(each).decode() for each in (salt, stored_key, server_key)))
+
+
 class TriedServer(Server):
     """With what tests do to it besides."""
 
@@ -76,7 +91,10 @@ class TriedServer(Server):
         if given not in _INITIALIZED:
             place = Path(tempfile.mkdtemp(prefix="initdb-"))
             atexit.register(shutil.rmtree, place, ignore_errors=True)
-            bootstrap.create_data(instance.at(place / "data"), section)
+            superuser = instance.section.superuser
+            cheap = superuser._replace(password=superuser.password and _secret_of_one_round(superuser.password))
+            maker = replace(instance, section=replace(instance.section, superuser=cheap))
+            bootstrap.create_data(maker.at(place / "data"), section)
             _INITIALIZED[given] = place / "data"
         subprocess.run(["cp", "-a", "--sparse=always", "-T", _INITIALIZED[given], instance.data_dir], check=True)
 

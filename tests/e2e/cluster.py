@@ -5,12 +5,13 @@ loopback, below one directory. Ends only processes it started, by identity.
 """
 
 import os
+import secrets
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from typing import Self
 
@@ -21,6 +22,7 @@ from psycopg2.extensions import connection as Connection
 from pgctl.cli.demo import files, host
 from pgctl.cli.demo import plan as plans
 from pgctl.cli.demo.plan import KINDS, Node, Plan
+from pgctl.config import local
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
@@ -34,6 +36,9 @@ from pgctl.primitives.errors import PgctlError, ServerError
 from pgctl.primitives.units import Instant, Seconds
 from tests import process
 from tests.contract import services
+from tests.contract.pg_fixtures import TriedServer
+from tests.e2e import fork_server
+from tests.e2e.fork_server import Forked
 from tests.process import Process
 from tests.signals import send
 
@@ -50,11 +55,15 @@ PATIENCE = 60.0
 START = 240.0
 """Seconds a cluster of three may take to come up on a machine that is busy with other work."""
 HEALTHY = "one primary, and everyone else streams"
+_SHARED_PASSWORD = secrets.token_urlsafe(12)
 
 
 class Cluster:
     """N members with their processes, without failsafe mode unless `settings` ask for it. `beside` another one: with its
     passwords, so that one can follow the other, and with member names of its own.
+
+    A `head_start` saves what is the same in every test. The first member gets a copy of what initdb made earlier, so all
+    such clusters have one system identifier and one superuser password. Agents and commands start from `fork_server`.
     """
 
     query_timeout = 30
@@ -68,17 +77,21 @@ class Cluster:
         settings: Mapping[str, object] = STEADY,
         beside: "Cluster | None" = None,
         bin_dir: str = "",
+        head_start: bool = False,
     ) -> None:
+        self.head_start = head_start
         self.clock = SystemClock()
         plain = {"failsafe_mode": False, "synchronous_mode": False}
         self.plan = replace(_reserved(plans.new(directory, nodes, dcs)), dcs_settings={**plain, **settings})
         if bin_dir:
             self.plan = replace(self.plan, bin_dir=bin_dir)
+        if head_start:
+            self.plan = replace(self.plan, passwords={**self.plan.passwords, "superuser": _SHARED_PASSWORD})
         if beside is not None:
             members = tuple(replace(node, name=f"dr{place + 1}") for place, node in enumerate(self.plan.nodes))
             self.plan = replace(self.plan, nodes=members, passwords=beside.plan.passwords, scope=f"{self.plan.scope}-dr")
         files.write_all(self.plan)
-        self.agents: dict[str, subprocess.Popen[bytes]] = {}
+        self.agents: dict[str, subprocess.Popen[bytes] | Forked] = {}
         self.store: subprocess.Popen[bytes] | None = None
         self._store: Store | None = None
         self._state: ClusterStore | None = None
@@ -100,10 +113,27 @@ class Cluster:
     def start(self) -> Self:
         """Starts the store and all agents, and waits until every member streams."""
         self.start_store()
-        for name in self.names:
+        first, *others = self.names
+        prepared = self.head_start and self._copy_initdb(first)
+        self.start_agent(first)
+        if prepared and others:  # or one of them would run initdb
+            self.wait(f"{first} creates the cluster", lambda: getattr(self.read(), "initialize", None) is not None, START)
+        for name in others:
             self.start_agent(name)
         self.wait_healthy(START)
         return self
+
+    def _copy_initdb(self, name: str) -> bool:
+        """Leaves the member's data directory as its agent would after initdb. Returns False if it would not run initdb."""
+        configuration = local.read(self.plan.agent_file(self.plan.node(name)), {})
+        section = configuration.bootstrap
+        if section is None or section.method != "initdb" or "standby_cluster" in section.dcs:
+            return False
+        if os.path.exists(configuration.postgres.data_dir):
+            return False
+        with closing(TriedServer(configuration.postgres, "", self.clock, name=name, environment=os.environ)) as server:
+            server.copy_initdb(section)
+        return True
 
     def stop(self) -> None:
         """Ends everything, fast: this cluster is not needed any more."""
@@ -152,9 +182,12 @@ class Cluster:
             self.store = self._spawn(server.command(self.plan.path("dcs")), self.plan.log_file(server.name))
 
     def start_agent(self, name: str) -> None:
-        node = self.plan.node(name)
-        command = [sys.executable, "-m", "pgctl.agent.main", self.plan.agent_file(node)]
-        self.agents[name] = self._spawn(command, self.plan.log_file(name))
+        file, log = self.plan.agent_file(self.plan.node(name)), self.plan.log_file(name)
+        if self.head_start:
+            with open(log, "ab") as output:
+                self.agents[name] = Forked(fork_server.AGENT, [file], output, output)
+        else:
+            self.agents[name] = self._spawn([sys.executable, "-m", "pgctl.agent.main", file], log)
 
     def _spawn(self, command: list[str], log: str) -> "subprocess.Popen[bytes]":
         with open(log, "ab") as output:
@@ -372,6 +405,8 @@ class Cluster:
     def pgctl(self, *arguments: str, timeout: float = 60.0, on: str = "") -> "subprocess.CompletedProcess[str]":
         """Runs the command line on this cluster; with the configuration of the member it runs `on`, if on any."""
         file = self.plan.agent_file(self.plan.node(on)) if on else self.plan.ctl_file
+        if self.head_start:
+            return fork_server.run(fork_server.COMMAND_LINE, ["-c", file, *arguments], timeout)
         command = [*PGCTL, "-c", file, *arguments]
         return subprocess.run(
             command, capture_output=True, text=True, timeout=timeout, check=False, stdin=subprocess.DEVNULL

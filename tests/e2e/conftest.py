@@ -43,6 +43,7 @@ def build(request: pytest.FixtureRequest, tmp_path: Path, bin_dir: Path, timing:
 
         def make(settings: Mapping[str, object] | None = None, **arguments: object) -> Cluster:
             settings = {**timing, **(settings or {})}
+            arguments.setdefault("head_start", request.node.get_closest_marker("from_scratch") is None)
             made = Cluster(str(tmp_path / "cluster"), dcs=dcs, settings=settings, bin_dir=str(bin_dir), **arguments)
             stack.callback(made.stop)
             return made

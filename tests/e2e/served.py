@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from pgctl.cli.demo import files
 from tests.contract.launchers import LAUNCHERS, Server
@@ -40,8 +41,8 @@ def outside(directory: Path, kind: str, name: str, more: Mapping[str, object]) -
 class ServedCluster(Cluster):
     """Members on a store of that kind. `server_of_store` may be frozen, killed and started again."""
 
-    def __init__(self, directory: str, store: Outside, *, nodes: int = 3, settings: Mapping[str, object] = QUICK) -> None:
-        super().__init__(directory, nodes=nodes, settings=settings)
+    def __init__(self, directory: str, store: Outside, *, settings: Mapping[str, object] = QUICK, **arguments: Any) -> None:
+        super().__init__(directory, settings=settings, **arguments)
         self.kind = store.kind
         self.server_of_store = store.server
         store.take(self)
@@ -54,6 +55,6 @@ def served(
     """A healthy cluster with its store, whose section has `more` options; both end with it."""
     with (
         outside(directory / "store", kind, "e2e", more) as store,
-        ServedCluster(str(directory / "cluster"), store, settings=settings).running() as cluster,
+        ServedCluster(str(directory / "cluster"), store, settings=settings, head_start=True).running() as cluster,
     ):
         yield cluster

@@ -25,7 +25,7 @@ class HostsWithConsul(ServedCluster):
 
     def __init__(self, directory: Path, server: Consul, beside: Mapping[str, Consul], options: Mapping[str, object]) -> None:
         store = Outside("consul", server, {"port": server.port, **options})
-        super().__init__(str(directory), store, settings=SETTINGS)
+        super().__init__(str(directory), store, settings=SETTINGS, head_start=True)
         self.beside, self.options = beside, options
         for name, agent in beside.items():
             file = Path(self.plan.agent_file(self.plan.node(name)))

@@ -18,6 +18,7 @@ SENDERS = "SELECT application_name FROM pg_stat_replication WHERE state = 'strea
 SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE active ORDER BY 1"
 
 
+@pytest.mark.from_scratch
 def test_a_new_cluster_is_born_and_streams(cluster: Cluster) -> None:
     """A new cluster has one primary; the others were cloned from it, and stream through slots of their own."""
     leader = cluster.wait_leader()

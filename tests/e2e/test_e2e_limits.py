@@ -25,6 +25,7 @@ CLIENTS = (
 """What they send before they fall silent."""
 
 
+@pytest.mark.from_scratch
 def test_rest_clients_cannot_stop_the_primary(build):
     cluster = build(nodes=1, settings={"ttl": TTL, "loop_wait": 1, "retry_timeout": 4}).start()
     (name,) = cluster.names

@@ -76,7 +76,7 @@ def slots(cluster: Cluster, name: str, kind: str = "physical") -> set[str]:
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     if reason := clusters.why_not("etcd3"):
         pytest.skip(reason)
-    with Cluster(str(tmp_path_factory.mktemp("slots")), dcs="etcd3", settings=SETTINGS).running() as made:
+    with Cluster(str(tmp_path_factory.mktemp("slots")), dcs="etcd3", settings=SETTINGS, head_start=True).running() as made:
         yield made
 
 

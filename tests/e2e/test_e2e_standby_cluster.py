@@ -26,11 +26,11 @@ def pair(each_store: str, tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
         pytest.skip(reason)
     with ExitStack() as stack:
         settings: dict[str, object] = {**STEADY, "slots": {"dr": {"type": "physical"}}}
-        main = Cluster(str(tmp_path / "main"), nodes=1, dcs=each_store, settings=settings)
+        main = Cluster(str(tmp_path / "main"), nodes=1, dcs=each_store, settings=settings, head_start=True)
         stack.enter_context(main.running())
         main.query("pg1", "CREATE TABLE told (what text)")
         settings = {**STEADY, "standby_cluster": follow(main, "pg1", slot="dr")}
-        standby = Cluster(str(tmp_path / "dr"), nodes=2, dcs=each_store, settings=settings, beside=main)
+        standby = Cluster(str(tmp_path / "dr"), nodes=2, dcs=each_store, settings=settings, beside=main, head_start=True)
         stack.enter_context(standby.running())
         yield main, standby
 

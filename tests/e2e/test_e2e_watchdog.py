@@ -30,7 +30,7 @@ class WatchedCluster(Cluster):
     """Each member requires a watchdog of its own."""
 
     def __init__(self, directory: str) -> None:
-        super().__init__(directory, dcs="etcd3", settings=SETTINGS)
+        super().__init__(directory, dcs="etcd3", settings=SETTINGS, head_start=True)
         for node in self.plan.nodes:
             document = plans.agent_document(self.plan, node)
             self.device(node.name).touch()
