@@ -17,6 +17,7 @@ NO_TRIGGER_FILE = 16  # promote_trigger_file is gone
 RESERVED_CONNECTIONS = 16  # role pg_use_reserved_connections
 LOG_STANDBY_SNAPSHOT = 16
 SSLNEGOTIATION = 17
+DECODING_ON_DEMAND = 19  # a logical slot raises effective_wal_level by itself
 
 
 def major_of(version: int) -> int:

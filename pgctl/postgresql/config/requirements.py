@@ -1,7 +1,8 @@
 """Checks the parameters against this host: the slots in the data directory, and the installed libraries.
 
-A server does not start with fewer slots than it has, with a logical slot below wal_level `logical`, or without a library
-that it has to load. Source: PostgreSQL 15, slot.c (RestoreSlotFromDisk), dfmgr.c (expand_dynamic_library_name).
+A server does not start with fewer slots than it has, without a library that it has to load, or, before PostgreSQL 19, with
+a logical slot below wal_level `logical`. Source: PostgreSQL 15, slot.c (RestoreSlotFromDisk), dfmgr.c
+(expand_dynamic_library_name).
 """
 
 import struct
@@ -10,6 +11,7 @@ from pathlib import Path
 
 from pgctl.model.member import RejectedParameter
 from pgctl.model.values import managed_parameters
+from pgctl.postgresql import files, version
 from pgctl.postgresql.options import Options
 
 _DATABASE = 16 + 64
@@ -23,7 +25,7 @@ def unmet_by_slots(data_dir: Path, options: Options) -> tuple[RejectedParameter,
     logical = next((name for name, is_logical in slots if is_logical), "")
     values = {each.name: each.text(options.parameters.get(each.name)) for each in managed_parameters.COMMAND_LINE}
     found = []
-    if logical and values["wal_level"] != "logical":
+    if logical and values["wal_level"] != "logical" and files.known_major(data_dir) < version.DECODING_ON_DEMAND:
         why = f"the logical slot {logical} needs more; drop it first"
         found.append(RejectedParameter("wal_level", values["wal_level"], why, "logical"))
     if len(slots) > int(values["max_replication_slots"]):
