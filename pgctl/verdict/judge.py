@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl import features
-from pgctl.model import events, fast_failover, inspection, states
+from pgctl.model import events, fast_failover, hazards, inspection, states
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Event
 from pgctl.model.failover_outcome import Outcome
@@ -14,9 +14,12 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_seconds, show_span
-from pgctl.verdict import checks, proxies
+from pgctl.verdict import checks, promotion, proxies
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
+
+COMMITS = "Commits"
+"""The label of the line that says that commits have only one copy."""
 
 
 class Level(StrEnum):
@@ -85,7 +88,8 @@ def judge(reading: Reading) -> Verdict:
     added = extensions()
     table = checks.merged(check for each in added for check in each.checks)
     problems, risks, advice = (checks.run([row for row in table if row.impact is impact], reading) for impact in Impact)
-    lines = (*(line for each in added for line in each.lines(reading)), *_fast_failover(reading), *_dcs(reading))
+    of_features = (line for each in added for line in each.lines(reading))
+    lines = (*_commits(reading), *of_features, *_fast_failover(reading), *_dcs(reading))
     found = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
     if (unknown := _unknown(reading, found.writes)) is not None:
         ready = Failover("unknown: the agents give no answer") if found.failover.candidates else found.failover
@@ -210,7 +214,7 @@ def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str | None:
 
 
 def failover(reading: Reading) -> Failover:
-    """What an automatic failover would do if the leader failed now, or does since it has."""
+    """What an automatic failover would do if the leader's host were lost now, with all that runs on it."""
     cluster = reading.cluster
     if cluster is None:
         return Failover("not possible while the DCS does not answer")
@@ -222,9 +226,18 @@ def failover(reading: Reading) -> Failover:
     if not outcome.candidates:
         reasons = (f"{name} {each.text}" for name, each in sorted(outcome.blockers.items()) if each)
         return Failover("not possible: " + "; ".join(reasons))
+    if cluster.alarms:
+        return Failover(f"not possible: {cluster.alarms[0].problem}")
+    if cluster.leader_name and (shortfall := reading.quorum_without(cluster.leader_name)):
+        return Failover(f"not possible if the host of {cluster.leader_name} is lost: {shortfall}")
     fetch = f" with the last WAL of {outcome.source}" if outcome.source else ""
     wait = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
     ready, leader = f"ready, to {' or '.join(outcome.candidates)}{fetch}{wait}", reading.by_name.get(reading.last_leader)
+    best = reading.statuses.get(outcome.candidates[0])
+    if best is not None and (hazard := hazards.of_promotion(cluster, best, leader)):
+        return Failover(
+            f"{ready} ({_loss(cluster, outcome)}), but {best.name} {hazard}", outcome.candidates, outcome.lossless
+        )
     if outcome.lossless and leader and inspection.of(leader).subscriptions:
         return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
     if outcome.lossless and leader and inspection.of(leader).unlogged_tables:
@@ -238,6 +251,11 @@ def _loss(cluster: Cluster, outcome: Outcome) -> str:
     loss = f"{show_bytes(outcome.behind)} of WAL would be lost" if outcome.behind else "the last commits may be lost"
     lowered = cluster.synchronous and cluster.local_commits
     return f"{lowered} lowers synchronous_commit: {loss}" if lowered else f"asynchronous: {loss}"
+
+
+def _commits(reading: Reading) -> tuple[tuple[str, str], ...]:
+    primary = promotion.sole_copy(reading)
+    return ((COMMITS, f"have only one copy, on {primary}: no standby is synchronous"),) if primary else ()
 
 
 def _fast_failover(reading: Reading) -> tuple[tuple[str, str], ...]:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from pgctl.model import hazards, inspection
 from pgctl.model.hazards import Hazard
-from pgctl.model.values import sql_names
+from pgctl.model.values import json_values, sql_names
 from pgctl.verdict.reading import Fact, Reading
 
 
@@ -24,6 +24,17 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Fact]:
             "it does not wait for a standby before it confirms them to its publisher",
             cure if synchronous else f"{reading.command('edit-config', '-s', 'synchronous_mode=on')}; then: {cure}",
         )
+
+
+def sole_copy(reading: Reading) -> str | None:
+    """Returns the primary's name if synchronous mode is on, and it acknowledges commits that no standby has confirmed."""
+    cluster, leader = reading.known, reading.by_name.get(reading.last_leader)
+    if cluster is None or leader is None or not leader.primary or not cluster.settings.synchronous:
+        return None
+    senders = json_values.rows(leader.body.get("replication"))
+    confirmed = any(sender.get("sync_state") in ("sync", "quorum") for sender in senders)
+    waits = cluster.sync.standbys or cluster.settings.synchronous_mode_strict
+    return None if confirmed or waits else leader.name
 
 
 def unlogged_tables(reading: Reading) -> Iterator[Fact]:

@@ -136,6 +136,13 @@ class Reading:
         """What happens if the leader fails now, or does since it has."""
         return failover_outcome.if_leader_fails(cluster, self.statuses)
 
+    def quorum_without(self, name: str) -> str | None:
+        """Returns how etcd would lose its quorum with the host of that member, or None if it would keep it."""
+        answering = {vote.name for vote in self.votes if not vote.problem}
+        if name not in answering or len(answering) - 1 > len(self.votes) // 2:
+            return None
+        return f"etcd would lose its quorum: {len(answering) - 1} of its {len(self.votes)} members would be left"
+
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
         return shlex.join(("pgctl", name, self.scope, *words))

@@ -5,12 +5,13 @@ Only what the host provides counts: a standby that is broken may be rebooted, ho
 
 import math
 from collections.abc import Iterator
+from dataclasses import replace
 
 from pgctl.model import hazards, health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import State
 from pgctl.verdict import judge
-from pgctl.verdict.judge import Level, Verdict
+from pgctl.verdict.judge import Failover, Level
 from pgctl.verdict.reading import Reading
 
 
@@ -21,8 +22,12 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
     if verdict.level is Level.UNKNOWN:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
-    role = _of_leader(reading, cluster, verdict) if name == cluster.leader_name else _of_standby(reading, cluster, name)
-    return (*role, *_of_etcd(reading, name), *_of_proxies(reading, cluster, name))
+    shortfall = reading.quorum_without(name)
+    if name == cluster.leader_name:
+        role = _of_leader(reading, cluster, judge.failover(replace(reading, votes=())))  # etcd has a sentence of its own
+    else:
+        role = _of_standby(reading, cluster, name)
+    return (*role, *((shortfall,) if shortfall else ()), *_of_proxies(reading, cluster, name))
 
 
 def _streaming(reading: Reading, cluster: Cluster) -> set[str]:
@@ -38,14 +43,12 @@ def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
     return strict and all(each.tags.nosync for each in left)
 
 
-def _of_leader(reading: Reading, cluster: Cluster, verdict: Verdict) -> Iterator[str]:
+def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterator[str]:
     leader = reading.statuses.get(reading.last_leader)
-    if not verdict.failover.candidates:
-        yield f"it is the leader, and failover is {verdict.failover.text}"
+    if not failover.candidates:
+        yield f"it is the leader, and failover is {failover.text}"
         return
-    best = verdict.failover.candidates[0]
-    if cluster.alarms:
-        yield f"it is the leader, and {cluster.alarms[0].problem}"
+    best = failover.candidates[0]
     if wait := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can release it earlier
         yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait)} s"
     if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader):
@@ -74,12 +77,6 @@ def _missing(cluster: Cluster, name: str) -> list[str]:
     """The other standbys that are meant to stream."""
     others = (each for each in health.with_silent(cluster) if each.name not in (name, cluster.leader_name))
     return [each.name for each in others if not each.tags.nostream]
-
-
-def _of_etcd(reading: Reading, name: str) -> Iterator[str]:
-    answering = {vote.name for vote in reading.votes if not vote.problem}
-    if name in answering and len(answering) - 1 <= len(reading.votes) // 2:
-        yield f"etcd would lose its quorum: {len(answering) - 1} of its {len(reading.votes)} members would be left"
 
 
 def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:

@@ -67,7 +67,7 @@ class FakeAgent:
                 text = self.rfile.read(int(self.headers.get("content-length") or 0))
                 body = json.loads(text) if text else {}
                 agent.asked.append((self.command, self.path, body))
-                answer = agent.answers.get((self.command, self.path.removesuffix("?detail=true")), (404, "not told"))
+                answer = agent.answers.get((self.command, self.path.partition("?detail=true")[0]), (404, "not told"))
                 status, found = answer(body) if callable(answer) else answer
                 data = (found if isinstance(found, str) else json.dumps(found)).encode()
                 self.send_response(status)

@@ -34,13 +34,14 @@ function leading() {
 
 /** Who could, and why the others could not. */
 function takeover() {
-  const {leads, writes, pause, store_read: read, takeover: found, own, name} = known.overview
+  const {leads, writes, pause, store_read: read, takeover: found, own, name, verdict: {failover}} = known.overview
   if (!found) return ""
   const able = found.members.filter(each => !each.why).map(each => each.name)
   const unable = found.members.filter(each => each.why).map(each => `${each.name} cannot: it ${each.why}.`)
   if (!found.members.length) return "There is no standby that could take over."
   if (pause) return "No standby takes over in maintenance mode."
   if (!read) return "No standby takes over while the DCS cannot be read."
+  if (able.length && leads && writes.work && !failover.ready) return sentence(`Failover is ${failover.text}`)
   const within = found.within_s === undefined ? "" : ` within ${span(found.within_s)}`
   const who = !able.length ? "No standby can take over."
     : leads && writes.work ? `${list(able, "or")} takes over if the leader fails.`
