@@ -14,7 +14,7 @@ from pgctl.postgresql import run
 from pgctl.primitives import net
 from pgctl.primitives.errors import NoReply, NotSent, PgctlError
 from pgctl.primitives.units import Seconds
-from pgctl.verdict import alerts, heartbeat
+from pgctl.verdict import alerts, heartbeat, receivers
 from pgctl.verdict.alerts import Alert, Alerting
 from pgctl.verdict.reading import Reading
 
@@ -32,30 +32,42 @@ class Notifier:
         self._members = Members(services.client, services.clock)
         self._state = Alerting(restarted=True)
         self._beat_at = 0.0
+        self._beat_failure = ""
 
     def poll(self) -> None:
         """Judges the cluster, and sends the alert and the heartbeat that are due, if they fall to this member."""
         target = self._services.published_state.last_view.settings.notify or Notify()
         self._alert(target)
-        if target.heartbeat and self._services.clock.now() >= self._beat_at:
+        if not target.heartbeat:
+            self._beat_failure = ""
+        elif self._services.clock.now() >= self._beat_at:
             self._beat(target.heartbeat)
+        self._publish(target)
+
+    def _publish(self, target: Notify) -> None:
+        of_alerts = alerts.to_mapping(self._state) if target.url or target.command else {}
+        of_heartbeat = {"heartbeat_failure": self._beat_failure} if self._beat_failure else {}
+        self._services.published_state.alerts = of_alerts | of_heartbeat or None
 
     def _beat(self, url: str) -> None:
         began = self._services.clock.now()
         if not heartbeat.falls_to(self._services.name, self._read(self._members)):
+            self._beat_failure = ""
             return
         try:
             self._request("the heartbeat URL", url)
             self._beat_at = began + heartbeat.EVERY - POLL_EVERY  # the poll after that is still within the minute
+            self._beat_failure = ""
         except PgctlError as error:
             self._beat_at = began + heartbeat.AGAIN
+            self._beat_failure = str(error)
             log.warning("a heartbeat was not delivered, and will be tried again  why=%s", error)
 
     def _alert(self, target: Notify) -> None:
         services = self._services
         if not (target.url or target.command):
             unread = services.published_state.read().cluster is None
-            self._state, services.published_state.alerts = Alerting(restarted=unread), None
+            self._state = Alerting(restarted=unread)
             return
         self._state, alert = alerts.step(self._state, services.name, self._read(self._members), services.clock.now())
         if alert is not None:
@@ -66,20 +78,23 @@ class Notifier:
             except PgctlError as error:
                 self._state = alerts.failed(self._state, str(error), services.clock.now())
                 log.warning("an alert was not delivered, and will be tried again  event=%s why=%s", alert.kind, error)
-        services.published_state.alerts = alerts.to_mapping(self._state)
 
     def test(self, _runner: LongCommands, _command: Command) -> Mapping[str, object]:
-        """Sends a test alert the way a real one goes. Raises PgctlError."""
+        """Sends a test alert the way a real one goes, and returns what the receivers answered. Raises PgctlError."""
         services = self._services
         target = services.published_state.last_view.settings.notify
         if target is None:
             raise PgctlError("the setting `notify` is not set")
+        answers = []
         if target.url or target.command:
-            self._deliver(target, alerts.trial(services.name, self._read(Members(services.client, services.clock))))
+            reading = self._read(Members(services.client, services.clock))
+            answers.append(self._deliver(target, alerts.trial(services.name, reading)))
         if target.heartbeat:
-            self._request("the heartbeat URL", target.heartbeat)
+            answers.append(self._request("the heartbeat URL", target.heartbeat))
         self._state = self._state._replace(failure="", retry_at=0.0)
-        return {"sent": True}
+        self._beat_failure = ""
+        self._publish(target)
+        return {"sent": True, "answers": answers}
 
     def _read(self, members: Members) -> Reading:
         published, clock = self._services.published_state, self._services.clock
@@ -87,24 +102,35 @@ class Notifier:
         heard = members.hear(cluster, self._services.name) if cluster is not None else NO_ANSWERS
         return overview.reading(published.read(), heard, clock.now(), clock.wall())
 
-    def _deliver(self, target: Notify, alert: Alert) -> None:
-        """Raises PgctlError. Its text holds neither the URL's path nor the program's output: they may be secret."""
+    def _deliver(self, target: Notify, alert: Alert) -> str:
+        """Returns a sentence with the receiver's answer. Raises PgctlError.
+
+        Neither text holds the URL's path or the program's output, because they may be secret.
+        """
         if target.url:
-            self._request("the webhook", target.url, net.json_body(alerts.body(alert)))
-            return
+            url, body = receivers.request(target, alert)
+            return self._request("the webhook", url, net.json_body(body))
         instance = self._services.server.instance
         words = [*run.split(target.command), alert.kind, alert.cluster, alert.text]
-        if not (done := instance.run_script(words, instance.after(_DELIVER_WITHIN))).ok:
-            raise PgctlError(f"{words[0]} exited with status {done.status}")
+        done = instance.run_script(words, instance.after(_DELIVER_WITHIN))
+        outcome = f"{words[0]} exited with status {done.status}"
+        if not done.ok:
+            raise PgctlError(outcome)
+        return outcome
 
-    def _request(self, what: str, url: str, body: bytes | None = None) -> None:
-        """GET, or POST with a body, through the web proxy of the agent's environment. Raises PgctlError."""
+    def _request(self, what: str, url: str, body: bytes | None = None) -> str:
+        """Sends a GET, or a POST with a body, through the web proxy of the agent's environment.
+
+        Returns a sentence with the answer. Raises PgctlError unless that confirms the delivery.
+        """
         method, headers = ("GET", {}) if body is None else ("POST", {"content-type": "application/json"})
         try:
             proxy = net.web_proxy(url, self._services.server.instance.environment)
             with closing(net.Http(proxy=proxy)) as http:
-                status = http.request(method, url, timeout=_DELIVER_WITHIN, body=body, headers=headers).status
+                response = http.request(method, url, timeout=_DELIVER_WITHIN, body=body, headers=headers)
         except (NotSent, NoReply) as error:
             raise PgctlError(f"{what}: {error}") from None
-        if not 200 <= status < 300:
-            raise PgctlError(f"{what} answered {status}")
+        answer = f"{what} answered {receivers.show_answer(url, response.status, response.text)}"
+        if not receivers.accepted(response.status, response.text):
+            raise PgctlError(answer)
+        return answer

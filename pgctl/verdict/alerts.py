@@ -147,15 +147,6 @@ def trial(me: str, reading: Reading) -> Alert:
     return Alert("test", reading.scope, f"This is a test of pgctl's alerts.\n{_text(judge.judge(reading), me)}")
 
 
-def body(alert: Alert) -> dict[str, object]:
-    """The body for a webhook. Slack, Teams and Mattermost show `text`.
-
-    It is a code block without backquotes or `<`, so that no name or message becomes markup, a link or a mention.
-    """
-    inert = alert.text.replace("`", "'").replace("<", "\u2039")  # an angle quotation mark
-    return {"text": f"```\n{inert}\n```", "pgctl": {"event": alert.kind, "cluster": alert.cluster, "message": alert.text}}
-
-
 def to_mapping(state: Alerting) -> dict[str, object]:
     """What a member publishes in its detailed status."""
     record = state.record._asdict() | {"findings": sorted(state.record.findings)}
@@ -210,6 +201,7 @@ def _text(verdict: Verdict, me: str, failover: str = "") -> str:
     """What happened, how the cluster is now, and what to do."""
     lines = [f"{verdict.scope}: {failover}."] if failover else []
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
+    lines += [f"{label}: {text}" for label, text in verdict.lines if label == judge.COMMITS]
     for finding in verdict.needs_person[:_MOST_FINDINGS]:
         lines += [f"{finding.severity}: {finding.problem}", f"  do: {finding.remedy}"]
     return escape_lines("\n".join((*lines, f"As seen by {me}.")))

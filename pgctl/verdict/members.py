@@ -160,9 +160,11 @@ def archiving(reading: Reading) -> Iterator[Fact]:
 
 def alerts(reading: Reading) -> Iterator[Fact]:
     for answer in reading.answers:
-        if failure := json_values.text(json_values.fields(own_fields(answer).get("alerts")).get("failure")):
-            remedy = f"correct the setting `notify`, or the way to its host, then: {reading.command('notify', '--test')}"
-            yield Fact(f"{answer.name} could not deliver an alert", failure, remedy, answer.name)
+        published = json_values.fields(own_fields(answer).get("alerts"))
+        for key, what in (("failure", "an alert"), ("heartbeat_failure", "the heartbeat")):
+            if failure := json_values.text(published.get(key)):
+                remedy = f"correct the setting `notify`, or the way to its host, then: {reading.command('notify', '--test')}"
+                yield Fact(f"{answer.name} could not deliver {what}", failure, remedy, answer.name)
 
 
 def rewind(reading: Reading) -> Iterator[Fact]:

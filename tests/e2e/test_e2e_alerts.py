@@ -1,6 +1,9 @@
 """Alerts of real agents reach a webhook or a program: once for the cluster, also without a leader and without the DCS."""
 
+import re
+import shutil
 import signal
+from pathlib import Path
 
 import pytest
 import urllib3
@@ -54,7 +57,11 @@ def test_a_failover_is_reported_and_the_url_stays_secret(build, webhook):
     assert f"failover from {leader} to {cluster.leader()}" in webhook.received("failover")[0]["text"]
     webhook.answers["POST", SECRET] = (404, "no such hook")
     refused = cluster.pgctl("notify", "--test")
-    assert refused.returncode == 1 and "the webhook answered 404" in refused.stderr
+    assert refused.returncode == 1 and "the webhook answered 404 no such hook" in refused.stderr
+    webhook.answers["POST", SECRET] = (200, "ok")
+    webhook.answers["GET", BEAT] = (200, "OK (not found)")
+    unknown = cluster.pgctl("notify", "--test")
+    assert unknown.returncode == 1 and "the heartbeat URL answered 200 OK (not found)" in unknown.stderr
     assert not any("s3cr3t" in cluster.log(name) for name in cluster.names)
 
 
@@ -87,3 +94,20 @@ def test_a_program_gets_the_message_as_one_argument(build, tmp_path):
     cluster = build(nodes=1, settings={"notify": {"command": f"'{program}' --loud"}}).start()
     assert cluster.pgctl("notify", "--test").returncode == 0
     assert got.read_text().startswith("4|--loud|test|") and "there is no standby" in got.read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("apprise"), reason="needs Apprise: make services")
+def test_the_manuals_command_for_apprise_delivers_an_alert(build, webhook, tmp_path):
+    manual = (Path(__file__).parents[2] / "docs/reference/monitoring.md").read_text()
+    script = re.search(r"```sh\n(#!/bin/sh\n.*?apprise.*?)```", manual, re.DOTALL)[1]
+    program, receivers = tmp_path / "page-us", tmp_path / "apprise.conf"
+    program.write_text(script.replace("/etc/apprise.conf", str(receivers)))
+    program.chmod(0o755)
+    receivers.write_text(webhook.setting["notify"]["url"].replace("http://", "json://"))
+    cluster = build(nodes=1, settings={"notify": {"command": str(program)}}).start()
+    assert cluster.pgctl("notify", "--test").returncode == 0
+    ((_, _, body),) = webhook.changes()
+    assert body["title"] == f"{cluster.plan.scope}: test" and "there is no standby" in body["message"]
+    webhook.answers["POST", SECRET] = (500, "out of order")
+    assert "page-us exited with status 1" in cluster.pgctl("notify", "--test").stderr

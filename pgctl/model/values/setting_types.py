@@ -33,12 +33,23 @@ class StandbyCluster(NamedTuple):
     recovery_min_apply_delay: str | None = None
 
 
+class WebhookFormat(StrEnum):
+    """The body that a webhook gets. `JSON` suits Slack, Mattermost and programs of your own."""
+
+    JSON = "json"
+    TEAMS = "teams"
+    GOOGLE_CHAT = "google-chat"
+    DISCORD = "discord"
+
+
 class Notify(NamedTuple):
     """Where alerts go: to a webhook, or to a program. `heartbeat` is requested while clients can write."""
 
     url: str = ""
     command: str = ""
     heartbeat: str = ""
+    format: str = ""
+    """A `WebhookFormat`. By default the host of the URL decides."""
 
     def __repr__(self) -> str:
         return "Notify(...)"  # the URL is a secret
@@ -162,11 +173,13 @@ def _notify(value: object) -> tuple[Notify | None, str]:
     """Reads `notify`. No error quotes a value, because the URL is a secret."""
     section = json_values.mapping(value)
     if section is None or not section.keys() <= set(Notify._fields):
-        raise ValueError("must be a mapping with the keys url, command or heartbeat, such as notify.url=https://...")
+        raise ValueError("must be a mapping with the keys url, format, command or heartbeat, such as notify.url=https://...")
     given = {key: text for key, text in section.items() if text not in (None, "")}
     if given.keys() >= {"url", "command"} or not all(isinstance(text, str) and text.strip() for text in given.values()):
         raise ValueError("must have one text: either url or command, and perhaps a heartbeat")
     found = Notify(**{key: str(text).strip() for key, text in given.items()})
+    if found.format and found.format not in tuple(WebhookFormat):
+        raise ValueError(f"has a format that is none of {', '.join(WebhookFormat)}")
     for key, url in (("url", found.url), ("heartbeat", found.heartbeat)):
         if url and not (re.fullmatch(_URL, url) and _names_server(url)):
             raise ValueError(f"has a {key} that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")

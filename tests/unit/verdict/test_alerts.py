@@ -5,7 +5,7 @@ import json
 from pgctl.model.events import Event, Refused
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict import alerts
-from pgctl.verdict.alerts import Alert, Alerting
+from pgctl.verdict.alerts import Alerting
 from tests.unit.agent import site
 from tests.unit.verdict.readings import healthy, read
 
@@ -171,10 +171,3 @@ def test_a_delivery_is_repeated_until_it_works():
     assert members.live(1000, STOPPED, refused="abc") == []
     assert [kind for _, kind in members.live(600, STOPPED)] == ["degraded"]
     assert not any(state.failure for state in members.states.values())
-
-
-def test_names_stay_text_in_a_chat():
-    message = "```\n<!channel> <https://example.org|click>"
-    body = alerts.body(Alert("down", "prod", message))
-    assert "<" not in body["text"] and body["text"].count("`") == 6
-    assert body["pgctl"] == {"event": "down", "cluster": "prod", "message": message}

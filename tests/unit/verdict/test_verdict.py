@@ -84,6 +84,30 @@ def test_a_lost_etcd_member_is_a_problem_and_too_few_are_a_risk():
     assert (verdict.problems, checks(verdict.risks)) == ((), ["vote"])
 
 
+@pytest.mark.parametrize(
+    ("members", "down", "ready"),
+    [("abc", "", True), ("abc", "c", False), ("abc", "a", True), ("ab", "", False), ("abcde", "e", True), ("b", "", True)],
+)
+def test_a_failover_is_ready_only_if_etcd_keeps_its_quorum_without_the_leaders_host(members, down, ready):
+    votes = tuple(EtcdStatus(name, "", "timed out" if name in down else "") for name in members)
+    failover = judge.judge(read(healthy(), votes=votes)).failover
+    assert bool(failover.candidates) is ready
+    assert failover.text.startswith("ready" if ready else "not possible if the host of a is lost: etcd would lose its")
+
+
+def test_commits_with_one_copy_are_named():
+    cluster = healthy(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ()))
+    assert ("Commits", "have only one copy, on a: no standby is synchronous") in judge.judge(read(cluster)).lines
+    confirmed = with_body(read(cluster), "a", replication=[{"application_name": "c", "sync_state": "sync"}])
+    assert "Commits" not in dict(judge.judge(confirmed).lines)
+
+
+def test_a_heartbeat_that_is_not_delivered_is_reported():
+    own = {"a": {"alerts": {"heartbeat_failure": "the heartbeat URL answered 200 OK (not found)"}}}
+    (finding,) = judge.judge(read(healthy(), own=own)).advice
+    assert (finding.check, finding.problem) == ("notify", "a could not deliver the heartbeat")
+
+
 def test_without_the_dcs_the_members_say_whether_writes_work():
     def headline(seen, lost=()):
         reading = read(None, seen=seen, lost=lost, last=healthy(), store_error=StoreUnreachable("could not reach etcd"))

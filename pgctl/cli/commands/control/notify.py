@@ -6,6 +6,7 @@ from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import formats
+from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import schema
 
@@ -36,5 +37,6 @@ def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode
     answer = context.client.call(request, budget=context.budget(_WITHIN))
     if answer.status != 200:
         raise PgctlError(f"{sender.name} could not send the alert", detail=answer.text)
-    value = {"cluster": found.scope, "action": "notify", "result": "done", "member": sender.name}
-    return context.print_output(formats.single_result(f"{sender.name} has sent a test alert", value))
+    answers = json_values.texts(json_values.fields(json_values.load(answer.text)).get("answers"))
+    value = {"cluster": found.scope, "action": "notify", "result": "done", "member": sender.name, "answers": list(answers)}
+    return context.print_output(formats.single_result("; ".join((f"{sender.name} has sent a test alert", *answers)), value))

@@ -1,0 +1,98 @@
+"""What each receiver of alerts is sent, and what its answer means. Pure.
+
+An alert holds names and messages that others have chosen. No receiver may make markup, a link or a mention of it.
+"""
+
+import re
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from pgctl.model.values import json_values
+from pgctl.model.values.setting_types import Notify, WebhookFormat
+from pgctl.verdict.alerts import Alert
+
+_DOMAINS = {
+    "chat.googleapis.com": WebhookFormat.GOOGLE_CHAT,
+    "discord.com": WebhookFormat.DISCORD,
+    "discordapp.com": WebhookFormat.DISCORD,
+    "logic.azure.com": WebhookFormat.TEAMS,
+    "api.powerplatform.com": WebhookFormat.TEAMS,
+    "webhook.office.com": WebhookFormat.TEAMS,
+}
+_DISCORD_LONGEST = 1900
+"""Characters of text. Discord refuses a message of more than 2000, and the code block adds some."""
+_ANSWER_LONGEST = 300
+_SHORTEST_SECRET = 6
+"""A shorter part of a URL, such as `api` or `v1`, is no token."""
+_REFUSALS_WITH_200 = r"OK \((not found|rate limited)\)|Webhook message delivery failed"
+"""The first two are those of Healthchecks, and the last is that of the connectors of Teams."""
+
+
+def format_of(target: Notify) -> WebhookFormat:
+    """Returns the format that the setting names, or else the one that the webhook's host is known to need."""
+    if target.format:
+        return WebhookFormat(target.format)
+    parts = urlsplit(target.url)
+    if parts.path.endswith("/slack"):  # there Discord takes Slack's format
+        return WebhookFormat.JSON
+    host = f".{parts.hostname}"
+    return next((known for domain, known in _DOMAINS.items() if host.endswith(f".{domain}")), WebhookFormat.JSON)
+
+
+def request(target: Notify, alert: Alert) -> tuple[str, dict[str, object]]:
+    """Returns the URL and the body of the request that delivers an alert to a webhook."""
+    match format_of(target):
+        case WebhookFormat.JSON:
+            own = {"event": alert.kind, "cluster": alert.cluster, "message": alert.text}
+            return target.url, {"text": _code_block(alert.text), "pgctl": own}
+        case WebhookFormat.GOOGLE_CHAT:
+            return target.url, {"text": _code_block(alert.text)}
+        case WebhookFormat.DISCORD:
+            text = alert.text if len(alert.text) <= _DISCORD_LONGEST else f"{alert.text[:_DISCORD_LONGEST]}..."
+            return _confirmed(target.url), {"content": _code_block(text), "allowed_mentions": {"parse": []}}
+        case WebhookFormat.TEAMS:
+            return target.url, _adaptive_card(alert.text)
+
+
+def _code_block(text: str) -> str:
+    inert = text.replace("`", "'").replace("<", "\u2039")  # an angle quotation mark
+    return f"```\n{inert}\n```"
+
+
+def _confirmed(url: str) -> str:
+    """Adds `wait`, without which Discord also reports success for a message that it does not save."""
+    query = urlsplit(url).query
+    return url if "wait" in dict(parse_qsl(query)) else f"{url}{'&' if query else '?'}wait=true"
+
+
+def _adaptive_card(text: str) -> dict[str, object]:
+    """Returns a message for Teams. Unlike a TextBlock, a TextRun is not read as Markdown."""
+    lines = [
+        {"type": "RichTextBlock", "spacing": "None", "inlines": [{"type": "TextRun", "text": line, "fontType": "Monospace"}]}
+        for line in text.splitlines()
+    ]
+    card = {
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "body": lines,
+        "msteams": {"width": "Full"},
+    }
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
+    return {"type": "message", "attachments": [attachment]}
+
+
+def accepted(status: int, body: str) -> bool:
+    """Returns whether an answer confirms the delivery. Some receivers refuse with the status 200."""
+    says_no = json_values.fields(json_values.load(body)).get("ok") is False  # as Uptime Kuma does
+    return 200 <= status < 300 and not says_no and not re.match(_REFUSALS_WITH_200, body)
+
+
+def show_answer(url: str, status: int, body: str) -> str:
+    """Returns an answer as one short line. The URL is a secret, and an error page often repeats it."""
+    parts = urlsplit(url)
+    pieces = (*parts.path.split("/"), *(pair.partition("=")[2] or pair for pair in parts.query.split("&")))
+    spellings = {spelling for piece in pieces for spelling in (piece, unquote(piece)) if len(spelling) >= _SHORTEST_SECRET}
+    for secret in sorted(spellings, key=len, reverse=True):
+        body = body.replace(secret, "(hidden)")
+    line = " ".join(body.split())
+    return f"{status} {line[:_ANSWER_LONGEST]}{'...' if len(line) > _ANSWER_LONGEST else ''}".rstrip()
