@@ -17,7 +17,7 @@ from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
-from pgctl.primitives.units import Instant, parse_bytes
+from pgctl.primitives.units import Instant, parse_bytes, parse_seconds
 
 _LEADING = ("leader", "primary", "standby_leader")
 """Checks that tags do not filter."""
@@ -72,7 +72,8 @@ def _results(
     locked = snapshot.lease.left(now) > 0
     replica = running and role == Role.REPLICA and not view.host.tags.noloadbalance and not _diverged(snapshot)
     wanted = query.get("replication_state") in (None, body.get("replication_state"))
-    replica = replica and not _lagging(query, snapshot, now) and wanted and not replay_progress.hangs(view)
+    replica = replica and not _lagging(query, snapshot, now) and not _stale(query, snapshot, now)
+    replica = replica and wanted and not replay_progress.hangs(view)
     if cluster is None and view.settings.pause:
         primary = phase is Phase.PRIMARY and not api_status.apart(view)
         standby_leader = phase is Phase.STANDBY and role == Role.STANDBY_LEADER
@@ -154,6 +155,23 @@ def _lagging(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) ->
     ahead = leader_position(snapshot, now) or 0
     replayed = snapshot.view.server.replay_lsn
     return ahead > 0 if replayed is None else ahead > replayed + limit
+
+
+def _stale(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
+    """Whether this replica holds WAL back on purpose, or has not replayed what the leader had `lag_time` ago."""
+    if "lag_time" not in query:
+        return False
+    try:
+        limit = parse_seconds(query["lag_time"])
+    except ValueError as error:
+        raise BadQuery(f"lag_time: {error}") from error
+    server = snapshot.view.server
+    if server.apply_delay or server.replay_paused:
+        return True
+    earlier = snapshot.leader_position_at(Instant(snapshot.view.now - limit))
+    # A failover may have given up WAL that the former leader had, and no standby will ever replay that.
+    due = min(earlier, leader_position(snapshot, now) or earlier)
+    return due > (server.replay_lsn or 0)
 
 
 def _tags_match(query: Mapping[str, str], snapshot: AgentSnapshot) -> bool:

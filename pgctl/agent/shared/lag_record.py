@@ -45,6 +45,10 @@ class LagRecord:
             replayed = view.server.replay_lsn if view.server.phase is Phase.STANDBY else None
             self._samples.append(_Sample(view.now, max(told, view.server.upstream_lsn or 0), replayed))
 
+    def leader_position_at(self, moment: Instant) -> int:
+        """Returns a position that the leader is known to have reached by `moment`, or 0 if there is no sample that old."""
+        return next((sample.end for sample in reversed(tuple(self._samples)) if sample.at <= moment), 0)
+
     def read(self, now: Instant) -> tuple[Lag, ...]:
         """Oldest first."""
         samples = [sample for sample in tuple(self._samples) if now - sample.at <= SPAN]

@@ -33,8 +33,8 @@ class AgentSnapshot:
     The server in `view` was probed when the view began; only its positions may be newer. `cluster` is the last successful
     read of the DCS, which may be older than the view; `cluster_read_at` and `cluster_read_wall` give its time. `decision`
     was made on `decided_view`, and that cycle ended at `cycle_done_at`. Its rule has held since `rule_since`. `lag` returns
-    a standby's recent lag, oldest first. `writable_at` is the last cycle that found a working primary. `votes` are etcd's,
-    if it runs on the cluster's own hosts.
+    a standby's recent lag, oldest first, and `leader_position_at` how far the leader was at an earlier moment. `writable_at`
+    is the last cycle that found a working primary. `votes` are etcd's, if it runs on the cluster's own hosts.
     """
 
     scope: str
@@ -49,6 +49,7 @@ class AgentSnapshot:
     lease: Lease = Lease()
     promise: Promise | None = None
     lag: Callable[[Instant], tuple[Lag, ...]] = lambda now: ()
+    leader_position_at: Callable[[Instant], int] = lambda moment: 0
     writable_at: Instant | None = None
     votes: tuple[EtcdStatus, ...] = ()
     alerts: Mapping[str, object] | None = None
@@ -76,7 +77,14 @@ class PublishedState:
         self._lag = LagRecord()
         self._serves = serves
         blank = View(now, wall, host, ServerState(Phase.DOWN))
-        self._snapshot = AgentSnapshot(scope, blank, cycle_done_at=now, rule_since=now, lag=self._lag.read)
+        self._snapshot = AgentSnapshot(
+            scope,
+            blank,
+            cycle_done_at=now,
+            rule_since=now,
+            lag=self._lag.read,
+            leader_position_at=self._lag.leader_position_at,
+        )
         self._lease = lease
         self._promise = promise
         self._positions: tuple[Positions | None, Instant] = (None, now)

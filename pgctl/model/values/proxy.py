@@ -13,6 +13,20 @@ from pgctl.model.values import json_values, poolers, postgresql_section
 from pgctl.primitives.units import parse_bool
 
 WRITE_PORT, READ_PORT, MEMBER_PORT, HEALTH_PORT, POOLER_PORT = 5000, 5001, 5002, 5003, poolers.PORT
+READ_CHECK = "/replica?lag=64MB&lag_time=5s"
+"""The health check of the read port. The limit in bytes is for a standby that has just come back with old data."""
+READ_BALANCE = """\
+    # A request to cancel a query is a second connection, which must reach the session's server. So the client's address
+    # chooses the standby. If the choice has changed since the client's last login, the table still knows the former one.
+    balance source
+    hash-type consistent
+    stick-table type ipv6 size 100k
+    acl cancels req.payload(4,4) -m bin 04d2162e
+    tcp-request inspect-delay 5s
+    tcp-request content accept if { req.len ge 8 }
+    stick match src if cancels
+    stick store-request src unless cancels"""
+"""How HAProxy spreads the clients of the read port, in the file of `pgctl setup` and in that of `pgctl haproxy`."""
 _NAME = r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?"
 
 

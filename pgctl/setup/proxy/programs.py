@@ -13,7 +13,16 @@ from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model import addresses
-from pgctl.model.values.proxy import HEALTH_PORT, MEMBER_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
+from pgctl.model.values.proxy import (
+    HEALTH_PORT,
+    MEMBER_PORT,
+    POOLER_PORT,
+    READ_BALANCE,
+    READ_CHECK,
+    READ_PORT,
+    WRITE_PORT,
+    Proxy,
+)
 from pgctl.setup.configuration import REST_PORT
 from pgctl.setup.proxy import access
 from pgctl.setup.steps import File
@@ -154,7 +163,6 @@ frontend write
 frontend read
     {bind(READ_PORT)}
     {clients}
-    use_backend primary if {{ nbsrv(standbys) eq 0 }}
     default_backend standbys
 
 frontend pooler
@@ -193,11 +201,17 @@ frontend waiting
     tcp-request content reject if WAIT_END
 
 backend standbys
-    balance leastconn
-    option httpchk OPTIONS /replica
+{READ_BALANCE}
+    option httpchk OPTIONS {READ_CHECK}
     http-check expect error-status L7OKC status 200
+    server _primary {_SOCKETS}/primary send-proxy-v2 backup
     {hop} inter 1s fall 3 on-marked-down shutdown-sessions
     {checked}
+
+# Readers come here while no standby is fit for them.
+frontend no_standby
+    bind {_SOCKETS}/primary mode 600 accept-proxy
+    default_backend primary
 
 # From the HAProxy of any host to this host's server, which sees the client's own address.
 frontend member
@@ -257,6 +271,10 @@ listen_addr = *
 listen_port = {POOLER_PORT}
 unix_socket_dir =
 pool_mode = transaction
+# Nothing that a client leaves in a session may reach the next one: PHP's PDO, for one, gives the prepared statements of
+# all its processes the same names, and would run another client's. The same goes for SET and temporary tables.
+server_reset_query = DISCARD ALL
+server_reset_query_always = 1
 ignore_startup_parameters = extra_float_digits
 log_connections = 0
 log_disconnections = 0

@@ -10,6 +10,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Promote, Rebuild, Rewind
+from pgctl.ha.types.view import Decision, View
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import Role
 from pgctl.model.server import Phase, ServerState
@@ -22,6 +23,7 @@ from tests.unit.agent.snapshots import (
     NOW,
     STANDBY_CLUSTER,
     WALL,
+    blank,
     cluster,
     host,
     primary,
@@ -154,6 +156,11 @@ LAGGING = standby(replay_lsn=Lsn(END - 2048))
         (LAGGING, "lag=", 200),
         (LAGGING, "lag=2047&lag=1GB", 503),
         (standby(replay_lsn=None), "lag=1GB", 503),
+        (LAGGING, "lag_time=5s", 200),
+        (LAGGING, "lag_time=5MB", 400),
+        (standby(apply_delay=1.0), "lag_time=5s", 503),
+        (standby(apply_delay=1.0), "", 200),
+        (standby(replay_paused=True), "lag_time=5s", 503),
         (standby(), "replication_state=streaming", 200),
         (standby(), "replication_state=in%20archive%20recovery", 503),
     ],
@@ -169,6 +176,20 @@ def test_lag_counts_from_whichever_knows_more() -> None:
     deaf = replace(LAGGING, upstream_lsn=None)
     assert code(snapshot(deaf, behind), "/replica?lag=1kB") == 200
     assert code(snapshot(deaf, earlier=cluster()), "/replica?lag=1kB") == 200, "nothing is known: never lagging"
+
+
+def test_lag_time_counts_from_when_the_leader_was_first_seen_ahead() -> None:
+    published_state = blank()
+
+    def answer(seconds: float, server: ServerState, leader_at: int = END) -> int:
+        now, reading = Instant(NOW + seconds), cluster(status=cluster().status._replace(optime=Lsn(leader_at)))
+        view = View(now, WALL, host(), replace(server, upstream_lsn=Lsn(leader_at)), reading)
+        published_state.set_decision(view, Decision("follow.90", "", "", (), view.memory, now))
+        return code(published_state.read(), "/replica?lag_time=5s", now)
+
+    assert [answer(seconds, LAGGING) for seconds in (0, 3, 6)] == [200, 200, 503]
+    assert answer(9, standby(), leader_at=END + 4096) == 200, "it has all that the leader had five seconds ago"
+    assert answer(12, LAGGING, leader_at=END - 2048) == 200, "a failover has given up the rest"
 
 
 TAGGED = host(zone="east", spare=True, weight=1.4)

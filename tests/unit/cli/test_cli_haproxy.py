@@ -46,7 +46,7 @@ def test_a_listener_for_writing_and_one_for_reading(prod: FakeCluster) -> None:
     text = printed(prod, "--port", "6000")
     assert servers(text) == [f"{name} 10.0.0.{number}:5432 check port 8008" for number, name in enumerate("abc", 1)]
     found = re.findall(r"listen (\S+)\n    bind :(\d+)\n.*?OPTIONS (\S+)\n", text, re.DOTALL)
-    assert found == [("prod-write", "6000", "/primary"), ("prod-read", "6001", "/replica")]
+    assert found == [("prod-write", "6000", "/primary"), ("prod-read", "6001", "/replica?lag=64MB&lag_time=5s")]
     assert text.endswith("    server primary 127.0.0.1:6000 backup\n")
 
 

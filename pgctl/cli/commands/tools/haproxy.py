@@ -17,6 +17,7 @@ from pgctl.config.sections import CtlSection
 from pgctl.model import addresses
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
+from pgctl.model.values.proxy import READ_BALANCE, READ_CHECK
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.escapes import escape
 
@@ -35,6 +36,7 @@ _FILE = """\
 listen {name}-write
     bind :{write_port}
     option httpchk OPTIONS /primary
+    http-check expect status 200
     # Clients wait until the new primary is checked, so servers that are down are checked often (downinter). A member knows
     # whether it is the primary, hence `rise 1`. The former primary must be marked down before it is back as a standby, a
     # moment later, or writes fail there (inter, fastinter). One failed check may be chance, hence `fall 3`; then its
@@ -48,9 +50,10 @@ listen {name}-write
 
 listen {name}-read
     bind :{read_port}
-    balance leastconn
-    # `/replica?lag=16MB` leaves out standbys that are further behind.
-    option httpchk OPTIONS /replica
+{read_balance}
+    # A standby that is delayed or far behind gets no new clients, and keeps its sessions (L7OKC).
+    option httpchk OPTIONS {read_check}
+    http-check expect error-status L7OKC status 200
     # Clients have other standbys, so fewer checks will do.
     default-server inter 1s fastinter 200ms downinter 1s rise 1 fall 3 on-marked-down shutdown-sessions
 {common}
@@ -60,7 +63,6 @@ listen {name}-read
 """
 
 _COMMON = """\
-    http-check expect status 200
     default-server init-addr last,libc,none
     option redispatch 1
     mode tcp
@@ -157,6 +159,8 @@ def render(scope: str, servers: Sequence[str], port: int, section: CtlSection) -
         read_port=port + 1,
         certificate=certificate,
         common=_COMMON,
+        read_balance=READ_BALANCE,
+        read_check=READ_CHECK,
         servers="\n".join(f"    {server}" for server in servers),
         primary=_PRIMARY,
     )
