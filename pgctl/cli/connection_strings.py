@@ -1,9 +1,12 @@
 """Connection strings with which an application's driver finds the primary again after a failover. Pure.
 
 A host that loses its power closes no connection and refuses none, so each driver needs timeouts, in its own words.
-Sources: the manuals of libpq 15, pgJDBC 42, Npgsql 8, pgx 5 and node-postgres 8.
+Sources: the manuals of libpq 15, pgJDBC 42, Npgsql 8, pgx 5, node-postgres 8, Django 5, SQLAlchemy 2, Rails 6, PHP 8 and
+asyncpg 0.30.
 """
 
+import json
+import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 from urllib.parse import quote, urlencode
@@ -37,6 +40,11 @@ class Destination(NamedTuple):
         return 2 if self.short_timeouts else 30
 
     @property
+    def silence_timeout(self) -> int:
+        """Seconds after which the kernel gives up a host that acknowledges nothing, also while it connects."""
+        return 1 if self.short_timeouts else 5
+
+    @property
     def has_ipv6(self) -> bool:
         return any(":" in host for host, _ in self.places)
 
@@ -46,10 +54,91 @@ class Destination(NamedTuple):
 
 
 def _libpq(to: Destination) -> str:
+    return _uri(to, _libpq_options(to))
+
+
+def _libpq_options(to: Destination) -> dict[str, object]:
     """libpq takes no connect_timeout below 2, but tcp_user_timeout also ends the attempt to connect."""
-    silence, idle = (1000, 1) if to.short_timeouts else (5000, 2)
-    keepalives = {"tcp_user_timeout": silence, "keepalives_idle": idle, "keepalives_interval": 1, "keepalives_count": 3}
-    return _uri(to, _as_libpq(to) | {"connect_timeout": max(2, to.connect_timeout)} | keepalives)
+    timeouts = {
+        "connect_timeout": max(2, to.connect_timeout),
+        "tcp_user_timeout": to.silence_timeout * 1000,
+        "keepalives_idle": 1 if to.short_timeouts else 2,
+        "keepalives_interval": 1,
+        "keepalives_count": 3,
+    }
+    return _given(_as_libpq(to) | timeouts)
+
+
+def _host_lists(to: Destination) -> dict[str, object]:
+    """Returns libpq's `host` and `port`. Frameworks refuse a URL with several hosts, but pass these two on unread."""
+    return {"host": ",".join(host for host, _ in to.places), "port": ",".join(str(port) for _, port in to.places)}
+
+
+def _django(to: Destination) -> str:
+    """Returns the lines for settings.py. Django's cursors outlive their transaction, which the pooler does not allow."""
+    lists = _host_lists(to)
+    settings = {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": to.database,
+        "USER": to.username,
+        "PASSWORD": to.password,
+        "HOST": lists["host"],
+        "PORT": lists["port"],
+        "DISABLE_SERVER_SIDE_CURSORS": to.pooled,
+    }
+    lines = [f"        {name!r}: {value!r}," for name, value in _given(settings).items()]
+    options = [f"            {name!r}: {value!r}," for name, value in _libpq_options(to).items()]
+    return "\n".join(
+        ("DATABASES = {", "    'default': {", *lines, "        'OPTIONS': {", *options, "        },", "    }", "}")
+    )
+
+
+def _sqlalchemy(to: Destination) -> str:
+    """Only SQLAlchemy 2.1 decodes the name in a URL's path, so a name that needs encoding goes into the query."""
+    options = _libpq_options(to)
+    if quote(to.database, safe="") != to.database:
+        options = {"dbname": to.database} | options
+        to = to._replace(database="")
+    if len(to.places) > 1:
+        options = _host_lists(to) | options
+        to = to._replace(places=())
+    return _uri(to, options)
+
+
+def _rails(to: Destination) -> str:
+    """Returns the lines for config/database.yml.
+
+    Before version 1.6 the gem pg has one connect_timeout for all hosts, so that must outlast the silent ones.
+    """
+    login = {"adapter": "postgresql", "database": to.database, "username": to.username, "password": to.password}
+    settings = _given(login) | _host_lists(to) | _libpq_options(to)
+    settings["connect_timeout"] = max(2, to.connect_timeout) + to.silence_timeout * (len(to.places) - 1)
+    # Rails runs the file through ERB before it reads it as YAML, so "<%" must not appear in it.
+    values = {name: json.dumps(value, ensure_ascii=False).replace("<", "\\u003c") for name, value in settings.items()}
+    return "\n".join(("production:", *(f"  {name}: {value}" for name, value in values.items())))
+
+
+def _pdo(to: Destination) -> str:
+    """PDO turns every semicolon into a blank, and hands the text to libpq with a connect_timeout of its own."""
+    login = {"dbname": to.database, "user": to.username, "password": to.password}
+    options = _host_lists(to) | _given(login) | _libpq_options(to)
+    del options["connect_timeout"]
+    for name, value in options.items():
+        if ";" in str(value):
+            raise UsageError(
+                f"PDO cannot take a semicolon in {name}",
+                hint="Leave that option out, and give the value to libpq by its variable, such as PGDATABASE.",
+            )
+    return "pgsql:" + ";".join(f"{name}={_libpq_value(str(value))}" for name, value in options.items())
+
+
+def _libpq_value(text: str) -> str:
+    return "'" + re.sub(r"['\\]", r"\\\g<0>", text) + "'" if re.search(r"[\s'\\]", text) else text
+
+
+def _asyncpg(to: Destination) -> str:
+    """asyncpg would send libpq's timeouts and keepalive options to the server as settings."""
+    return _uri(to, _as_libpq(to) | {"connect_timeout": None})
 
 
 def _pgx(to: Destination) -> str:
@@ -124,8 +213,12 @@ def _dotnet_value(text: str) -> str:
 
 def _uri(to: Destination, options: Mapping[str, object]) -> str:
     login = ":".join(quote(each, safe="") for each in (to.username, to.password) if each)
-    query = urlencode({name: value for name, value in options.items() if value}, safe="/", quote_via=quote)
-    return f"postgresql://{login and login + '@'}{_places(to)}/{quote(to.database, safe='')}?{query}"
+    query = urlencode(_given(options), safe="/,", quote_via=quote)
+    return f"postgresql://{login and login + '@'}{_places(to)}/{quote(to.database, safe='')}{query and '?' + query}"
+
+
+def _given(options: Mapping[str, object]) -> dict[str, object]:
+    return {name: value for name, value in options.items() if value}
 
 
 def _places(to: Destination) -> str:
@@ -138,17 +231,47 @@ DRIVERS: Mapping[str, Callable[[Destination], str]] = {
     "npgsql": _npgsql,
     "pgx": _pgx,
     "node": _node,
+    "psycopg": _libpq,
+    "django": _django,
+    "sqlalchemy": _sqlalchemy,
+    "rails": _rails,
+    "pdo": _pdo,
+    "asyncpg": _asyncpg,
 }
 """Each raises UsageError if the driver cannot reach the destination."""
 
+NEED_SESSIONS: Mapping[str, str] = {
+    "psycopg": "psycopg 3 keeps prepared statements in its session, unless it is given prepare_threshold=None",
+    "sqlalchemy": "SQLAlchemy may use psycopg 3, which keeps prepared statements in its session",
+    "rails": "Rails keeps prepared statements and settings in its session, and reads intervals as nil without the latter",
+    "pdo": "PDO keeps prepared statements in its session, unless it is given PDO::ATTR_EMULATE_PREPARES",
+    "asyncpg": "asyncpg keeps prepared statements in its session",
+}
+"""The drivers that no string can make work through the pooler, each with the reason."""
+
+_THROUGH_POOLER = {
+    "libpq": "The pooler keeps no prepared statements between transactions. For psycopg 3, PDO or Rails, name that with "
+    "--for; for another program that prepares statements, add --no-pooler.",
+    "node": "The pooler keeps no prepared statements between transactions, so give no query a `name`.",
+}
+_BESIDE = {
+    "node": "Beside the string set connectionTimeoutMillis: 10000, keepAlive: true, keepAliveInitialDelayMillis: 2000.",
+    "asyncpg": "Beside the string set command_timeout: only that ends the wait for a lost host.",
+}
+_ASYNCPG_HOSTS = (
+    "asyncpg has one timeout for all hosts, so it may never get past one that is lost. "
+    "`pgctl setup --virtual-address ADDRESS` gives the cluster a single address."
+)
 _SHORT_COSTS = {
-    "libpq": "tcp_user_timeout=1000 also ends a session whose server takes no data for 1 s, as when a COPY waits for a "
-    "lock. Use the usual string for bulk loads and restores.",
+    **dict.fromkeys(
+        ("libpq", "psycopg", "django", "sqlalchemy", "rails", "pdo"),
+        "tcp_user_timeout=1000 also ends a session whose server takes no data for 1 s, as when a COPY waits for a lock. "
+        "Use the usual string for bulk loads and restores.",
+    ),
     "pgx": "connect_timeout=1 also fails a login that takes longer. No option of pgx ends a statement to a lost host "
     "that soon: give each a context with a deadline.",
     "npgsql": "Command Timeout=2 ends the wait for a lost host, but also a longer statement.",
 }
-_BESIDE_NODE = "Beside the string set connectionTimeoutMillis: 10000, keepAlive: true, keepAliveInitialDelayMillis: 2000."
 
 
 def remarks(driver: str, to: Destination) -> Iterator[str]:
@@ -156,8 +279,12 @@ def remarks(driver: str, to: Destination) -> Iterator[str]:
     limit = {"jdbc": f"socketTimeout={to.answer_timeout}", "node": f"query_timeout={to.answer_timeout}000"}.get(driver)
     if limit:
         yield f"{limit} ends the wait for a lost host, but also a longer statement."
-    if driver == "node":
-        yield _BESIDE_NODE
+    if driver in _BESIDE:
+        yield _BESIDE[driver]
+    if driver == "asyncpg" and len(to.places) > 1:
+        yield _ASYNCPG_HOSTS
+    if to.pooled and driver in _THROUGH_POOLER:
+        yield _THROUGH_POOLER[driver]
     if to.short_timeouts and driver in _SHORT_COSTS:
         yield _SHORT_COSTS[driver]
     if to.short_timeouts:

@@ -1,6 +1,10 @@
 """dsn --for, and what doctor says of the proxies' settings."""
 
+import ast
+from urllib.parse import quote
+
 import pytest
+import yaml
 from psycopg2.extensions import parse_dsn
 
 from pgctl.cli import connection_strings
@@ -81,6 +85,7 @@ def test_short_timeouts_leave_a_single_proxy_time_to_find_the_primary(prod):
         (("libpq", "--sslrootcert", "/my ca.crt"), "sslmode=verify-full&sslrootcert=/my%20ca.crt&", "require"),
         (("jdbc",), "prepareThreshold=0", "targetServerType"),
         (("jdbc", "--no-pooler"), "//192.0.2.50:5000/", "prepareThreshold"),
+        (("django",), "'PORT': '6432',\n        'DISABLE_SERVER_SIDE_CURSORS': True", "target_session_attrs"),
         (("pgx",), "default_query_exec_mode=exec", "keepalives"),
         (("npgsql",), "No Reset On Close=true", "Target Session"),
         (("node",), "@192.0.2.50:6432/shop?sslmode=no-verify&query_timeout=30000", "connect_timeout"),
@@ -95,6 +100,31 @@ def test_with_an_address_the_string_names_it_alone(prod, words, has, lacks):
     assert has in found and lacks not in found and "again" not in remarks
 
 
+@pytest.mark.parametrize("driver", ["psycopg", "sqlalchemy", "rails", "pdo", "asyncpg"])
+def test_a_driver_that_needs_its_session_is_led_past_the_pooler(prod, driver):
+    configure(prod, virtual_address="192.0.2.50", pooler=True)
+    string, remarks = printed(prod, driver, *SHOP)
+    assert "5000" in string.replace("timeout=5000", "").replace("timeout: 5000", "") and "6432" not in string
+    assert "leads past the pooler" in remarks
+    assert "pooler" not in printed(prod, driver, "--no-pooler")[1] + printed(prod, driver, "-r", "replica")[1]
+
+
+def test_frameworks_get_several_hosts_in_their_own_form(prod):
+    configure(prod)
+    hosts, ports = "192.0.2.1,192.0.2.2,2001:db8::3", "5432,5432,5432"
+    django = ast.literal_eval(printed(prod, "django", *SHOP)[0].removeprefix("DATABASES = "))["default"]
+    assert (django["HOST"], django["PORT"], django["OPTIONS"]["target_session_attrs"]) == (hosts, ports, "read-write")
+    rails = yaml.safe_load(printed(prod, "rails", *SHOP)[0])["production"]
+    assert (rails["host"], rails["port"], rails["connect_timeout"]) == (hosts, ports, 13)
+    assert printed(prod, "pdo", *SHOP)[0].startswith(f"pgsql:host={hosts};port={ports};dbname=shop;user=shop;target_")
+    assert printed(prod, "sqlalchemy", *SHOP)[0].startswith(
+        f"postgresql://shop@/shop?host={quote(hosts, ',')}&port={ports}&"
+    )
+    string, remarks = printed(prod, "asyncpg", *SHOP)
+    assert string == f"postgresql://shop@{ALL}/shop?target_session_attrs=read-write&sslmode=require"
+    assert "one timeout for all hosts" in remarks and "--virtual-address" in remarks
+
+
 def test_without_an_address_any_proxy_will_do(prod):
     configure(prod, pooler=False)
     assert printed(prod, "pgx")[0] == "postgresql://192.0.2.1:5000,192.0.2.2:5000/?sslmode=require&connect_timeout=3"
@@ -106,6 +136,7 @@ def test_without_an_address_any_proxy_will_do(prod):
         (("--for", "node"), "--virtual-address"),
         (("--for", "jdbc", "--host", "lb"), "has no proxies"),
         (("--for", "jdbc", "-r", "any"), "follows a role"),
+        (("--for", "pdo", "--database", "a;b"), "PGDATABASE"),
         (("--database", "shop"), "--database needs --for"),
     ],
 )
@@ -129,6 +160,18 @@ def test_names_stay_names():
     read = parse_dsn(connection_strings.DRIVERS["libpq"](odd))
     assert [read[key] for key in ("host", "dbname", "user", "password")] == ["2001:db8::1", "a/b?c", "d@e;f", 'g:h&"i']
     assert ';Username="d@e;f";Password="g:h&""i";' in connection_strings.DRIVERS["npgsql"](odd)
+
+
+def test_names_stay_names_in_the_files_of_frameworks():
+    name = "a b'c\"d\\e<%= f %>#ö?"
+    odd = Destination((("2001:db8::1", 5000),), database=name, username=name)
+    django, rails, pdo, sqlalchemy = (
+        connection_strings.DRIVERS[each](odd) for each in ("django", "rails", "pdo", "sqlalchemy")
+    )
+    assert ast.literal_eval(django.removeprefix("DATABASES = "))["default"]["NAME"] == name
+    assert yaml.safe_load(rails)["production"]["database"] == name and "<%" not in rails
+    assert parse_dsn(pdo.removeprefix("pgsql:").replace(";", " "))["dbname"] == name
+    assert parse_dsn(sqlalchemy)["dbname"] == name
 
 
 def test_doctor_names_a_pooler_that_pg_hba_has_lost():

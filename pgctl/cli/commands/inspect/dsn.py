@@ -76,7 +76,8 @@ def dsn(
     tries them in this order. The command does not check whether a server accepts connections.
 
     With --for the string is one for applications: it names the virtual address, else all proxies, else all servers, and has
-    the timeouts that notice a lost host. In Kubernetes a role's Service is named, if it has one.
+    the timeouts that notice a lost host. For Django and Rails it is the lines of settings.py and database.yml. A driver that
+    cannot work through the pooler is led past it. In Kubernetes a role's Service is named, if it has one.
     """
     if driver:
         if member or role == "any" or dsn_format != "libpq":
@@ -104,12 +105,18 @@ def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bo
         to = Destination(((client.host or service[0], service[1]),), tls=_has_tls(cluster))
     else:
         to = destination(cluster, reads, client.host, pooler=not client.no_pooler)
+    bypass = None
+    if to.pooled and driver in connection_strings.NEED_SESSIONS:
+        to = destination(cluster, reads, client.host, pooler=False)
+        bypass = (
+            f"This leads past the pooler, so a switchover ends the sessions: {connection_strings.NEED_SESSIONS[driver]}."
+        )
     to = to._replace(database=client.database or "", username=client.username or "", ca_file=client.sslrootcert or "")
     to = to._replace(short_timeouts=client.short_timeouts)
     context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
     offer = None if service or to.proxied or to.short_timeouts else _OFFER
     expires = None if service or client.host else expiry(cluster, to)
-    for remark in filter(None, (*connection_strings.remarks(driver, to), offer, expires)):
+    for remark in filter(None, (bypass, *connection_strings.remarks(driver, to), offer, expires)):
         messages.write_lines(sys.stderr, remark)
 
 

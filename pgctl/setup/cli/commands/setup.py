@@ -129,7 +129,8 @@ def setup(
         context.print_message(f"\nThe application {database} connects by this{known}:\n")
         context.print_text(f"    {connection_strings.DRIVERS['libpq'](to)}\n")
         lasts = dsn.expiry(cluster, to) or "It stays right when hosts come and go."
-        context.print_message(f"\n{lasts} This prints it without the password, also for jdbc, npgsql, pgx or node:\n")
+        others = ", ".join(driver for driver in connection_strings.DRIVERS if driver != "libpq")
+        context.print_message(f"\n{lasts} This prints it without the password. Other drivers need their own: {others}.\n")
         context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
     if len(health.with_silent(cluster)) > _MORE_HOSTS:
         return
