@@ -1,7 +1,7 @@
 #!/bin/sh
 # packages.sh [NAME...]: PostgreSQL, etcd (this release's, and 3.5), Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest (and the
 # newest), Barman, Prometheus, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from conda-forge,
-# and Patroni from PyPI. Starts no server of its own.
+# Patroni from PyPI, and the drivers of drivers.sh. Starts no server of its own.
 # kube-apiserver is in no package of Debian: it comes from conda-forge when it is named, and else taken only if it is at hand.
 #
 # Says at the end what is there and what is missing, with the command that brings it. What cannot be had does not keep the
@@ -24,6 +24,7 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_s3) || say "going on without an S3 server"
 (need_prometheus >/dev/null) || say "going on without Prometheus"
 patroni=$(scripts/peer.sh) || say "going on without Patroni"
+drivers=$(scripts/drivers.sh) || say "going on without the drivers of applications"
 (need_german) || say "going on without a German locale"
 (need_browser >/dev/null) || say "going on without a browser"
 packages=
@@ -59,6 +60,7 @@ tell Barman "$(command -v barman || true)" 'apt-get install barman'
 tell promtool "$(command -v promtool || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/promtool'
 tell Prometheus "$(command -v prometheus || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/prometheus'
 tell Patroni "$patroni" scripts/peer.sh
+tell drivers "$drivers" scripts/drivers.sh
 tell 'a browser' "$(browser || true)" 'apt-get install chromium'
 tell kube-apiserver "$kube" 'make services SERVICES=kube-apiserver'
 [ -z "$failed" ]

@@ -1,0 +1,116 @@
+"""Clients with real drivers, each a program that is configured by the output of `pgctl dsn --for`.
+
+Such a program reads one command a line, and answers each with a line. After an error it prints "error: ...", and connects
+again for the next command.
+
+    read TABLE ID    prints that row's name, by a prepared statement wherever the driver makes one
+    write NAME       inserts a row into the table `written`, and prints "done"
+    sleep            runs a query of a minute, and has the driver cancel it when the next line arrives
+"""
+
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+HERE = Path(__file__).parent
+TABLES = ("orders", "people")
+SCHEMA = """
+CREATE TABLE orders AS SELECT id, 'orders ' || id AS name FROM generate_series(1, 20) id;
+CREATE TABLE people AS SELECT id, 'people ' || id AS name FROM generate_series(1, 20) id;
+ALTER TABLE orders ADD PRIMARY KEY (id);
+ALTER TABLE people ADD PRIMARY KEY (id);
+CREATE TABLE written (id serial PRIMARY KEY, name text)
+"""
+SLEEPERS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+IN_CI = ("libpq", "psycopg", "django", "sqlalchemy", "asyncpg", "pdo")
+ALL = (*IN_CI, "rails", "jdbc", "node")
+
+
+def installed() -> Path | None:
+    """Returns the directory of scripts/drivers.sh. scripts/run.sh puts the cache into PATH."""
+    places = (Path(each, "drivers") for each in (*os.environ["PATH"].split(os.pathsep), "/var/cache/pgctl"))
+    return next((place for place in places if (place / "python/installed").exists() and shutil.which("php")), None)
+
+
+def _command(driver: str) -> list[object]:
+    place = installed()
+    return {
+        "pdo": ["php", HERE / "client.php"],
+        "rails": ["ruby", "-W0", HERE / "client.rb"],
+        "jdbc": [
+            "java",
+            "-XX:TieredStopAtLevel=1",
+            "-cp",
+            place / "debian/usr/share/java/postgresql.jar",
+            HERE / "Client.java",
+        ],
+        "node": ["env", f"NODE_PATH={place}/debian/usr/share/nodejs", "node", HERE / "client.js"],
+    }.get(driver, [place / "python/bin/python", HERE / "client.py", driver])
+
+
+class Client:
+    """One running program. `launcher` precedes its command, as to start it in another network."""
+
+    def __init__(self, driver: str, configuration: str, password: str, launcher: Sequence[str] = ()) -> None:
+        self.driver = driver
+        self._process = subprocess.Popen(
+            [*launcher, *_command(driver), configuration.strip()],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env={**os.environ, "PGPASSWORD": password},
+            text=True,
+            bufsize=1,
+        )
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._process:
+            self._process.kill()
+
+    def send(self, line: str) -> None:
+        print(line, file=self._process.stdin)
+
+    def answer(self) -> str:
+        line = self._process.stdout.readline()
+        assert line, f"the client of {self.driver} has ended"
+        return line.strip()
+
+    def ask(self, line: str) -> str:
+        self.send(line)
+        return self.answer()
+
+
+def start(stack: ExitStack, count: int, *arguments: object) -> list[Client]:
+    """Starts clients with the same `arguments` of `Client`, which end with the stack."""
+    return [stack.enter_context(Client(*arguments)) for _ in range(count)]
+
+
+def unexpected_reads(clients: Sequence[Client]) -> list[str]:
+    """Has all clients read at once, neighbours from different tables. Returns each answer that was not the row asked for.
+
+    Each repeats its statement more often than psycopg 3 and pgJDBC need to prepare it under a name.
+    """
+
+    def read(number: int) -> list[str]:
+        rows = (f"{TABLES[number % 2]} {key}" for key in range(1, 21))
+        return [answer for row in rows if (answer := clients[number].ask(f"read {row}")) != row]
+
+    with ThreadPoolExecutor(len(clients)) as threads:
+        return [answer for answers in threads.map(read, range(len(clients))) for answer in answers]
+
+
+def cancel_a_query(client: Client, wait_for_sleepers: Callable[[int], object]) -> None:
+    """`wait_for_sleepers` returns once the servers run so many of these queries."""
+    client.send("sleep")
+    wait_for_sleepers(1)
+    client.send("cancel")
+    answer = client.answer()
+    # asyncpg keeps the server's error to itself.
+    assert "due to user request" in answer or (client.driver, answer) == ("asyncpg", "done"), answer
+    wait_for_sleepers(0)
