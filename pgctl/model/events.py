@@ -46,7 +46,7 @@ class LostWal(NamedTuple):
     def __str__(self) -> str:
         size = units.show_bytes(self.size)
         if self.commits is None:
-            return f"at least {size} of WAL"
+            return f"at least {size} of WAL" if self.size else "an unknown amount of WAL"
         return f"{units.show_count(self.commits, 'transaction')} ({size} of WAL)"
 
 

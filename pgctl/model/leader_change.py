@@ -51,6 +51,8 @@ def loss(event: Event) -> str:
     acknowledged commit" holds for it only once it is known to have no commit.
     """
     lost = event.lost
+    if lost is not None and not lost.size and lost.commits is None:  # it could not be counted
+        return UNKNOWN
     if lost is None or not lost.size:
         nothing = lost is not None or event.what == "switchover"
         return "nothing" if nothing else "no acknowledged commit" if event.synchronous else UNKNOWN

@@ -86,6 +86,37 @@ def agree(one: TimelineHistory, other: TimelineHistory) -> bool:
     return all(left.get(switch.timeline, switch.lsn) == switch.lsn for switch in one.switches)
 
 
+class Stretch(NamedTuple):
+    """The WAL of one timeline from `begin` to `end`, or to wherever it ends."""
+
+    timeline: int
+    begin: Lsn
+    end: Lsn | None = None
+
+
+def unshared(own: TimelineHistory, other: TimelineHistory) -> tuple[Stretch, ...]:
+    """Returns the stretches of the own history that the other one lacks, whichever timeline is the newer one."""
+    ours = [*((switch.timeline, switch.lsn) for switch in own.switches), (own.timeline, None)]
+    theirs = [*((switch.timeline, switch.lsn) for switch in other.switches), (other.timeline, None)]
+    if ours[0][0] != theirs[0][0]:  # the own history file is missing
+        fork = fork_point(other, own.timeline)
+        return () if fork is None else (Stretch(own.timeline, fork),)
+    parted_at: Lsn | None = None
+    for (timeline, end), (their_timeline, their_end) in zip(ours, theirs, strict=False):
+        if timeline != their_timeline:
+            break
+        ends = [each for each in (end, their_end) if each is not None]
+        parted_at = min(ends, default=None)
+        if end != their_end:
+            break
+    stretches = []
+    for timeline, end in ours:
+        if parted_at is not None and (end is None or end > parted_at):
+            stretches.append(Stretch(timeline, parted_at, end))
+            parted_at = end
+    return tuple(stretches)
+
+
 def can_follow(history: TimelineHistory, timeline: int, end: Lsn) -> bool:
     """Whether a server on `timeline` whose last WAL record ends at `end` may stream from a primary with `history`.
 

@@ -27,8 +27,6 @@ def own_wal(instance: Instance, source: Upstream, deadline: Instant) -> LostWal 
     if control is None:
         return None
     history = timeline_histories.remote(instance, source, control.system_identifier, deadline)
-    line = control.last_timeline
-    own = timeline_histories.local(instance, line)
-    parted = own is not None and own.switches and not timelines.agree(own, history)
-    fork = own.switches[-1].lsn if own is not None and parted else timelines.fork_point(history, line)
-    return None if fork is None else waldump.measure_own_branch(instance, line, fork, deadline)
+    own = timeline_histories.local(instance, control.last_timeline) or TimelineHistory(control.last_timeline)
+    parts = [waldump.measure_own_branch(instance, part, deadline) for part in timelines.unshared(own, history)]
+    return LostWal(sum(part.size for part in parts), sum(part.commits or 0 for part in parts)) if parts else None

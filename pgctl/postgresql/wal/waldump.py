@@ -17,6 +17,7 @@ from pgctl.model import lsn as lsns
 from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.server import UNKNOWN_END, WalEnd
+from pgctl.model.timeline import Stretch
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments
@@ -46,13 +47,15 @@ def dump(
     begin: Lsn,
     deadline: Instant,
     *options: str,
+    until: Lsn | None = None,
     on_line: run.Progress = run.ignore,
 ) -> run.Finished:
-    """Prints the records from `begin` up to the first missing segment, for which pg_waldump would wait five seconds.
+    """Prints the records from `begin` up to `until`, or to the first missing segment, for which pg_waldump would wait.
 
     Raises ServerError, also if the first file is missing.
     """
     end = segments.end_of_files(instance, timeline, begin)
+    end = end if until is None else min(end, until)
     if end <= begin:
         raise ServerError(f"there is no WAL from {lsns.show(begin)} on", detail=f"timeline {timeline}")
     command = [instance.program("pg_waldump"), f"--path={instance.wal_dir}", f"--timeline={timeline}"]
@@ -61,13 +64,13 @@ def dump(
     )
 
 
-def measure_own_branch(instance: Instance, timeline: int, fork: Lsn, deadline: Instant) -> LostWal:
-    """The WAL of `timeline` from `fork` on, which only this server has. Raises ServerError.
+def measure_own_branch(instance: Instance, stretch: Stretch, deadline: Instant) -> LostWal:
+    """Counts a stretch of WAL which only this server has. Raises ServerError.
 
     It is counted before anything repairs or replaces the data. A position is not enough: that of a crashed server is
     unknown, and WAL also grows without commits.
     """
-    done = dump(instance, timeline, fork, deadline, "--stats=record")
+    done = dump(instance, stretch.timeline, stretch.begin, deadline, "--stats=record", until=stretch.end)
     found = _parse(done.lines)
     if found is None:
         raise ServerError("could not count the WAL that only this server has", detail=done.tail)

@@ -1,5 +1,7 @@
 """Histories of timelines, compared by where each was left."""
 
+import pytest
+
 from pgctl.model import timeline as timelines
 from pgctl.model.history import History, HistoryLine
 from pgctl.model.lsn import Lsn
@@ -23,3 +25,25 @@ def test_the_clusters_line_has_no_number_that_was_skipped():
     line = History(tuple(lines), True).line
     assert (line.timeline, [(each.timeline, each.lsn) for each in line.switches]) == (4, [(1, 100), (3, 300)])
     assert History((), True).line == TimelineHistory(1)
+
+
+def line(timeline, *switches):
+    return timelines.TimelineHistory(timeline, tuple(timelines.Switch(*each) for each in switches))
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "stretches"),
+    [
+        (line(1), line(1), []),
+        (line(2, (1, 50)), line(2, (1, 50)), []),
+        (line(1), line(2, (1, 50)), [(1, 50, None)]),
+        (line(2, (1, 50)), line(1), [(2, 50, None)]),
+        (line(2, (1, 50)), line(3, (1, 50)), [(2, 50, None)]),
+        (line(2, (1, 50)), line(2, (1, 70)), [(2, 50, None)]),
+        (line(3, (1, 70)), line(2, (1, 50)), [(1, 50, 70), (3, 70, None)]),
+        (line(4, (1, 10), (2, 50), (3, 60)), line(2, (1, 10)), [(3, 50, 60), (4, 60, None)]),
+        (line(2), line(3, (1, 10), (2, 50)), [(2, 50, None)]),
+    ],
+)
+def test_the_wal_that_another_history_lacks_is_found_whichever_timeline_is_newer(own, other, stretches):
+    assert list(timelines.unshared(own, other)) == stretches

@@ -11,6 +11,7 @@ from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model import holdups
+from pgctl.model.events import LostWal
 from pgctl.model.member import State
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql.server import Server
@@ -80,7 +81,7 @@ class Steps:
             lost = self.server.own_wal(source, Seconds(_COUNT_WITHIN))
         except ServerError as error:
             log.warning("could not count the WAL that only this server has and gives up: %s", error)
-            return
+            lost = LostWal(0)
         if lost is not None:
             self.change(lambda state: replace(state, lost=lost))
             log.log(logging.WARNING if lost.commits else logging.INFO, "gives up what only this server has: %s", lost)
@@ -206,7 +207,7 @@ class Steps:
         )
 
     def stop_at_once(self, *, drain: bool = False) -> None:
-        """Stops the server immediately, as its data is no longer needed."""
+        """Stops the server immediately: it serves no client, or its data are to be replaced."""
         self.server.stop(StopMode.IMMEDIATE, deadline=self.after(10.0), drain=drain)
 
     @contextmanager
