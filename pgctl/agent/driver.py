@@ -47,6 +47,7 @@ from pgctl.ha.types.effects import (
     ReclaimLease,
     RefuseRequest,
     ReleaseLease,
+    RemoveReplacedData,
     Request,
     RunCallback,
     SetSlots,
@@ -54,7 +55,7 @@ from pgctl.ha.types.effects import (
     Unreadable,
     WriteConf,
 )
-from pgctl.ha.types.jobs import Job, Stop
+from pgctl.ha.types.jobs import Job, Rebuild, Stop
 from pgctl.ha.types.view import ShowView
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
@@ -85,10 +86,12 @@ _AT_ONCE = (
     ExtendLease,
     Quit,
     RefuseRequest,
+    RemoveReplacedData,
 )
 """Requests that do not block, or that manage their own threads. Every other request runs in one of the lanes below."""
 _STORE, _SERVER, _QUESTIONS = "the DCS", "the server", "the question to a server"
 CONFIGURATION, FENCE = "the work on the server's configuration", "the start of the fence process"
+_REMOVAL = "the removal of replaced data"
 _LANES: Mapping[type[Request[Any]], str] = {
     KillServer: "the kill of the server",  # a lane of its own, as the others may hang on its disk
     **dict.fromkeys((WriteConf, NudgeStandbys, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
@@ -240,6 +243,9 @@ class Driver:
                 for note in slots.notes:
                     self._warn_once(note, note)
                 services.server.change_slots(slots)
+            case RemoveReplacedData():
+                with suppress(StillRunning):  # no cycle waits for it
+                    self._calls.call(_REMOVAL, services.server.remove_replaced_data, Seconds(0))
             case RunCallback(action, role):
                 services.server.run_callback(action, role)
                 services.poolers.tell(action, role)
@@ -313,6 +319,8 @@ class Driver:
             return Answer(EffectOutcome.REJECTED, "the lease has nearly expired, or the fence process is not running")
         if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):  # a late write could overwrite the job's files
             return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} is still running")
+        if isinstance(job, Rebuild) and self._calls.busy(_REMOVAL):
+            return Answer(EffectOutcome.REJECTED, f"{_REMOVAL} is still running")
         self.forget_configuration()
         refusal = self._services.jobs.start(job)
         return APPLIED if refusal is None else Answer(EffectOutcome.REJECTED, refusal)

@@ -99,7 +99,12 @@ class Agent:
         self._notifier = Notifier(services)
         self._long_commands = LongCommands(
             services,
-            {schema.NOTIFY: self._notifier.test, schema.STOP: stop_server.stop, **FEATURES.long_commands},
+            {
+                schema.NOTIFY: self._notifier.test,
+                schema.STOP: stop_server.stop,
+                schema.REINITIALIZE_CHECK: lambda runner, _: {"data_go_first": runner.server.why_data_go_first()},
+                **FEATURES.long_commands,
+            },
             OwnConfiguration(lambda: self._configuration, lambda: self.loop.ask_reload()),
         )
         self._executor = CommandExecutor(
@@ -179,6 +184,7 @@ class Agent:
             left = self.services.fence.deadline - self.services.clock.now()
             log.info("took over the fence process of the previous agent  armed=yes left=%.1fs", left)
         self.services.promise.load(self.services.clock.now())
+        self.services.server.recover_interrupted_clone()
         for clean_up in FEATURES.cleanups:
             clean_up(self.services.server.instance)
         self._lease_renewer.start()

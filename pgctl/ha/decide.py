@@ -6,9 +6,11 @@ Also prints the tables for people (`pgctl-agent rules`).
 from collections.abc import Callable
 from dataclasses import replace
 
+from pgctl.ha import irreversible
+from pgctl.ha.actions import data
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.reporting import callbacks, own_events
-from pgctl.ha.rules.job import INTERRUPTION
+from pgctl.ha.rules.job import INTERRUPTION, WITHHOLDING
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync.evidence import SyncEvidence
@@ -43,6 +45,8 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     """The decision for a view whose memory is up to date (`update_memory`)."""
     row, passed_over = rules.match(rulebook.rows_for(view), view)
     plan = row.then(view)
+    if objection := next(filter(None, (irreversible.objection(view, effect) for effect in plan.effects)), None):
+        row, plan = WITHHOLDING, data.withhold(view, objection)
     if view.running is not None and any(isinstance(effect, StartJob) for effect in plan.effects):
         row, plan = INTERRUPTION, replace(INTERRUPTION.then(view), reason=f"{row.id} {row.sentence}")
     wait = view.settings.loop_wait if plan.wake_in is None else min(plan.wake_in, view.settings.loop_wait)

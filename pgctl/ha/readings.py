@@ -81,7 +81,8 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     leader = view.cluster.leader_member
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
         return None
-    replaced = where in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING) and job_facts.reinit_requested(view)
+    may_be_reinitialized = where in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
+    replaced = may_be_reinitialized and job_facts.reinit_requested(view)
     restarted = where is Situation.RESTING and job_facts.restart_requested(view) and view.server.phase is Phase.DOWN
     recovers = where is Situation.FOLLOW and _recovers_as_standby(view)
     end = view.server.wal_end

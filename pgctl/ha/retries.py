@@ -30,6 +30,7 @@ class Retries(NamedTuple):
     """Rewinds that succeeded since this standby last streamed."""
     rebuilds: int = 0
     """Reinitializations that failed."""
+    rebuild_failed_at: Instant | None = None
 
 
 class LockRefusals(NamedTuple):
@@ -79,7 +80,7 @@ def _after_failure(view: View, found: Retries, ended: JobState) -> Retries:
     found = found._replace(not_begun=0, last_failure=ended.message, start_failures=failures, retry_at=again)
     if isinstance(job, Rewind):
         return found._replace(rewind_failures=found.rewind_failures + 1, rewind_failed_at=view.now)
-    return found._replace(rebuilds=found.rebuilds + 1) if isinstance(job, Rebuild) else found
+    return found._replace(rebuilds=found.rebuilds + 1, rebuild_failed_at=view.now) if isinstance(job, Rebuild) else found
 
 
 def _wait_after(view: View, job: Job, failures: int) -> float:

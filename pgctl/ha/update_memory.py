@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from pgctl.ha import retries, vacancy
+from pgctl.ha import irreversible, retries, vacancy
 from pgctl.ha.facts import creation
 from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serving
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstream
@@ -38,6 +38,7 @@ OBSERVERS: tuple[Observer, ...] = (
     next_step.observe,
     slow.observe,
     release.observe,
+    irreversible.observe,
     wanted.observe,
     logical.observe,
     lost.observe,

@@ -219,10 +219,19 @@ def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
     return (f"After that the cluster cannot roll back to PostgreSQL {plan.former}.",) if plan.keeper else ()
 
 
-def of_reinit(cluster: Cluster, members: Sequence[Member], unready: Mapping[str, str]) -> Forecast:
+def reinit_step(name: str, why_data_go_first: str | None) -> str:
+    """Says what a reinitialization does with the data of that member."""
+    if why_data_go_first is None:
+        return f"{name} is stopped and cloned again. Its present data are deleted when the clone works."
+    return f"{name} is stopped, and its data are deleted BEFORE it is cloned again, because {why_data_go_first}."
+
+
+def of_reinit(
+    cluster: Cluster, members: Sequence[Member], unready: Mapping[str, str], data_go_first: Mapping[str, str]
+) -> Forecast:
     names = [member.name for member in members]
     ready = [member for member in members if member.name not in unready]
-    steps = [f"{member.name} is stopped, its data is deleted, and cloned again." for member in ready]
+    steps = [reinit_step(member.name, data_go_first.get(member.name)) for member in ready]
     left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
     stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
     able = election.eligible(Election(cluster, made_synchronous=True), stored)

@@ -97,6 +97,14 @@ UNKNOWN_END = WalEnd(0, Lsn(0))
 """Stands for the end of a server's WAL until that has been read."""
 
 
+class ReplacedData(NamedTuple):
+    """The data that a clone has replaced. They are kept in `path` until the clone has caught up with them."""
+
+    path: str
+    wal_end: WalEnd | None = None
+    """The end of their WAL; None if they have none that the clone should get."""
+
+
 @dataclass(frozen=True, slots=True)
 class WalSender:
     """Row of pg_stat_replication."""
@@ -278,6 +286,7 @@ class ServerState:
     to_recover: RestoredBackup | None = None
     history: TimelineHistory | None = None
     """The history of the data's timeline; None if no file has it."""
+    replaced_data: ReplacedData | None = None
     restorable: bool = False
     """There is no data, and a method in create_replica_methods can restore it without a leader."""
     problem: str = ""

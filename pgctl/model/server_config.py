@@ -11,7 +11,7 @@ from typing import NamedTuple
 from pgctl.model.history import History
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import nothing
-from pgctl.model.server import KeptNames
+from pgctl.model.server import KeptNames, WalEnd
 from pgctl.model.timeline import TimelineHistory
 
 LITTLE_WAL = 16 * 1024**2
@@ -32,6 +32,16 @@ class Upstream:
     slot: str | None = None
     database: str = "postgres"
     remote: bool = False
+
+
+class Replacement(NamedTuple):
+    """How a clone treats the data that it replaces."""
+
+    reason: str
+    wal_end: WalEnd | None = None
+    """The data are kept until the clone has WAL up to here."""
+    loss_accepted: bool = False
+    """An operator allows them to be removed even if the source cannot be read to its end."""
 
 
 class KnownTimelines(NamedTuple):

@@ -143,6 +143,21 @@ RESTRICTED = (
         ("postgresql/sql/connection.py", "cli/session.py"),
         "a connection without its timeouts could hang a cycle",
     ),
+    Restricted(
+        ("pgctl.postgresql.operations.remove_data.remove", "pgctl.postgresql.operations.replaced_data.remove"),
+        (
+            "postgresql/operations/reclone.py",
+            "postgresql/server/local.py",
+            "backup/postgresql/recover.py",
+            "backup/postgresql/recover_beside.py",
+        ),
+        "data are removed only by what has passed the gate `ha.irreversible`, or by a recovery that an operator confirmed",
+    ),
+    Restricted(
+        ("pgctl.postgresql.operations.reclone", "pgctl.postgresql.operations.rewind.rewind"),
+        ("postgresql/server/local.py",),
+        "only the jobs Rebuild and Rewind give up data, and `decide` passes them through the gate `ha.irreversible`",
+    ),
     Restricted(("etcd",), ("dcs/etcd2/client.py",), "a store's client library is used by its backend alone"),
     Restricted(("consul",), ("dcs/consul/client.py",), "a store's client library is used by its backend alone"),
     Restricted(("kazoo",), ("dcs/zookeeper/*",), "a store's client library is used by its backend alone"),

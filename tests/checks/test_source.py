@@ -1,5 +1,7 @@
 """Every file of the package passes the checks of `rules`, and the tables permit nothing that is not needed."""
 
+import re
+
 import pytest
 
 from tests.checks import rules, source, tables
@@ -25,3 +27,24 @@ def test_every_file_with_a_permission_needs_it():
         for path in row.files
         if path in by_path and not rules.uses(by_path[path], row)
     )
+
+
+GATED_CALLS = {
+    r"\b(server|rewind)\.rewind\(": {"agent/workers/job_kinds/data.py", "postgresql/server/local.py"},
+    r"\bReplacement\(": {"agent/workers/job_kinds/data.py", "model/server_config.py"},
+    r"\.remove_replaced_data\b": {"agent/driver.py"},
+    r'"SELECT pg_drop_replication_slot\((%s|slot_name)': {
+        "postgresql/slots/physical.py",  # the effect SetSlots
+        "postgresql/slots/logical.py",  # a slot that the same call has just created
+        "postgresql/slots/synced.py",  # while a copy of the slot exists
+        "upgrade/postgresql/publisher.py",  # these three: the slots of an upgrade that an operator confirmed
+        "upgrade/postgresql/subscriber.py",
+        "upgrade/postgresql/in_place.py",
+    },
+}
+"""Calls that cannot be undone, and the files that make them. The effects that lead there pass `ha.irreversible`."""
+
+
+@pytest.mark.parametrize("pattern", GATED_CALLS)
+def test_nothing_bypasses_the_gate_for_irreversible_effects(pattern):
+    assert {file.path for file in FILES if re.search(pattern, file.text)} == GATED_CALLS[pattern]

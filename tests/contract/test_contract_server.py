@@ -19,7 +19,7 @@ from pgctl.model import timeline as timelines
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import PendingParameter
 from pgctl.model.server import ControlData, Phase
-from pgctl.model.server_config import SlotPlan, StopMode, WantedSlot
+from pgctl.model.server_config import Replacement, SlotPlan, StopMode, WantedSlot
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import postmaster as postmasters
@@ -970,7 +970,7 @@ def test_a_method_that_keeps_data_finds_it(pair, tmp_path):
     conf = beta.standby_conf(alpha)
     conf = replace(conf, postgresql={**conf.postgresql, **methods})
     with (data / "PG_VERSION").open() as old:  # held open: else a new file may get its number
-        beta.server.clone(alpha.upstream(beta), conf, replacing="an order")
+        beta.server.clone(alpha.upstream(beta), conf, replacing=Replacement("an order"))
         assert seen.read_text() == "there\n" and not os.path.samestat(os.fstat(old.fileno()), (data / "PG_VERSION").stat())
     beta.server.start(conf, deadline=soon())
     assert beta.caught_up(alpha)

@@ -41,7 +41,8 @@ upgrade ordered|published|following|upgraded  first b  [by a]  [fault]  [copies 
         [timeline 2]                                the last one of the former version
         [keeper a  [follows|ended]  [returns]]      a is to keep the former version; it leads back there
         [unclaimed|claimed]  [fallback automatic|forced]     of this release's format; turned back to its leader
-order restart  |  order reinit  [force]  |  order recover
+order restart  |  order reinit  [force] [accept-data-loss]  |  order recover
+replaced 1 0/50  [forked 0/40]                 data that a clone has replaced, with their WAL's end; where the clone left it
 slot b  [at 0/50]  [active] [xmin] [lost] [failover] [synced] [temporary]  [logical app pgoutput]  [catalog 7]  here
 leader-slots feed 7  b 7  [broken feed] [copyable x] [marked x] [plain x]
                                                catalog_xmin of the leader's slots, and what else is known of them
@@ -61,6 +62,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         away 20  crashes 2  primary-up  yielding    seconds since the server is away; past crashes; up at the last look
         refusals 8  foreign 3                       of the leader lock, in a row; a timeline that was found foreign
         unready 5                                   seconds since another member could not take over yet
+        withheld 5                                  seconds for which the gate has held back a job
         seen-primary                                this agent has seen its server as a primary
         told primary  [stopped] [earlier]           what callbacks were last told, of this run of the server or one before
 => race.85  no candidate has more WAL, and the quorum agrees: acquire the leader lock
@@ -81,6 +83,7 @@ from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.request import DueRequest, Handover
+from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication.foreign_timeline import Foreign
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
@@ -108,6 +111,7 @@ from pgctl.model.server import (
     DiskSpace,
     Phase,
     Postmaster,
+    ReplacedData,
     ServerState,
     Slot,
     WalEnd,
@@ -639,8 +643,15 @@ def job(draft: Draft, words: Words) -> None:
 def order(draft: Draft, words: Words) -> None:
     kind = words.first()
     force = words.flag("force")
-    orders = {"restart": RestartRequest(1), "reinit": ReinitRequest(1, force), "recover": RecoverRequest(1, MOMENT)}
-    draft.order = orders[kind]
+    reinit = ReinitRequest(1, force, loss_accepted=words.flag("accept-data-loss"))
+    draft.order = {"restart": RestartRequest(1), "reinit": reinit, "recover": RecoverRequest(1, MOMENT)}[kind]
+
+
+def replaced(draft: Draft, words: Words) -> None:
+    end = WalEnd(int(words.first()), words.lsn(words.first()))
+    switches = (Switch(end.timeline, fork),) if (fork := words.lsn("forked")) else ()
+    history = TimelineHistory(draft.server.timeline, switches)
+    draft.server = replace(draft.server, replaced_data=ReplacedData("/data.replaced", end), history=history)
 
 
 def upgrade(draft: Draft, words: Words) -> None:
@@ -704,6 +715,7 @@ def memory(draft: Draft, words: Words) -> None:
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),
         Preferred(words.value("fit") or None, ago("for")),
         ReleaseRequest(ago("leaving")),
+        Withheld(ago("withheld")),
         Notified(words.value("told"), told_of) if "told" in words.words else Notified(),
     )
 
@@ -735,6 +747,7 @@ READERS = {
     "request": request,
     "job": job,
     "order": order,
+    "replaced": replaced,
     "upgrade": upgrade,
     "memory": memory,
     **timeline_words.READERS,

@@ -7,6 +7,7 @@ import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import awaited, candidates, failsafe, serving
+from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import own_data
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
@@ -253,6 +254,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
         "data": {"verdict": str(data.state), "evidence": data.evidence},
         "problem": member_key.problem(view),
         "last_failure": decision.memory.of(Retries).last_failure if decision else "",
+        "withheld": decision.memory.of(Withheld).objection if decision else "",
         "timeline": view.server.timeline,
         "pause": view.settings.pause,
         "overrides": list(view.server.overrides),

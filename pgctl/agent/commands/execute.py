@@ -15,6 +15,8 @@ from pgctl.agent.commands import gone_member, results, scheduled_restart, switch
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied, Rejected
+from pgctl.ha import irreversible
+from pgctl.ha.irreversible import Withheld
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
 from pgctl.model.cluster import Cluster
@@ -82,6 +84,8 @@ class CommandExecutor:
         self.current_request: MemberRequest | None = None
         """The request to restart, reinitialize or recover that the next cycle gets."""
         self._request_until = Instant(0)
+        self._deferred: ReinitRequest | None = None
+        """A reinitialization that the gate holds back. Its client has been answered, and it has no deadline."""
         self._last_job: JobState | None = None
         self.scheduled: ScheduledRestart | None = None
         self._scheduled_by = ""
@@ -246,25 +250,37 @@ class CommandExecutor:
             return Reply(503, why)
         if not force and (busy := self.busy(view)) is not None:
             return Reply(503, busy)
-        request = ReinitRequest(self.next_id, force, from_leader, by=command.requested_by)
+        loss_accepted = bool(command.body.get("accept_data_loss"))
+        request = ReinitRequest(self.next_id, force, from_leader, loss_accepted, by=command.requested_by)
         return self.await_job(command, request, results.rebuilding)
+
+    def _defer(self, view: View, number: int) -> Reply | None:
+        """Answers a reinitialization that waits for evidence. It stays requested, but no longer interrupts other jobs."""
+        request = self.current_request
+        if not isinstance(request, ReinitRequest) or request.id != number or irreversible.problem(view) is None:
+            return None
+        self.current_request = self._deferred = replace(request, force=False)
+        return Reply(202, f"reinitialize waits, because {view.recall(Withheld).objection}")
+
+    @property
+    def _waiting_request(self) -> MemberRequest | None:
+        """The request whose client still waits. Any later request replaces a deferred one."""
+        return None if self.current_request is self._deferred else self.current_request
 
     def busy(self, view: View) -> str | None:
         """Names the job or request in progress, if any. The last cycle's view lacks a job that this cycle started."""
         job = self._last_job or view.job
         if job is not None and not job.ended:
             return f"{job.job.name} already in progress"
-        return "another request already in progress" if self.current_request is not None else None
+        return "another request already in progress" if self._waiting_request is not None else None
 
     def await_job(self, command: Command, request: MemberRequest, reply: Callable[[JobState], Reply | None]) -> Reply | None:
         """Gives the request to the next cycle. The answer comes from its own job, or says that no job started."""
 
         def find(view: View) -> Reply | None:
-            return (
-                reply(view.job)
-                if view.job is not None and view.job.job.request_id == request.id
-                else self._given_up(request.id)
-            )
+            if view.job is not None and view.job.job.request_id == request.id:
+                return reply(view.job)
+            return self._defer(view, request.id) or self._given_up(request.id)
 
         self._give_request(request, command.deadline)
         self._pending.append(PendingReply(command, find))
@@ -290,7 +306,7 @@ class CommandExecutor:
     def begin_scheduled(self, view: View) -> None:
         """Before a cycle: turns a scheduled restart that is due into a request, and drops one that is obsolete."""
         self._restore_schedule(view)
-        if self.scheduled is None or self.current_request is not None:
+        if self.scheduled is None or self._waiting_request is not None:
             return
         turn = scheduled_restart.turn(self.scheduled, view, self._clock.wall())
         if turn is scheduled_restart.Turn.WAITS:
@@ -328,7 +344,8 @@ class CommandExecutor:
                 kept.append(pending)
         self._pending = kept
         begun = job is not None and self.current_request is not None and job.job.request_id == self.current_request.id
-        if begun or self._refusal is not None or self._late():
+        expired = self._late() if self._waiting_request is not None else view.leads
+        if begun or self._refusal is not None or expired:
             self.current_request = None
 
 

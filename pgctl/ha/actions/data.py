@@ -1,20 +1,22 @@
 """Actions that repair or replace the data: clone, rewind, recover, and a restart for slots that must be copied.
 
-One function for each action: (view) → plan. None removes anything that a rule did not allow.
+One function for each action: (view) → plan. `decide` passes each plan through the gate `irreversible`.
 """
 
 from dataclasses import replace
 
+from pgctl.ha import irreversible
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import divergence
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.types.jobs import Clone, CopySlots, Rebuild, Rewind, StartStandby
 from pgctl.ha.types.rule import Plan
-from pgctl.ha.types.view import ReadView, ReinitRequest, View
+from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 
 
 def copy_slots(view: ReadView) -> Plan:
@@ -37,14 +39,33 @@ def rewind(view: ReadView) -> Plan:
 
 
 def rebuild(view: ReadView) -> Plan:
-    """Removes the data directory, clones it again, and says why."""
-    origin, requested = upstreams.source(view), isinstance(view.member_request, ReinitRequest)
-    why = "requested by an operator" if requested else _why_rebuild(view)
-    own_wal, conf = divergence.holds_own_wal(view), upstreams.standby_conf(view)
-    if view.missing_wal and not requested:  # the last method would restore the same backup; this one brings its WAL
+    """Replaces the data by a new clone, and says why."""
+    request = view.member_request if isinstance(view.member_request, ReinitRequest) else None
+    why = "requested by an operator" if request else _why_rebuild(view)
+    conf = upstreams.standby_conf(view)
+    if view.missing_wal and not request:  # the last method would restore the same backup; this one brings its WAL
         conf = replace(conf, create_replica_methods=("basebackup",))
-    job = Rebuild(source=origin, conf=conf, why=why, own_wal=own_wal, requested=requested)
-    return lead_actions.start(view, job, f"{why}; from {origin.name}" if origin else why)
+    job = Rebuild(
+        source=upstreams.source(view),
+        conf=conf,
+        why=why,
+        own_wal=divergence.holds_own_wal(view),
+        requested=request is not None,
+        loss_accepted=request is not None and request.loss_accepted,
+        wal_end=irreversible.wal_to_replace(view),
+    )
+    job = irreversible.with_safe_source(view, job)
+    return lead_actions.start(view, job, f"{why}; from {job.source.name}" if job.source else why)
+
+
+def withhold(view: View, objection: str) -> Plan:
+    """Keeps the data while the gate objects. The member key asks the leader to release this member from `/sync`."""
+    since = view.began(view.recall(Withheld).since)
+    view = replace(view, memory=view.memory.put(Withheld(since, objection)))
+    may_follow = view.follows and not server_facts.diverged(view)
+    plan = reconcile.following(view) if was_read(view) and may_follow else reconcile.quiet(view)
+    alarm = irreversible.problem(view) is not None
+    return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=objection, alarm=alarm)
 
 
 def recover_alone(view: View) -> Plan:

@@ -5,7 +5,7 @@ Each step compares the present state with the desired one, and does nothing if t
 
 from dataclasses import replace
 
-from pgctl.ha import emptied_dcs
+from pgctl.ha import emptied_dcs, irreversible
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.failover import failsafe, vote
@@ -25,6 +25,7 @@ from pgctl.ha.types.effects import (
     KeepLogicalSlots,
     MoveFence,
     PublishMember,
+    RemoveReplacedData,
     Request,
     SetSlots,
     WriteConf,
@@ -118,7 +119,13 @@ def report(view: ReadView, role: str) -> tuple[Effects, Memory]:
     written = () if status == view.cluster.status else (WriteStatus(status),)
     memory = view.memory.put(wanted_slots.retained(view))
     recorded, memory = event_history.update(view, memory)
-    return (*written, *publish(view), *callbacks.first(view, role), *recorded), memory
+    return (*written, *publish(view), *callbacks.first(view, role), *recorded, *replaced_data(view)), memory
+
+
+def replaced_data(view: View) -> Effects:
+    """Removes the data that a clone has replaced, once the gate allows that."""
+    removal = RemoveReplacedData()
+    return (removal,) if view.server.replaced_data and irreversible.objection(view, removal) is None else ()
 
 
 def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
@@ -234,6 +241,7 @@ def following(view: ReadView) -> Plan:
     if led:
         # Nothing may delay a race; missing slots are created after it.
         effects += replication_slots(view, leading=False)
+        effects += replaced_data(view)
     effects += publish(view)
     if view.server.phase is Phase.STANDBY:
         effects += callbacks.first(view, callbacks.REPLICA)

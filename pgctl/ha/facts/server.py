@@ -14,7 +14,7 @@ from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import health
 from pgctl.model.data_assessment import DataState
@@ -103,9 +103,14 @@ def _why_no_rebuild(view: View) -> str | None:
         return "remove_data_directory_on_rewind_failure is off"
     if not retries.rewind_failures and not view.server.replace_diverged:
         return "remove_data_directory_on_diverged_timelines is off"
-    if retries.rebuilds < MAX_REBUILDS:
+    if retries.rebuilds < MAX_REBUILDS or view.since(retries.rebuild_failed_at) > _wait_after(retries.rebuilds):
         return None
-    return f"that was tried in vain {retries.rebuilds} of {MAX_REBUILDS} times: {_show_last_failure(view)}"
+    return f"that has failed {retries.rebuilds} times, and is tried again later: {_show_last_failure(view)}"
+
+
+def _wait_after(failures: int) -> float:
+    """Seconds until a repair that keeps failing is tried again. Its cause may be on the source, and may pass."""
+    return min(600.0, 10.0 * 2.0 ** min(failures - 1, 8)) if failures else 0.0
 
 
 def _show_refusals(view: View) -> str:
@@ -309,7 +314,8 @@ def commits_need_replay(view: ReadView) -> bool:
 
 @fact("this standby must stop", "nothing asks this standby to stop")
 def about_to_stop(view: ReadView) -> bool:
-    requested = view.member_request is not None
+    """A reinitialization does not count: the gate `irreversible` asks for its release, and has no time limit."""
+    requested = view.member_request is not None and not isinstance(view.member_request, ReinitRequest)
     needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
     return view.server.phase is Phase.STANDBY and (requested or needed)
 
@@ -347,8 +353,7 @@ def rewindable(view: View) -> bool:
 def rewind_due(view: View) -> bool:
     """Where nothing else helps, a failed rewind is tried again after longer and longer waits."""
     retries = view.recall(Retries)
-    wait = min(600.0, 10.0 * 2 ** (retries.rewind_failures - 1)) if retries.rewind_failures else 0.0
-    return view.server.can_rewind and view.now - retries.rewind_failed_at > wait
+    return view.server.can_rewind and view.now - retries.rewind_failed_at > _wait_after(retries.rewind_failures)
 
 
 @fact("this member may be reinitialized", "this member may not be reinitialized", _why_no_rebuild)

@@ -2,7 +2,9 @@
 
 from datetime import UTC, datetime
 
+from pgctl.ha import irreversible
 from pgctl.ha.failover import serving
+from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import divergence, kept_settings, outdated_dcs, remote_primary, replay_progress
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
@@ -58,6 +60,8 @@ def problems(view: View) -> tuple[str, ...]:
         *exhaustion.problems(view),
         _restored(view),
         view.memory.needs_operator,
+        irreversible.problem(view),
+        _abandoned_data(view),
         failure,
         name,
         view.server.start_error,
@@ -86,6 +90,21 @@ def _blocked(view: View) -> str | None:
     if server.replay_blockers:
         return f"its replay waits for {holdups.show(server.replay_blockers)}"
     return "its replay is paused" if server.replay_paused and not view.host.tags.nostream else None
+
+
+def _abandoned_data(view: View) -> str | None:
+    if (replaced := irreversible.abandoned_data(view)) is None:
+        return None
+    return (
+        f'its data from before the last clone are kept in "{replaced.path}", because they have WAL that a failover has '
+        "given up; delete them when you have recovered what you need"
+    )
+
+
+def _asks_for_release(view: View) -> bool:
+    """Whether this standby asks the leader to take it out of `/sync`. Without a leader it stays a candidate."""
+    gives_up_data = view.recall(Withheld).since is not None and view.another_leads
+    return gives_up_data or view.recall(ReleaseRequest).since is not None
 
 
 def _restored(view: View) -> str | None:
@@ -160,7 +179,7 @@ def member(view: ReadView) -> Member:
         replication_state=server.replication_state if standby and not server.restored_to else None,
         delayed_by=server.delayed_by,
         replay_hangs=replay_progress.hangs(view),
-        tags=sync_release.release_tags(tags) if view.recall(ReleaseRequest).since is not None else tags,
+        tags=sync_release.release_tags(tags) if _asks_for_release(view) else tags,
         pending_restart=bool(server.pending_restart),
         pending_restart_reason=server.pending_restart,
         failed_start=server.failed_start,

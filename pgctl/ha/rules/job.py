@@ -6,6 +6,9 @@ is lost, if it delays a failover, and for `pgctl reinit --force`. `pgctl explain
 A job that runs beside the server, such as the preparation of an upgrade, gets these rules too, except the last. If none
 applies, the member's situation decides as it would without the job. If its rule needs a job of its own, the one under way is
 interrupted first (`job.40`).
+
+A job that gives up the data here, by a rewind or a new clone, needs evidence that another member has its commits. Until
+then it is held back (`job.45`), and `pgctl status` says what it waits for.
 """
 
 from pgctl.ha.actions import failsafe, lead, switchover
@@ -92,3 +95,8 @@ JOB = (
 
 INTERRUPTION = local_rule("job.40", "another rule needs to start a job: interrupt the one under way", [], lead.interrupt)
 """In the place of a rule that would start a job while another one runs. That rule applies again afterwards."""
+
+WITHHOLDING = local_rule(
+    "job.45", "another rule would give up data that no other member is known to have: wait for evidence", [], lead.wait_soon
+)
+"""In the place of a rule whose effects the gate `irreversible` objects to. `decide` makes the plan from the objection."""

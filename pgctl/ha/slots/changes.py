@@ -1,6 +1,6 @@
 """The steps from the replication slots that exist here to those wanted. Pure.
 
-Invariant. Nothing is dropped in pause, or if `ignore_slots` matches it or cannot be read, or while it is in use, or if it is
+Invariant. No slot is dropped if the gate `ha.irreversible` objects, if `ignore_slots` cannot be read, or if the slot is
 wanted and sound. No slot is moved past what this server has replayed, or backwards.
 
 A physical slot retains WAL. PostgreSQL advances it only on the server from which its member streams. Elsewhere it would
@@ -17,6 +17,7 @@ A member that lacks more WAL than the disk has free space loses it: a new clone 
 from collections.abc import Iterator
 from enum import StrEnum
 
+from pgctl.ha.slots import droppable
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import lost as lost_slots
 from pgctl.ha.slots import wanted as wanted_slots
@@ -66,14 +67,16 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
 def before_promotion(view: ReadView) -> SlotPlan:
     """Drops the logical slots that would give their consumers a gap. They get an error instead (`lost`)."""
     drop = tuple(
-        slot.name for slot in view.server.slots if not _untouchable(view, slot) and logical_slots.leaves_gap(view, slot)
+        slot.name
+        for slot in view.server.slots
+        if not droppable.objection(view, slot) and logical_slots.leaves_gap(view, slot)
     )
     return SlotPlan(drop, notes=tuple(f"logical slot {name} is dropped: its consumer would miss changes" for name in drop))
 
 
 def step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
     """What to do with one slot."""
-    if _untouchable(view, slot) or _servers_own(view, slot):
+    if droppable.objection(view, slot) or _servers_own(view, slot):
         return Step.KEEP
     if want is None:
         unsure = wanted_slots.unreadable(view) or slot.name in wanted_slots.unusable(view)
@@ -85,10 +88,6 @@ def step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) 
     # Nothing would ever advance a standby's copy of a lost slot.
     of_no_use = leading_elsewhere(view) and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
     return Step.DROP if of_no_use else Step.KEEP
-
-
-def _untouchable(view: ReadView, slot: Slot) -> bool:
-    return view.settings.pause or slot.active or slot.temporary or wanted_slots.ignored(view, slot)
 
 
 def _of_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
@@ -192,5 +191,6 @@ def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -
                 "to keep such a slot, name it in slots or ignore_slots"
             )
         kept = wanted_slots.ignored(view, slot) or slot.temporary or _servers_own(view, slot) or view.settings.pause
+        kept = kept or droppable.serves_work_of_postgresql(view, slot)
         if slot.active and not kept and (slot.name not in want or differs(slot, want[slot.name])):
             yield f"replication slot {slot.name} is in use and belongs to no member and no setting: it is left alone"

@@ -1,7 +1,8 @@
 """How a standby is released from synchronous replication before it stops on purpose. Pure.
 
 Before a synchronous standby stops, it publishes the tag nosync, and waits until `/sync` no longer lists it. The change of
-its key wakes the leader, which answers at once. Without an answer the standby waits for two loop_wait at most.
+its key wakes the leader, which answers at once. Without an answer the standby waits for two loop_wait at most,
+as a restart loses nothing. One that is to give up its data waits for as long as it takes (`ha.irreversible`).
 
 A standby whose data was replaced by a backup does the same before it starts, as it lacks commits that it has confirmed. It
 waits for two ttl: by then the key of a leader that is gone has ended.
@@ -10,8 +11,9 @@ waits for two ttl: by then the key of a leader that is gone has ended.
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
+from pgctl.model import health
 from pgctl.model.cluster import Cluster
-from pgctl.model.member import State, Tags
+from pgctl.model.member import Tags
 from pgctl.model.settings import Settings
 from pgctl.primitives.units import Instant
 
@@ -32,15 +34,15 @@ def may_hold_up_commits(cluster: Cluster | None, settings: Settings, me: str) ->
     if cluster is None or cluster.leader is None or not settings.synchronous:
         return False
     listed = cluster.sync.leader == cluster.leader.name and cluster.sync.is_standby(me)
-    return (
-        listed and cluster.leader.name != me and (not settings.synchronous_mode_strict or _replacement_exists(cluster, me))
-    )
+    return listed and cluster.leader.name != me and not irreplaceable(cluster, me)
 
 
-def _replacement_exists(cluster: Cluster, me: str) -> bool:
-    """Whether another standby could replace this one; strict mode releases none without."""
-    gone = {me, cluster.leader_name}
-    return any(m.name not in gone and m.state == State.RUNNING and not m.tags.nosync for m in cluster.members)
+def irreplaceable(cluster: Cluster, me: str) -> bool:
+    """Whether the leader cannot release this standby: in strict mode it needs another one that streams from it."""
+    others = (each for each in cluster.members if each.name not in (me, cluster.leader_name))
+    replacements = (each for each in others if health.is_streaming(each) and not each.tags.nosync)
+    replaceable = any(each.tags.replicatefrom in (None, cluster.leader_name) for each in replacements)
+    return cluster.settings.synchronous_mode_strict and cluster.sync.leads(cluster.leader_name or "") and not replaceable
 
 
 def release_timeout(settings: Settings, *, backup: bool = False) -> float:

@@ -284,6 +284,10 @@ class KeepLogicalSlots(Request[Answer]):
     plan: LogicalPlan
 
 
+class RemoveReplacedData(Request[Answer]):
+    """Removes the data that a clone has replaced, beside the cycle."""
+
+
 class RunCallback(Request[Answer]):
     """Starts an operator's script (`reporting.callbacks`); it runs beside the agent, and its result is only logged."""
 

@@ -10,6 +10,7 @@ from typing import ClassVar, dataclass_transform
 from pgctl.model.holdups import CHECKPOINT_WITHIN
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import State
+from pgctl.model.server import WalEnd
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 
 
@@ -83,7 +84,7 @@ class Clone(Job, name="clone", owns=Owns.DATA, event="clone", state=State.CREATI
 
 
 class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", state=State.CREATING_REPLICA):
-    """Stops the server, removes the data directory because `why`, and clones it again from `source`."""
+    """Stops the server, and replaces its data by a clone of `source`, because `why`."""
 
     source: Upstream | None = None
     conf: ServerConfig = ServerConfig()
@@ -92,6 +93,10 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event="reinitialize", st
     """The data may hold what no other member has: it is renamed, not removed."""
     requested: bool = False
     """An operator requested it: data that cannot be renamed is removed."""
+    loss_accepted: bool = False
+    """The operator has overridden the gate `irreversible`."""
+    wal_end: WalEnd | None = None
+    """The replaced data are kept until the clone has WAL up to here."""
     identifier: str = ""
     """The system identifier of the source, if its data is another version's."""
     former: bool = False

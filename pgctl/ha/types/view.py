@@ -102,6 +102,7 @@ class RestartRequest(MemberRequest):
 class ReinitRequest(MemberRequest):
     force: bool = False
     from_leader: bool = False
+    loss_accepted: bool = False
     fulfilled_by = (Rebuild, Clone)
 
 

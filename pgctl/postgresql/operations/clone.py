@@ -1,6 +1,7 @@
 """Fills an empty data directory with a clone of another server: pg_basebackup, or the operator's methods in turn.
 
-The directory must be empty, or its data are to be replaced. After a failure only the new files are removed.
+The directory must be empty, or its data are to be replaced: `reclone` says what becomes of those. After a failure only the
+new files are removed.
 
 Source: PostgreSQL 15, pg_basebackup.
 """
@@ -8,7 +9,7 @@ Source: PostgreSQL 15, pg_basebackup.
 import logging
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -33,6 +34,8 @@ _OURS = frozenset({
     "no-password", "write-recovery-conf",
 })  # fmt: skip
 _SLOT_LIMIT = 5.0
+_BACKUP_TARGET = 15
+"""The first major version whose pg_basebackup has --target."""
 _NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
 
 
@@ -58,26 +61,25 @@ def clone(
     instance: Instance,
     source: Upstream | None,
     methods: tuple[str, ...] | None = None,
-    replacing: str = "",
     *,
     in_haste: bool = False,
+    make_way: Callable[[str], None] | None = None,
 ) -> None:
     """See `Server.clone`. `methods` defaults to the configured ones. Raises ServerError with the failure of each method.
 
     With `in_haste` a cancelled clone leaves its files to be removed later, so that the caller need not wait.
+    If there are data to replace, `make_way` is called with the name of each method before that is tried.
     """
     failures: list[ServerError] = []
     instance = _with_programs_of(instance, source)
-    if not replacing:
+    if make_way is None:
         outside.clear(instance.data_dir, instance.clock.wall())
     for method in instance.options.create_replica_methods if methods is None else methods:
         section = instance.options.section.get(method)
         if source is None and not pg_options.is_on(section, "no_leader"):
             continue
-        if replacing and not pg_options.is_on(section, "keep_data"):
-            data_removal.remove(instance.data_dir, replacing)
-            outside.clear(instance.data_dir, instance.clock.wall())
-            replacing = ""
+        if make_way is not None:
+            make_way(method)
         try:
             _attempt(instance, method, section, source, in_haste)
             return
@@ -172,6 +174,25 @@ def _base_backup(instance: Instance, section: object, source: Upstream, in_haste
         if not (in_haste and instance.cancelled()):
             with suppress(OSError):
                 staging.discard(instance.data_dir, spaces)
+
+
+def read_to_end(instance: Instance, source: Upstream) -> None:
+    """Has the source read its files and verify their checksums as for a clone, and keeps nothing. Raises ServerError."""
+    instance = _with_programs_of(instance, source)
+    major = version.major_of(programs.version_of(instance, instance.after(_SLOT_LIMIT), "pg_basebackup"))
+    role = _replication_role(instance, source)
+    keywords = conninfo.upstream_keywords(source, role, instance.options.krbsrvname, major)
+    if major >= _BACKUP_TARGET:
+        command = ["pg_basebackup", "--target=blackhole", "--wal-method=none", "--checkpoint=fast", "--no-manifest"]
+    else:  # this pg_basebackup cannot discard a backup that has tablespaces
+        command = ["psql", "--no-psqlrc", f"--output={os.devnull}", "--command=BASE_BACKUP FAST NOWAIT"]
+        keywords |= {"replication": "true"}
+    instance.progress(f"checking that {source.name} can be read to its end")
+    with login.files_for([(source.host, source.port)], role) as environment:
+        command += ["--no-password", f"--dbname={conninfo.text(keywords)}"]
+        done = instance.run(command, None, variables=environment, cancelled=instance.cancelled)
+    if not done.ok:
+        raise ServerError(f'"{source.name}" cannot be read to its end', detail=done.tail, hint=_hint(done.tail))
 
 
 def _replication_role(instance: Instance, source: Upstream) -> Credentials:

@@ -1,6 +1,6 @@
 """Removes a data directory or sets it aside, together with its linked pg_wal and tablespaces.
 
-Only called if a rule allows it. The reason is logged before anything is touched.
+Only called if the gate `ha.irreversible` allows it. The reason is logged before anything is touched.
 """
 
 import logging
@@ -17,8 +17,10 @@ log = logging.getLogger(__name__)
 WAL_LINK = ".pg_wal"
 """In an empty data directory, this link remembers the location of pg_wal."""
 
+SHELTER = ".pgctl-replaced"
+"""On a volume, this directory holds the data that a clone replaces (`replaced_data`)."""
 
-KEPT = frozenset({"lost+found"})
+KEPT = frozenset({"lost+found", SHELTER})
 
 
 def linked_directories(data_dir: Path) -> list[tuple[Path, Path]]:

@@ -14,14 +14,24 @@ from pgctl.model.events import LostWal
 from pgctl.model.lsn import Lsn
 from pgctl.model.member import FailedStart, RejectedParameter, State
 from pgctl.model.server import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
-from pgctl.model.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, Upstream
+from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
 from pgctl.postgresql import files, programs, run
 from pgctl.postgresql.config import files as config_files
 from pgctl.postgresql.config import last_run, recovery_target
 from pgctl.postgresql.instance import CloneMethod, Instance
-from pgctl.postgresql.operations import bootstrap, clone, restored, restored_by_hand, rewind, set_aside
+from pgctl.postgresql.operations import (
+    bootstrap,
+    clone,
+    host_files,
+    reclone,
+    replaced_data,
+    restored,
+    restored_by_hand,
+    rewind,
+    set_aside,
+)
 from pgctl.postgresql.operations import promote as promotion
 from pgctl.postgresql.process import (
     controldata,
@@ -281,6 +291,7 @@ class Server:
         self._state.problem = ""
         full_disk.free_wal(self._instance, conf.member_slots)
         try:
+            host_files.restore(self._instance)
             if conf.standby:
                 restored.give_up(self._instance)  # another member has made the cluster
             else:
@@ -459,17 +470,45 @@ class Server:
             bootstrap.set_aside(self._instance)
             raise
 
-    def clone(self, source: Upstream | None, conf: ServerConfig, *, replacing: str = "") -> None:
+    def clone(self, source: Upstream | None, conf: ServerConfig, *, replacing: Replacement | None = None) -> None:
         """Fills the empty data directory from `source`; without one, by the methods that need no leader. Does not start.
 
-        `replacing` is the reason to remove the existing data first; a method with `keep_data` keeps them. Raises
-        ServerError; only the files of this clone are then removed.
+        With `replacing` the clone takes the place of the present data, as `reclone` describes. Raises ServerError; the
+        files of this clone are then removed.
         """
-        self.require(Operation.REMOVE if replacing else Operation.CLONE)
-        if replacing:
+        replaced_data.recover(self._instance.data_dir)
+        self.require(Operation.CLONE if replacing is None else Operation.REMOVE)
+        if replacing is None:
+            clone.clone(self.configured(conf), source, conf.create_replica_methods)
+        else:
             postmasters.end_orphans(self._instance)
-        clone.clone(self.configured(conf), source, conf.create_replica_methods, replacing)
+            reclone.reclone(self.configured(conf), source, conf.create_replica_methods, replacing)
         self._state.problem = ""
+
+    def recover_interrupted_clone(self) -> None:
+        """Puts the data back if an earlier agent has ended while a clone replaced them. A failure is only logged."""
+        try:
+            replaced_data.recover(self._instance.data_dir)
+        except ServerError as error:
+            log.error("%s", error.with_hint)
+
+    def why_data_go_first(self) -> str | None:
+        """Why a clone could not be made beside the present data, or None if it could. Any thread may call it."""
+        instance = self.configured()
+        return reclone.why_data_go_first(instance, next(iter(instance.options.create_replica_methods), "basebackup"))
+
+    def put_back_replaced_data(self) -> None:
+        """Removes a clone whose server does not start, if the data that it has replaced are kept. Raises ServerError."""
+        self.require(Operation.REMOVE)
+        replaced_data.put_back(self._instance.data_dir)
+        self._state.problem = ""
+
+    def remove_replaced_data(self) -> None:
+        """Removes the data that a clone has replaced. That may take long; a failure is only logged."""
+        try:
+            replaced_data.remove(self._instance.data_dir)
+        except ServerError as error:
+            log.error("%s", error.with_hint)
 
     def check_source(self, source: Upstream | None, conf: ServerConfig, identifier: str = "") -> None:
         """Checks that `source` can be cloned, before the local data are removed. Raises NotBegun.
@@ -489,6 +528,7 @@ class Server:
         if self.is_running():
             self.stop(StopMode.FAST, deadline=self._instance.after(Seconds(60.0)))
         self.require(Operation.REWIND)
+        host_files.save(self.configured(conf))
         full_disk.free_wal(self._instance, conf.member_slots)
         self.write_conf(conf, reload=False)  # a server that cannot take its configuration cannot finish its recovery either
         rewind.rewind(self.configured(conf), source, timeline, conf, controldata.read(self._instance))
@@ -519,6 +559,7 @@ class Server:
         """
         self.require(Operation.REMOVE)
         postmasters.end_orphans(self._instance)
+        host_files.save(self.configured())
         try:
             name = f"pg{files.known_major(self._instance.data_dir)}" if former else set_aside.DIVERGED
             kept = set_aside.rename(self._instance.data_dir, reason, self._instance.clock.wall(), name)

@@ -10,7 +10,7 @@ from pgctl.model.server import LastBackup, Phase, Postmaster, ServerState
 from pgctl.postgresql import files, listening
 from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import outside, restored_by_hand, set_aside
+from pgctl.postgresql.operations import outside, replaced_data, restored_by_hand, set_aside
 from pgctl.postgresql.process.probe import Probe
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.sql import queries
@@ -77,6 +77,7 @@ class StateReader:
             restored_to=recovery_target.moment(data_dir),
             to_recover=restored_by_hand.goal(instance),
             history=timeline_history.of(instance, timeline),
+            replaced_data=replaced_data.read(data_dir),
             last_backup=self.last_backup,
             archive_failing_since=failing,
             disk=files.disk_room(data_dir),

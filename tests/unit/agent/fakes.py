@@ -35,7 +35,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.member import Member, MemberName, State
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import ControlData, Phase, Positions, ServerState
-from pgctl.model.server_config import ServerConfig, SlotPlan, StopMode, Upstream
+from pgctl.model.server_config import Replacement, ServerConfig, SlotPlan, StopMode, Upstream
 from pgctl.model.settings import Settings
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values.poolers import Pooler
@@ -381,15 +381,21 @@ class FakeServer(Server):
         on_state(State.RUNNING_CUSTOM_BOOTSTRAP)
         self._do("bootstrap")
 
+    def put_back_replaced_data(self) -> None:
+        self._do("put back")
+
+    def remove_replaced_data(self) -> None:
+        self._do("remove replaced data")
+
     def clone(
         self,
         source: Upstream | None,
         conf: ServerConfig,
         *,
-        replacing: str = "",
+        replacing: Replacement | None = None,
     ) -> None:
         self.progress("copied 1 of 2 MB")
-        self.reason = replacing
+        self.reason = replacing.reason if replacing else ""
         self._do("replace" if replacing else "clone")
 
     def check_source(self, source: Upstream | None, conf: ServerConfig, identifier: str = "") -> None:

@@ -250,11 +250,20 @@ def test_explain_says_why_a_member_says_nothing(prod: FakeCluster) -> None:
 # --- reinit -----------------------------------------------------------------------------------------------------------
 
 
-def test_reinit_says_that_data_is_lost(prod: FakeCluster) -> None:
+@pytest.mark.parametrize(
+    ("answer", "told"),
+    [
+        ((200, {"data_go_first": None}), "Its present data are deleted when the clone works."),
+        ((200, {"data_go_first": "the disk is small"}), "deleted BEFORE it is cloned again, because the disk is small."),
+        ((501, "an earlier release"), "deleted BEFORE it is cloned again, because its agent does not say"),
+    ],
+)
+def test_reinit_says_when_the_data_are_deleted(prod: FakeCluster, answer, told) -> None:
+    prod.agent("b").answers["POST", "/reinitialize-check"] = answer
     result = prod.run("reinit", "b", input="n\n")
     assert result.exit_code == 1
-    assert "All data of b" in result.stderr
-    assert not prod.agent("b").changes()
+    assert told in result.output
+    assert [path for _, path, _ in prod.agent("b").changes()] == ["/reinitialize-check"]
 
 
 def test_reinit_refuses_the_leader_and_needs_a_name(prod: FakeCluster) -> None:
@@ -277,6 +286,7 @@ def test_reinit_waits_until_another_server_runs(prod: FakeCluster, monkeypatch) 
     agent = prod.agent("b")
     explains = iter(
         [
+            {"job": None},  # before the request
             {"job": {"name": "clone", "for_s": 1.0, "progress": "12 MB of 24 MB", "ended": False}},
             {"job": {"name": "clone", "for_s": 2.0, "progress": "24 MB of 24 MB", "ended": False}},
         ]
@@ -393,7 +403,7 @@ def test_a_dry_run_says_what_would_be_restarted_or_copied_and_who_would_not_take
     assert prod.run("reinit", "b", "--force", "--dry-run").exit_code == 0
     assert "c is unreachable" in prod.run("restart", "--dry-run").stderr
     assert prod.run("reinit", "a", "--dry-run").exit_code == 1
-    assert not any(prod.agent(name).changes() for name in ("a", "b", "c"))
+    assert {path for name in ("a", "b", "c") for _, path, _ in prod.agent(name).changes()} == {"/reinitialize-check"}
 
 
 # --- forget -----------------------------------------------------------------------------------------------------------

@@ -14,3 +14,10 @@ def test_programs_are_told_that_the_request_is_done(prod: FakeCluster) -> None:
     (row,) = prod.rows("reinit", "b", "--force")
     assert row == {"member": "b", "result": "done", "detail": "reinitialize started", "status": 200}
     assert prod.run("reinit", "b", "--force", "-f", "tsv").stdout.endswith("b\tdone\treinitialize started\n")
+
+
+def test_only_accept_data_loss_overrides_the_wait_for_evidence_and_it_says_what_is_lost(prod: FakeCluster) -> None:
+    prod.agent("b").answers["POST", "/reinitialize"] = (200, "reinitialize started")
+    assert "is lost" not in prod.run("reinit", "b", "--force").output
+    assert "Whatever only b has is lost" in prod.run("reinit", "b", "--force", "--accept-data-loss").output
+    assert [body.get("accept_data_loss") for _, _, body in prod.agent("b").changes()] == [None, True]

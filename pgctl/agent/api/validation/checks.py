@@ -44,6 +44,7 @@ def reinitialize(change: ChangeRequest) -> AcceptedCommand:
     body = body_of(change, required=False)
     dashed = {name.replace("-", "_"): value for name, value in body.items()}
     checked = {"force": flag(dashed, "force"), "from_leader": flag(dashed, "from_leader")}
+    checked |= {"accept_data_loss": True} if flag(dashed, "accept_data_loss") else {}
     cluster = cluster_of(change)
     if cluster.leader_name == change.snapshot.view.me or change.snapshot.lease.left(change.now) > 0:  # the lease is newer
         raise Refused(503, "I am the leader, can not reinitialize")

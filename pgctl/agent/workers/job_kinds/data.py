@@ -4,7 +4,7 @@ from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Bootstrap, Clone, Rebuild, RecoverBackup, Rewind
 from pgctl.model.member import State
-from pgctl.model.server_config import ServerConfig, Upstream
+from pgctl.model.server_config import Replacement, ServerConfig, Upstream
 from pgctl.primitives.errors import ServerError
 
 
@@ -19,7 +19,10 @@ def clone(steps: Steps, job: Clone) -> str:
 
 
 def rebuild(steps: Steps, job: Rebuild) -> str:
-    """Replaces the data with a clone. Changes nothing until the source has answered and the old data can be kept."""
+    """Replaces the data with a clone. Changes nothing until the source has answered and the old data can be kept.
+
+    If the clone fails or its server does not start, the old data are put back, and the rules start the server again.
+    """
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
     keep = job.own_wal and server.check_set_aside(required=not job.requested)
@@ -30,7 +33,7 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
         raise ServerError("reinitializing was cancelled")
     reason = f"{job.rule}: {job.why}"
     kept = server.set_data_aside(reason, required=not job.requested, former=job.former) if keep else ""
-    done = _clone(steps, job.source, job.conf, replacing="" if kept else reason)
+    done = _clone(steps, job.source, job.conf, None if kept else Replacement(reason, job.wal_end, job.loss_accepted))
     return "; ".join(filter(None, (done, f"the {'former' if job.former else 'diverged'} data is in {kept}" if kept else "")))
 
 
@@ -49,8 +52,13 @@ def recover_backup(steps: Steps, job: RecoverBackup) -> None:
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
 
 
-def _clone(steps: Steps, source: Upstream | None, conf: ServerConfig, *, replacing: str = "") -> str:
+def _clone(steps: Steps, source: Upstream | None, conf: ServerConfig, replacing: Replacement | None = None) -> str:
     if steps.cancelled():
         raise ServerError("cloning was cancelled")
     steps.server.clone(source, conf, replacing=replacing)
-    return steps.start_standby(conf)
+    try:
+        return steps.start_standby(conf)
+    except ServerError:
+        if replacing is not None and not steps.cancelled():
+            steps.server.put_back_replaced_data()
+        raise

@@ -1,6 +1,7 @@
-"""`pgctl reinit`: delete a member's data and clone it again."""
+"""`pgctl reinit`: replace a member's data by a new clone."""
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import click
 
@@ -10,38 +11,64 @@ from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import MemberResult, Progress, RequestOutcome
 from pgctl.model.cluster import Cluster
-from pgctl.model.forecast import of_reinit
-from pgctl.model.member import Member
+from pgctl.model.forecast import of_reinit, reinit_step
+from pgctl.model.member import Member, nothing
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import schema
+
+_CHECK_WITHIN = 30.0
+"""Seconds for a member to measure its data."""
+
+
+class Before(NamedTuple):
+    """A member before the request: its status, and the event of its last reinitialization."""
+
+    status: PeerStatus
+    attempt: Mapping[str, object] = nothing()
 
 
 @options.command("reinit")
 @options.cluster_and_members
 @options.force
 @click.option("--from-leader", is_flag=True, help="Clone from the leader, even if another member has the tag clonefrom.")
+@click.option(
+    "--accept-data-loss", is_flag=True, help="Do not wait for evidence that another member has this member's commits."
+)
 @options.wait
 @options.dry_run
 def reinit(
-    context: CommandContext, words: tuple[str, ...], force: bool, from_leader: bool, wait: bool, dry_run: bool
+    context: CommandContext,
+    words: tuple[str, ...],
+    force: bool,
+    from_leader: bool,
+    accept_data_loss: bool,
+    wait: bool,
+    dry_run: bool,
 ) -> ExitCode:
-    """Delete a member's data and clone it again.
+    """Replace a member's data by a new clone.
 
-    For a standby that cannot follow the leader any more. --force does not ask, and also cancels what the member's agent
-    is doing now.
+    For a standby that cannot follow the leader any more. The present data are removed only when the clone works, if the
+    disk has room for both. --force does not ask, and also cancels what the member's agent is doing now.
     """
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
     listed = ", ".join(member.name for member in members)
     if dry_run:
         unready = forecast.unready(context, members, busy=not force)
-        return context.print_output(forecast.render(cluster.scope, of_reinit(cluster, members, unready)))
-    if not force:
-        forecast.confirm(context, cluster, f"All data of {listed} will be lost, and cloned again. Reinitialize {listed}?")
-    before = {status.name: status for status in member_operations.ask_status(context, members)}
+        predicted = of_reinit(cluster, members, unready, _why_data_go_first(context, members))
+        return context.print_output(forecast.render(cluster.scope, predicted))
+    risks = [_risk(cluster, member) for member in members if accept_data_loss]
+    if force:
+        context.print_message(*risks)
+    else:
+        first = _why_data_go_first(context, members)
+        steps = [reinit_step(member.name, first.get(member.name)) for member in members]
+        forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps, *risks)
+    before = _read_before(context, members) if wait else {}
     context.sent_requests.append(f"reinitialization of {listed}")
-    body = {"force": force, "from_leader": from_leader}
+    body = {"force": force, "from_leader": from_leader} | ({"accept_data_loss": True} if accept_data_loss else {})
     results = list(map(explain_result, member_operations.send(context, members, "POST", schema.REINITIALIZE, body, 35.0)))
     if wait:
         started = [
@@ -50,6 +77,43 @@ def reinit(
         final = member_operations.follow(context, started, lambda now, explained: compare(before[now.name], now, explained))
         return context.print_output(member_operations.render([final.get(result.member, result) for result in results]))
     return context.print_output(member_operations.render(results)._replace(pretty=tuple(map(_describe_request, results))))
+
+
+def _why_data_go_first(context: CommandContext, members: Sequence[Member]) -> dict[str, str]:
+    """Asks the members whether they can keep their data during a clone. Returns the reason of each one that may not."""
+    reasons = {}
+    for result in member_operations.send(context, members, "POST", schema.REINITIALIZE_CHECK, {}, _CHECK_WITHIN):
+        answer = json_values.fields(json_values.load(result.body))
+        if "data_go_first" not in answer:
+            reasons[result.member] = "its agent does not say that it can keep them"
+        elif answer["data_go_first"]:
+            reasons[result.member] = str(answer["data_go_first"])
+    return reasons
+
+
+def _risk(cluster: Cluster, member: Member) -> str:
+    """Says what --accept-data-loss may lose on this member."""
+    if cluster.synchronous and cluster.sync.lists(member.name):
+        return (
+            f"{member.name} is a synchronous standby. If {cluster.leader_name or 'the leader'} is lost or damaged, "
+            f"{member.name} has the only copy of the latest acknowledged commits, and these are lost."
+        )
+    return f"Whatever only {member.name} has is lost, even if no other member can be read."
+
+
+def _read_before(context: CommandContext, members: Sequence[Member]) -> dict[str, Before]:
+    statuses = member_operations.ask_status(context, members)
+    explanations = member_operations.explain(context, *members)
+    return {
+        status.name: Before(status, _last_attempt(explanation))
+        for status, explanation in zip(statuses, explanations, strict=True)
+    }
+
+
+def _last_attempt(explanation: Mapping[str, object]) -> Mapping[str, object]:
+    """Returns the member's event of its last reinitialization, or an empty one."""
+    attempts = [event for event in json_values.rows(explanation.get("deeds")) if event.get("what") == "reinitialize"]
+    return attempts[-1] if attempts else {}
 
 
 def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]:
@@ -78,17 +142,22 @@ def _describe_request(result: MemberResult) -> str:
     return f"{result.member}: started (--wait reports how it ends)" if accepted else member_operations.describe(result)
 
 
-def compare(before: PeerStatus, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
-    """Returns a member's progress. `before` is its status before the request: while that server runs, nothing has begun."""
+def compare(before: Before, now: PeerStatus, explanation: Mapping[str, object]) -> Progress:
+    """Returns a member's progress. While the server from before the request runs, nothing has begun."""
     if not now.body:
         return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
+    attempt = _last_attempt(explanation)
+    if attempt.get("failed") and attempt != before.attempt:  # its server may run again by now, on the former data
+        return RequestOutcome.FAILED, str(explanation.get("last_failure") or attempt["failed"])
+    if explanation.get("withheld"):
+        return RequestOutcome.STARTED, f"waits, because {explanation['withheld']}"
     failure = str(explanation.get("last_failure") or "")
     if now.state != "running":
         failed = failure and now.state != "creating replica"
         return (RequestOutcome.FAILED, failure) if failed else (RequestOutcome.STARTED, now.state)
-    if now.body.get("postmaster_start_time") != before.body.get("postmaster_start_time"):
+    if now.body.get("postmaster_start_time") != before.status.body.get("postmaster_start_time"):
         streams = now.body.get("replication_state") == "streaming"
         return RequestOutcome.DONE, "is reinitialized and streams" if streams else "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed

@@ -1,0 +1,36 @@
+"""Which replication slots must not be dropped, wanted or not. The gate `ha.irreversible` asks here. Pure."""
+
+import re
+
+from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.types.view import ReadView, View
+from pgctl.model.server import Phase, Slot
+
+_TABLE_SYNC_SLOT = r"pg_\d+_sync_\d+_\d+"
+_OTHER_SLOTS_OF_POSTGRESQL = r"pg_createsubscriber_\d+_[0-9a-f]+|pg_conflict_detection"
+"""Source: PostgreSQL 15, 31.2 Subscription; 17, pg_createsubscriber; 19, retain_dead_tuples."""
+
+
+def objection(view: ReadView, slot: Slot) -> str | None:
+    """Returns why the slot must not be dropped now, or None if it may."""
+    if view.settings.pause:
+        return "the cluster is paused"
+    if slot.active or slot.temporary:
+        return f"replication slot {slot.name} is in use"
+    if wanted_slots.ignored(view, slot):
+        return f"ignore_slots matches replication slot {slot.name}"
+    if serves_work_of_postgresql(view, slot):
+        return f"PostgreSQL has made replication slot {slot.name} for work that is under way"
+    return None
+
+
+def serves_work_of_postgresql(view: View, slot: Slot) -> bool:
+    """Returns whether PostgreSQL has made the slot for itself, such as for a subscriber that copies a table.
+
+    Such a slot is inactive for as long as the copy takes. On a former primary it would stay for ever, so on a standby it
+    counts only while a subscriber is connected to its database.
+    """
+    if not re.fullmatch(_TABLE_SYNC_SLOT, slot.name):
+        return re.fullmatch(_OTHER_SLOTS_OF_POSTGRESQL, slot.name) is not None
+    subscribed = any(each.active and each.database == slot.database for each in view.server.slots)
+    return view.server.phase is Phase.PRIMARY or subscribed

@@ -1,0 +1,106 @@
+"""Keeps the files in a data directory that belong to its host, such as its certificate, through a rewind or a clone.
+
+pg_rewind and pg_basebackup bring the source's files of the same names. So the host's own are copied beside the data
+directory first, and put back before the next start. The copy outlives an agent that is killed meanwhile.
+"""
+
+import logging
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from pgctl.postgresql import files
+from pgctl.postgresql.config import own_file, paths
+from pgctl.postgresql.instance import Instance
+
+log = logging.getLogger(__name__)
+
+_PARAMETERS = {
+    "ssl_cert_file": "server.crt",
+    "ssl_key_file": "server.key",
+    "ssl_ca_file": "",
+    "ssl_crl_file": "",
+    "ssl_crl_dir": "",
+    "ssl_dh_params_file": "",
+    "krb_server_keyfile": "",
+}
+"""The parameters that name a file of the host, with their defaults. Source: PostgreSQL 15, 20.3."""
+
+
+def save(instance: Instance) -> None:
+    """Copies the host's files out of the data directory. Raises ServerError.
+
+    An earlier copy stays: the files in the data directory may be another host's by now.
+    """
+    data_dir = instance.data_dir.resolve()
+    saved = _saved_at(instance)
+    names = sorted(set(_named_files(instance, data_dir)))
+    if saved.exists() or not names:
+        return
+    unfinished = saved.with_name(f"{saved.name}.new")
+    with files.writing(unfinished):
+        shutil.rmtree(unfinished, ignore_errors=True)
+        unfinished.mkdir(mode=0o700)
+        for name in names:
+            _copy(data_dir / name, unfinished / name)
+        unfinished.rename(saved)
+        files.sync_directory(saved.parent)
+
+
+def restore(instance: Instance) -> None:
+    """Puts the files that `save` has copied into the data directory, if it has. Raises ServerError."""
+    saved = _saved_at(instance)
+    if not saved.exists():
+        return
+    with files.writing(instance.data_dir):
+        names = sorted(os.listdir(saved))
+        for name in names:
+            _copy(saved / name, instance.data_dir / name)
+        shutil.rmtree(saved)
+    log.info("this host's own files are back in the data directory: %s", ", ".join(names))
+
+
+def _saved_at(instance: Instance) -> Path:
+    beside = files.beside(instance.data_dir, "host-files")
+    return beside if os.access(beside.parent, os.W_OK) else instance.pgpass.parent / f".{instance.name}.host-files"
+
+
+def _named_files(instance: Instance, data_dir: Path) -> Iterator[Path]:
+    """Yields the host's files that exist in the data directory, relative to it. A link counts, and so does its target."""
+    values = {
+        **_PARAMETERS,
+        **own_file.values(paths.main(instance)),
+        **instance.options.parameters,
+        **own_file.values(data_dir / "postgresql.auto.conf"),
+    }
+    named = [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _PARAMETERS if values[name]]
+    named += [paths.lines(instance, kind) for kind in ("hba", "ident") if paths.is_operators(instance, kind)]
+    if instance.options.custom_conf:
+        named.append(paths.main(instance).parent / paths.included(instance))
+    for path in filter(os.path.exists, named):
+        links = [step for step in (path, *path.parents) if step.is_symlink()]
+        for each in (path.resolve(), *(link.parent.resolve() / link.name for link in links)):
+            if data_dir in each.parents:
+                yield each.relative_to(data_dir)
+
+
+def _copy(source: Path, target: Path) -> None:
+    """Copies a file, a link or a directory over the target. Raises OSError, ServerError."""
+    target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if source.is_symlink() or target.is_symlink():
+        _remove(target)
+    if source.is_symlink():
+        target.symlink_to(os.readlink(source))
+    elif source.is_dir():
+        for entry in source.iterdir():
+            _copy(entry, target / entry.name)
+    elif os.access(source, os.R_OK):  # a server cannot use any other
+        files.write(target, source.read_bytes(), 0o600)
+
+
+def _remove(path: Path) -> None:
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)

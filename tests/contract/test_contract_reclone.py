@@ -1,0 +1,108 @@
+"""A real standby keeps its data until their replacement works, and its host's own files for good."""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pgctl.model.server import Phase
+from pgctl.model.server_config import Replacement
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
+from tests.contract.pg_fixtures import member, soon, stop_fast
+from tests.contract.services import PATIENCE
+
+pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
+
+REQUESTED = Replacement("requested by an operator")
+
+
+@pytest.fixture
+def pair(tmp_path, pg_bindir):
+    with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
+        yield alpha.bootstrap(), beta
+
+
+def with_settings(conf, **settings):
+    return replace(conf, postgresql={**conf.postgresql, **settings})
+
+
+def damage_a_page(primary):
+    """Leaves a page of the table `t` with a wrong checksum on the primary's disk."""
+    ((path,),) = primary.sql("SELECT pg_relation_filepath('public.t')")
+    stop_fast(primary)
+    with Path(primary.section.data_dir, path).open("r+b") as table:
+        table.seek(8000)
+        table.write(b"damaged")
+    primary.server.start(primary.primary_conf(), deadline=soon())
+
+
+def test_the_only_sound_copy_of_a_table_outlives_every_kind_of_failed_clone(pair, tmp_path):
+    alpha, beta = pair
+    theirs, ours, wal = (tmp_path / name for name in ("theirs", "ours", "wal"))
+    theirs.mkdir()
+    alpha.sql(f"CREATE TABLESPACE far LOCATION '{theirs}'")
+    alpha.sql("CREATE TABLE public.t TABLESPACE far AS SELECT generate_series(1, 1000) AS n")
+    options = [{"tablespace-mapping": f"{theirs}={ours}"}, {"waldir": str(wal)}, "no-sync"]
+    conf = with_settings(beta.standby_conf(alpha, slot=False), basebackup=options)
+    beta.server.clone(alpha.upstream(), conf)
+    damage_a_page(alpha)
+
+    assert beta.server.why_data_go_first() is None
+    with pytest.raises(ServerError, match="checksum"):
+        beta.server.clone(alpha.upstream(), conf, replacing=REQUESTED)
+
+    overwritten = tmp_path / "overwritten"
+    in_place = {"command": f"touch {overwritten}", "keep_data": True, "no_params": True}
+    delta = with_settings(conf, create_replica_methods=["delta"], delta=in_place)
+    with pytest.raises(ServerError, match="cannot be read to its end"):
+        beta.server.clone(alpha.upstream(), delta, replacing=REQUESTED)
+    assert not overwritten.exists() and "overwrites them in place" in beta.server.why_data_go_first()
+
+    beta.server.start(conf, deadline=soon())
+    assert beta.sql("SELECT count(*) FROM public.t") == [(1000,)]
+    assert not list(tmp_path.rglob("*replaced*"))
+
+    alpha.sql("TRUNCATE public.t")
+    alpha.sql("CHECKPOINT")
+    stop_fast(beta)
+    beta.server.clone(alpha.upstream(), conf, replacing=REQUESTED)
+    beta.server.start(conf, deadline=soon())
+    assert beta.sql("SELECT count(*) FROM public.t") == [(0,)]
+    assert Path(beta.look().replaced_data.path).is_dir() and Path(beta.section.data_dir, "pg_wal").resolve() == wal
+    beta.server.remove_replaced_data()
+    assert beta.look().replaced_data is None and not list(tmp_path.rglob("*replaced*"))
+
+
+def test_a_standby_promoted_by_hand_has_its_commits_counted_and_keeps_its_hosts_files(pair):
+    alpha, beta = pair
+    alpha.sql("CREATE TABLE public.t (n int)")
+    beta.clone_of(alpha)
+    for each in pair:
+        data = Path(each.section.data_dir)
+        (data / "tls").mkdir()
+        (data / "server.crt").symlink_to(f"tls/{each.name}.crt")
+        for name in (f"tls/{each.name}.crt", "server.key", "tls/ca.pem"):
+            (data / name).write_text(each.name)
+    conf = beta.standby_conf(alpha)
+    conf = with_settings(conf, parameters={**conf.postgresql["parameters"], "ssl_ca_file": "tls/ca.pem"})
+
+    def owners():
+        data = Path(beta.section.data_dir)
+        return {(data / name).read_text() for name in ("server.crt", "server.key", "tls/ca.pem")}
+
+    beta.sql("SELECT pg_promote()")
+    for _ in range(5):
+        beta.sql("INSERT INTO public.t VALUES (1)")
+    stop_fast(beta)
+    assert beta.server.own_wal(alpha.upstream(), Seconds(PATIENCE)).commits == 5
+
+    beta.server.rewind(alpha.upstream(), conf)
+    beta.server.start(conf, deadline=soon())
+    assert owners() == {"beta"}
+    stop_fast(beta)
+    beta.server.clone(alpha.upstream(beta), conf, replacing=REQUESTED)
+    beta.server.start(conf, deadline=soon())
+    assert owners() == {"beta"} and beta.look().phase is Phase.STANDBY
+    assert os.stat(Path(beta.section.data_dir, "server.key")).st_mode & 0o077 == 0
