@@ -215,16 +215,53 @@ has_zookeeper() { command -v java >/dev/null && [ -e /usr/share/java/zookeeper.j
 need_balancers() { PATH=$PATH:/usr/sbin; { command -v haproxy && command -v pgbouncer; } >/dev/null || install_packages haproxy pgbouncer; }
 
 # What people restore from. Neither package starts a server.
-need_backups() { { command -v pgbackrest && command -v barman; } >/dev/null || install_packages pgbackrest barman; }
+need_backups() {
+    { command -v pgbackrest && command -v barman; } >/dev/null || install_packages pgbackrest barman
+    need_pg_cron || say "going on without pg_cron"
+}
 # Beside the installed one, for pgBackRest changes what it accepts.
 need_newest_pgbackrest() (
     bin=$(scripts/program.sh pgbackrest newest) || exit
     ln -sfn "$bin/pgbackrest" "$(cache_directory)/pgbackrest-newest"
 )
+# A scheduler, for the test that a copy runs no job.
+need_pg_cron() (
+    bin=$(dirname "$(realpath "$(postgresql_directory)/initdb")")
+    major=$("$bin/initdb" --version | sed 's/^[^0-9]*\([0-9]*\).*/\1/')
+    [ -e "${bin%/*}/lib/pg_cron.so" ] || install_packages "postgresql-$major-cron"
+)
 # An S3 server for the tests of backups. Debian's rclone is too old to be one.
 need_s3() (
     prefix=$(conda_environment s3 rclone) || exit
     ln -sfn "$prefix/bin/rclone" "$(cache_directory)/rclone"
+)
+
+# An emulator of Google Cloud Storage, in a virtual environment of its own.
+need_gcs() (
+    prefix=$(cache_directory)/gcs
+    umask 022
+    if [ ! -x "$prefix/bin/gcp-storage-emulator" ]; then
+        say "installing gcp-storage-emulator from PyPI"
+        # The system's Python, which the user who runs the tests can run too.
+        /usr/bin/python3 -m venv --clear "$prefix" 2>/dev/null || { install_packages python3-venv && /usr/bin/python3 -m venv --clear "$prefix"; } || exit
+        "$prefix/bin/pip" install -q --disable-pip-version-check gcp-storage-emulator==2026.7.19 </dev/null >&2 || exit
+    fi
+    ln -sfn "$prefix/bin/gcp-storage-emulator" "$(cache_directory)/gcp-storage-emulator"
+)
+# The other kinds of repository, for the slow tests: Azurite, OpenSSH, and MinIO for a bucket that keeps versions.
+# Debian's package of OpenSSH would start a server on port 22.
+need_emulators() (
+    cache=$(cache_directory)
+    umask 022
+    prefix=$(conda_environment emulators openssh minio-server) || exit
+    ln -sfn "$prefix/bin/sshd" "$cache/sshd-for-tests"
+    ln -sfn "$prefix/bin/minio" "$cache/minio"
+    if [ ! -x "$cache/azurite/node_modules/.bin/azurite-blob" ]; then
+        command -v npm >/dev/null || install_packages npm
+        say "installing azurite from npm"
+        npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$cache/azurite" azurite@3.35 </dev/null >&2 || exit
+    fi
+    ln -sfn "$cache/azurite/node_modules/.bin/azurite-blob" "$cache/azurite-blob"
 )
 
 # For the tests of a server whose messages are not in English.

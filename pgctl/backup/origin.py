@@ -9,6 +9,7 @@ from typing import NamedTuple
 from pgctl.backup import contents, continuity, repository, service
 from pgctl.backup.contents import Archive, Ask, Contents, Stored
 from pgctl.backup.continuity import Range
+from pgctl.model import outside_links
 from pgctl.model.timeline import TimelineHistory
 from pgctl.primitives.errors import PgctlError
 
@@ -88,8 +89,8 @@ def _serving_line(histories: Sequence[TimelineHistory], names: Collection[str], 
     return line
 
 
-def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath) -> dict[str, object]:
-    """The section of the agent's bootstrap method.
+def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath, *, copy: bool = False) -> dict[str, object]:
+    """The section of the agent's bootstrap method. In a `copy` the agent switches subscriptions and schedulers off.
 
     The new timeline must come after all in the archive, or a later promotion would collide with one. PostgreSQL takes the
     first number without a history file, so the numbers that the archive skips get an empty one.
@@ -98,13 +99,14 @@ def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath) ->
     highest = max(int(name[:8], 16) for name in wal)
     skipped = [name for name in map(continuity.history_name, range(line.timeline + 1, highest + 1)) if name not in wal]
     restore = [*repository.program(directory), f"--set={origin.stored.backup.label}", *repository.AS_BACKED_UP, "restore"]
-    copy = f"for f in {' '.join(FORMER)}; do [ ! -e $f ] || cp $f {shlex.quote(str(directory))}/former-$f; done"
+    keep = f"for f in {' '.join(FORMER)}; do [ ! -e $f ] || cp $f {shlex.quote(str(directory))}/former-$f; done"
     steps = (
         shlex.join(restore),
         shlex.join(["cd", str(data_dir)]),
+        *([f"touch {outside_links.COPY_MARK}"] if copy else []),
         "rm standby.signal",
         "sed -i -E '/^(restore_command|recovery_target_timeline) /d' postgresql.auto.conf",  # they would override ours
-        copy,
+        keep,
         *(f"touch pg_wal/{name}" for name in skipped),
     )
     recovery = {

@@ -15,6 +15,7 @@ from pgctl.model.server import LastBackup
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
+from pgctl.postgresql.sql import outside_links
 from pgctl.primitives.errors import ServerError
 
 _EVERY = 600.0
@@ -23,6 +24,8 @@ _FIRST = 10.0
 
 
 def answer(runner: LongCommands, command: Command) -> Document:
+    if command.body.get("links"):
+        return _links(runner)
     goal, check = command.body.get("goal"), command.body.get("check")
     if isinstance(goal, Goal) and check:
         return dry_run.poll(runner, str(check), goal)
@@ -31,6 +34,12 @@ def answer(runner: LongCommands, command: Command) -> Document:
         instance = replace(runner.server.configured(), cancelled=runner.stopped)
         found = found._replace(line=base_backup.find_line(instance, goal, found.backups))
     return write_backups(found)
+
+
+def _links(runner: LongCommands) -> Document:
+    """Lists what in this member's data acts on other systems, for `pgctl recover --only`."""
+    links = outside_links.find(replace(runner.server.configured(), cancelled=runner.stopped))
+    return {"active": [link._asdict() for link in links.active], "unknown": list(links.unknown)}
 
 
 def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:

@@ -136,7 +136,7 @@ def verify(context: CommandContext, cluster: str | None, no_wait: bool) -> ExitC
     """Test a restore now.
 
     A standby's host restores the last backup into a scratch directory, replays the archived WAL, opens each database, and
-    removes it all. The cluster is not touched.
+    removes it all. The cluster is not touched, and no subscription or scheduled job runs in the restored server.
     """
     return _run(context, cluster, RESTORE_TEST, wait=not no_wait)
 

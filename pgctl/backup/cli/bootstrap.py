@@ -30,10 +30,13 @@ _SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
 @click.argument("location", metavar="REPOSITORY")
 @click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]")
 @click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]")
+@click.option("--copy", is_flag=True, help="The old cluster still runs: switch subscriptions and scheduled jobs off.")
 @questions.repository_options
 @click.option("--datadir", required=True, metavar="PATH", help="The empty data directory. The agent adds this option.")
 @click.option("--scope", hidden=True, expose_value=False)
-def bootstrap(context: CommandContext, location: str, to: str | None, label: str | None, datadir: str, **given: Any) -> None:
+def bootstrap(
+    context: CommandContext, location: str, to: str | None, label: str | None, copy: bool, datadir: str, **given: Any
+) -> None:
     """Restore a backup as an agent's bootstrap method.
 
     For a new cluster in Kubernetes, or with configuration files of your own. The method needs `keep_existing_recovery_conf:
@@ -49,7 +52,7 @@ def bootstrap(context: CommandContext, location: str, to: str | None, label: str
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():
             _write(directory / name, text)
-        _restore(origin.bootstrap_method(chosen, directory, data_dir), data_dir)
+        _restore(origin.bootstrap_method(chosen, directory, data_dir, copy=copy), data_dir)
         _keep_former_settings(directory, data_dir)
 
 

@@ -10,10 +10,15 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import formats, prompt, times
-from pgctl.model import addresses
+from pgctl.model import addresses, outside_links
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
+from pgctl.model.outside_links import Link, Links
+from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, UsageError
+from pgctl.rest import schema
+
+_LINKS_WITHIN = 70.0
 
 
 @options.command("recover")
@@ -71,6 +76,7 @@ def recover(
     if only:
         value = {"cluster": found.scope, "member": member.name, "to": times.to_text(to)}
         context.print_output(formats.single_result(f"{member.name} {text}", {**value, "result": "restored"}))
+        _print_links(context, member, plan.command(found.scope, member, to, only=False))
         _print_usage(context, found, member)
         return ExitCode.DONE
     now = context.read_cluster(found.scope)  # another member may be the leader by now
@@ -87,6 +93,21 @@ def _finish(context: CommandContext, before: Cluster, member: Member, to: dateti
     kept = f"today's data is on {before.leader_name}, in <data_dir>.diverged-<date>"
     context.print_message(f"{kept}: delete it once you do not need it")
     return ExitCode.DONE
+
+
+def _print_links(context: CommandContext, member: Member, promote: str) -> None:
+    """Lists what the restored member does not run, and what it may still reach."""
+    result = member_operations.call(context, member, "POST", schema.BACKUPS, {"links": True}, _LINKS_WITHIN)
+    answer = json_values.fields(json_values.load(result.body))
+    if "active" not in answer:
+        why = "its agent is too old, and may have run them for a moment" if result.status == 200 else result.text
+        context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {why}")
+        return
+    active = tuple(json_values.record(Link, row) for row in json_values.rows(answer.get("active")))
+    links = Links(active, json_values.texts(answer.get("unknown")))
+    switch_on = f"they run again if the whole cluster continues from here, by {promote}"
+    if lines := outside_links.report_on_standby(links, switch_on):
+        context.print_message(*lines)
 
 
 def _print_usage(context: CommandContext, cluster: Cluster, member: Member) -> None:

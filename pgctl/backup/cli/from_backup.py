@@ -21,7 +21,7 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import times
 from pgctl.config import distribution
-from pgctl.model import health
+from pgctl.model import health, outside_links
 from pgctl.model.backup import INCREMENTAL
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
@@ -45,7 +45,7 @@ def options(command: F) -> F:
     """Adds the options that `take` reads."""
     command = questions.repository_options(command)
     for option in (
-        click.option("--copy", is_flag=True, help="The old cluster still runs: keep off its repository, address and CA."),
+        click.option("--copy", is_flag=True, help="The old cluster still runs: touch nothing that it uses."),
         click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]"),
         click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]"),
         click.option("--from-backup", metavar="REPOSITORY", help="Restore a lost cluster from its backups."),
@@ -155,7 +155,7 @@ class FromBackup(Origin):
 
     def configure(self, member: Member, text: str) -> str:
         self._member = member
-        method = origin.bootstrap_method(self._chosen, self._directory, Path(member.data_dir))
+        method = origin.bootstrap_method(self._chosen, self._directory, Path(member.data_dir), copy=self._copy)
         text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), _METHOD[1]), _METHOD, method)
         text, section = self._service.configure(text), ("bootstrap", "dcs", "postgresql")
         patch = {} if self._copy else repository.enabling(self._repository.location, {})
@@ -188,6 +188,10 @@ class FromBackup(Origin):
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
         member_operations.send(context, cluster.members, "POST", schema.RELOAD)
         context.print_message(*report)
+        if self._copy:
+            path = f"{os.path.realpath(self._member.data_dir)}.{outside_links.REPORT_SUFFIX}"
+            unknown = "An earlier pgctl began this copy, and has left its subscriptions and scheduled jobs running."
+            context.print_message(*(host.text_of(path) or unknown).splitlines())
 
     def _wait(self) -> Cluster:
         """Waits for as long as the agent restores. Raises PgctlError when that fails."""

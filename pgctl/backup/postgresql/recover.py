@@ -3,7 +3,8 @@
 Recovery runs to its end while clients cannot connect (`restored`); then the server starts as a standby. If it paused at its
 target instead, it would hold the locks of the transactions open at that moment. The lock of a DROP TABLE to be undone would
 make that table unreadable. So the data get a new timeline, whose number the caller has claimed. That timeline is archived
-only if this member is promoted.
+only if this member is promoted. The server is a primary for a moment at the end of the recovery, while the cluster still
+runs. So it gets no background workers: they would start the subscriptions and the scheduled jobs.
 
 Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive Backup; 27.4.2 Handling Query Conflicts.
 """
@@ -19,6 +20,7 @@ from pgctl.backup import continuity
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
+from pgctl.model import outside_links
 from pgctl.model import timeline as timelines
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.timeline import TimelineHistory
@@ -134,7 +136,7 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[s
     if short or signal.exists():
         files.write(signal, "")
         files.remove_if_there(instance.data_dir / "standby.signal")
-        extra = ("--archive_mode=off", *extra)
+        extra = ("--archive_mode=off", *outside_links.NO_WORKERS, *extra)
         restored.replay(instance, recovery, conf, timeline, extra, at_target)
     return invalid
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.config.sections import BootstrapSection
-from pgctl.model import own_sessions
+from pgctl.model import outside_links, own_sessions
 from pgctl.model.server import KeptNames
 from pgctl.model.server_config import ServerConfig
 from pgctl.model.values import json_values
@@ -21,6 +21,7 @@ from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.process import parameter_check, start
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection, roles
+from pgctl.postgresql.sql import outside_links as link_queries
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
@@ -107,7 +108,11 @@ def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConf
     method = method_of(section)
     if method is not None:
         tcp = bool(section.post_bootstrap)
-        with restored.running_apart(instance, _recovery(method), conf, tcp=tcp) as host:
+        is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()
+        extra = outside_links.NO_WORKERS if is_copy else ()
+        with restored.running_apart(instance, _recovery(method), conf, extra=extra, tcp=tcp) as host:
+            if is_copy:
+                link_queries.switch_off(instance, host)
             _set_up(instance, section, host)
     _append_hba(instance, section)
     parameter_check.write_files(instance, conf)

@@ -1,0 +1,56 @@
+"""What in a server's data acts on other systems, and what a copy of those data tells its user about that. Pure.
+
+A copy has the connection strings and passwords of the original. Its subscription would take the original's slot on the
+publisher, and the changes that it consumes there would never reach the original. Its scheduled jobs would run a second time.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+COPY_MARK = "copy.signal"
+"""A bootstrap method leaves this file in the data directory if the new cluster is a copy of one that still runs."""
+REPORT_SUFFIX = "switched-off.txt"
+"""`<data_dir>.switched-off.txt` keeps the report on such a copy."""
+NO_WORKERS = ("--max_worker_processes=0", "--max_logical_replication_workers=0")
+"""With these arguments a server starts no subscription and no scheduler, as all of them are background workers."""
+
+
+class Link(NamedTuple):
+    """Something that acts by itself, such as a subscription, and the instruction that switches it on again."""
+
+    name: str
+    switch_on: str
+
+
+class Links(NamedTuple):
+    active: tuple[Link, ...] = ()
+    """What pgctl switches off in a copy."""
+    unknown: tuple[str, ...] = ()
+    """What may reach other systems as well, each with the way to prevent that. pgctl leaves it as it is."""
+
+
+def report_on_copy(links: Links) -> list[str]:
+    """Returns the lines about a new cluster in which the active links were switched off."""
+    if not links.active:
+        return ["The copy has no subscription and no scheduled job to switch off.", *_unknown(links)]
+    lines = ["Switched off, so that the copy touches nothing outside itself:"]
+    for link in links.active:
+        lines += [f"  - {link.name}", f"    to switch on: {link.switch_on}"]
+    return [*lines, *_unknown(links)]
+
+
+def report_on_standby(links: Links, switch_on: str) -> list[str]:
+    """Returns the lines about a member that stays at a recovery target. As a standby it starts none of the active links."""
+    if not links.active:
+        return _unknown(links)
+    heading = "Switched off on this member, so that it touches nothing outside itself:"
+    return [heading, *_listed([link.name for link in links.active]), f"    to switch on: {switch_on}", *_unknown(links)]
+
+
+def _unknown(links: Links) -> list[str]:
+    heading = "Not switched off, as pgctl cannot know what they reach:"
+    return [heading, *_listed(links.unknown)] if links.unknown else []
+
+
+def _listed(items: Sequence[str]) -> list[str]:
+    return [f"  - {item}" for item in items]

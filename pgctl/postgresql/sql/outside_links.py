@@ -1,0 +1,130 @@
+"""Finds a server's subscriptions, schedulers and foreign servers, and switches the first two off in a copy.
+
+`model.outside_links` says why. Source: PostgreSQL 15, 53.54 pg_subscription; the READMEs of pg_cron and pg_partman;
+TimescaleDB's list of parameters.
+"""
+
+import logging
+from collections.abc import Iterator
+from pathlib import PurePath
+
+from pgctl.model import outside_links
+from pgctl.model.outside_links import Link, Links
+from pgctl.postgresql import files
+from pgctl.postgresql.config import text as config_text
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Row
+
+log = logging.getLogger(__name__)
+
+_WITHIN = 60.0
+_SCHEDULER_PARAMETERS = {
+    "timescaledb": ("timescaledb.max_background_workers", "0"),
+    "pg_partman_bgw": ("pg_partman_bgw.dbname", ""),
+}
+"""A preloaded library → the parameter and the value with which it runs no job."""
+_KNOWN_LIBRARIES = frozenset({
+    *_SCHEDULER_PARAMETERS, "pg_cron", "auth_delay", "auto_explain", "passwordcheck", "pg_prewarm", "pg_stat_statements",
+    "pgaudit",
+})  # fmt: skip
+_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
+_SUBSCRIPTIONS = """SELECT quote_ident(subname), quote_ident(datname), subslotname, subenabled
+FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE subenabled OR subslotname IS NOT NULL ORDER BY 2, 1"""
+_DETACH_SUBSCRIPTIONS = "UPDATE pg_subscription SET subenabled = false, subslotname = NULL"
+"""ALTER SUBSCRIPTION with DISABLE and `slot_name = NONE` does the same. But it fires event triggers, and cannot reach a
+database that accepts no connections. With the slot's name, DROP SUBSCRIPTION would drop the original's slot."""
+_EXTENSIONS = "SELECT extname FROM pg_extension"
+_FOREIGN_SERVERS = "SELECT quote_ident(srvname) FROM pg_foreign_server ORDER BY 1"
+_CRON_JOBS = "SELECT jobid FROM cron.job WHERE active ORDER BY 1"
+_STOP_CRON_JOBS = "UPDATE cron.job SET active = false WHERE active"
+
+
+class _Server:
+    """Runs each statement in a session of its own. Its methods raise ServerError."""
+
+    def __init__(self, instance: Instance, host: str) -> None:
+        self._instance = instance
+        self._host = host
+
+    def ask(self, sql: str, database: str = "") -> list[Row]:
+        """No trigger fires: that of pg_cron fails unless its library is preloaded."""
+        until = self._instance.after(_WITHIN)
+        with connection.local(self._instance, "recovery", until, database=database, host=self._host) as conn:
+            conn.rows("SET search_path = pg_catalog", None, until)
+            conn.rows("SET session_replication_role = replica", None, until)
+            conn.rows("SET synchronous_commit = local", None, until)
+            return conn.rows(sql, None, until)
+
+    def column(self, sql: str, database: str = "") -> list[str]:
+        return [str(row[0]) for row in self.ask(sql, database)]
+
+    def libraries(self) -> list[str]:
+        (setting,) = self.column("SHOW shared_preload_libraries")
+        return [PurePath(name.strip(' "')).stem for name in setting.split(",") if name.strip()]
+
+
+def find(instance: Instance, host: str = "") -> Links:
+    """Reads the catalogs of all databases. `host` is the server's, if it is not the usual one. Raises ServerError."""
+    server = _Server(instance, host)
+    active = list(_subscriptions(server))
+    unknown = []
+    for database in server.column(_DATABASES):
+        extensions = server.column(_EXTENSIONS, database)
+        if "pg_cron" in extensions and (jobs := ", ".join(server.column(_CRON_JOBS, database))):
+            switch_on = f"UPDATE cron.job SET active = true WHERE jobid IN ({jobs})"
+            active.append(Link(f"the jobs {jobs} of pg_cron in database {database}", switch_on))
+        for name in server.column(_FOREIGN_SERVERS, database):
+            unknown.append(
+                f"the foreign server {name} in database {database}: its tables are the original's. "
+                f"To point it elsewhere: ALTER SERVER {name} OPTIONS (SET ...)"
+            )
+        if "dblink" in extensions:
+            unknown.append(f"dblink in database {database}: functions and triggers that call it connect where they did")
+    for library in server.libraries():
+        if library in _SCHEDULER_PARAMETERS:
+            parameter, _ = _SCHEDULER_PARAMETERS[library]
+            active.append(Link(f"the jobs of {library}", f"ALTER SYSTEM RESET {parameter} on each member, and restart it"))
+        elif library not in _KNOWN_LIBRARIES:
+            unknown.append(f"the library {library}: if it has background workers, take it out of shared_preload_libraries")
+    return Links(tuple(active), tuple(unknown))
+
+
+def _subscriptions(server: _Server) -> Iterator[Link]:
+    for name, database, slot, enabled in server.ask(_SUBSCRIPTIONS):
+        state = "" if enabled else ", which was disabled already"
+        yield Link(
+            f"the subscription {name} in database {database}{state}; its slot {slot} stays the original's",
+            f"create another slot on the publisher, then ALTER SUBSCRIPTION {name} SET (slot_name = 'SLOT'); "
+            f"ALTER SUBSCRIPTION {name} ENABLE",
+        )
+
+
+def switch_off(instance: Instance, host: str) -> None:
+    """Switches the links of a copy off, and leaves the report beside its data. Raises ServerError.
+
+    The server must run without background workers. The mark of a copy holds the report until all is done, so an agent that
+    repeats this still reports what the one before it has switched off.
+    """
+    mark = instance.data_dir / outside_links.COPY_MARK
+    report = files.read_text(mark)
+    if not report:
+        report = "".join(f"{line}\n" for line in outside_links.report_on_copy(find(instance, host)))
+        files.write(mark, report)
+    server = _Server(instance, host)
+    server.ask(_DETACH_SUBSCRIPTIONS)
+    for database in server.column(_DATABASES):
+        if "pg_cron" in server.column(_EXTENSIONS, database):
+            server.ask(_STOP_CRON_JOBS, database)
+    _override(instance, dict(_SCHEDULER_PARAMETERS[name] for name in server.libraries() if name in _SCHEDULER_PARAMETERS))
+    files.write(files.beside(instance.data_dir, outside_links.REPORT_SUFFIX), report)
+    for line in report.splitlines():
+        log.info("%s", line.strip())
+    files.remove_if_there(mark)
+
+
+def _override(instance: Instance, values: dict[str, str]) -> None:
+    """Sets parameters as ALTER SYSTEM does, and takes back an archive that the original was given in that way."""
+    path = instance.data_dir / "postgresql.auto.conf"
+    kept, _ = config_text.without_settings(files.read_text(path) or "", {*values, "archive_command", "archive_library"})
+    files.write(path, kept + config_text.assignments(values))
