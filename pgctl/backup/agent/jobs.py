@@ -11,6 +11,7 @@ from pgctl.backup.rules.served import Goal
 from pgctl.ha.types.jobs import Owns
 from pgctl.model.member import State
 from pgctl.model.timeline import TimelineHistory
+from pgctl.postgresql.operations import host_files
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.server.transitions import Operation
@@ -63,6 +64,7 @@ def _restore(steps: Steps, job: Recover, line: TimelineHistory) -> None:
         raise ServerError("the recovery was cancelled")
     server.require(Operation.REMOVE)
     server.end_orphans()
+    host_files.save(server.configured())
     recover.restore(server.configured(), wanted, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     server.forget_problem()
 
@@ -73,6 +75,7 @@ def _change_over(server: Server, reason: str) -> str:
     Raises ServerError; the old data are then unchanged, or set aside.
     """
     server.require(Operation.REMOVE)
+    host_files.save(server.configured())
     recover_beside.mark_replaced(server.instance.data_dir)
     try:
         kept = server.set_data_aside(reason, required=True)
