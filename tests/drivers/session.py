@@ -33,7 +33,7 @@ ALL = (*IN_CI, "rails", "jdbc", "node")
 def installed() -> Path | None:
     """Returns the directory of scripts/drivers.sh. scripts/run.sh puts the cache into PATH."""
     places = (Path(each, "drivers") for each in (*os.environ["PATH"].split(os.pathsep), "/var/cache/pgctl"))
-    return next((place for place in places if (place / "python/installed").exists() and shutil.which("php")), None)
+    return next((place for place in places if os.path.exists(place / "python/installed") and shutil.which("php")), None)
 
 
 def _command(driver: str) -> list[object]:
