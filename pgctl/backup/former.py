@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.model import settings
-from pgctl.model.values import json_values
+from pgctl.model.values import hba_lines, json_values
 from pgctl.model.values import proxy as proxy_setting
 from pgctl.model.values.proxy import Proxy
 from pgctl.primitives.units import parse_bool
@@ -41,7 +41,7 @@ def proxy_of(former: Document) -> Proxy:
 
 def with_rules(former: Document, pg_hba: str) -> Document:
     """The settings with the lines of the backup's pg_hba.conf, if it has any."""
-    lines = [" ".join(words) for line in pg_hba.splitlines() if (words := line.partition("#")[0].split())]
+    lines = hba_lines.rules(pg_hba)
     return {**former, "postgresql": {**_section(former), "pg_hba": lines}} if lines else former
 
 

@@ -1,10 +1,10 @@
 """The requirements for a host, and the steps that make it a member. Pure."""
 
-import re
 from collections.abc import Mapping
 
 from pgctl.config import distribution
 from pgctl.config.layout import Layout
+from pgctl.model.values import hba_lines
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import show_bytes
 from pgctl.setup import ca, configuration, defaults
@@ -21,8 +21,6 @@ _SPACE_FOR_ETCD = 200 * 1024**2
 """Bytes. etcd allocates 128 MB for its log at once."""
 _SUPERUSER_OF_ADOPTED = "pgctl"
 _ONCE = "force-new-cluster: true\n"
-_WORD, _COMMENT = r'(?:"[^"]*"|\S)+', r'("[^"]*")|#.*'
-"""In pg_hba.conf, where quotes protect blanks and #."""
 READ_UNITS = systemctl("daemon-reload")
 
 
@@ -76,12 +74,11 @@ def adopted(member: Member, server: DebianServer, pg_hba: str, parameters: Mappi
 
     All existing logins keep working. The agents get their own superuser, because others may log in as postgres.
     """
-    lines = [" ".join(re.findall(_WORD, re.sub(_COMMENT, r"\1", line))) for line in pg_hba.replace("\\\n", "").splitlines()]
     return member._replace(
         data_dir=server.data_dir,
         bin_dir=server.bin_dir,
         superuser=_SUPERUSER_OF_ADOPTED,
-        pg_hba=(*defaults.agent_rules(_SUPERUSER_OF_ADOPTED), *filter(None, lines)),
+        pg_hba=(*defaults.agent_rules(_SUPERUSER_OF_ADOPTED), *hba_lines.rules(pg_hba)),
         parameters=tuple(parameters.items()),
     )
 

@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from pgctl.model.values import managed_parameters, parameter_names, poolers
+from pgctl.model.values import hba_lines, managed_parameters, parameter_names, poolers
 from pgctl.primitives import spelling
 
 SHAPES: dict[str, tuple[type, ...]] = {
@@ -194,8 +194,8 @@ def hba_error(line: str) -> str | None:
 
     Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
     """
-    words = line.partition("#")[0].split()
-    if not words or words[0] in _HBA_INCLUDES or '"' in line or any(word.endswith(",") for word in words):
+    words = hba_lines.fields(line)
+    if not words or words[0] in _HBA_INCLUDES or '"' in line or any(re.search(r",(\s|$)", word) for word in words):
         return None
     if words[0] not in _HBA_TYPES:
         return f'"{words[0]}" is not a connection type: use one of {", ".join(_HBA_TYPES)}'

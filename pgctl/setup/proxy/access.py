@@ -13,7 +13,7 @@ import ipaddress
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from pgctl.model.values import json_values, merge
+from pgctl.model.values import hba_lines, json_values, merge
 from pgctl.model.values.poolers import Pooler
 from pgctl.model.values.proxy import POOLER_PORT, Proxy
 
@@ -26,7 +26,6 @@ _EVERYWHERE = (ipaddress.ip_network("0.0.0.0/0"), ipaddress.ip_network("::/0"))
 _TYPES = {"host": "host", "hostssl": "hostssl", "hostnossl": "hostnossl", "hostnogssenc": "host"}
 _BY_PASSWORD = {"scram-sha-256": "scram-sha-256", "md5": "md5", "password": "md5", "trust": "md5"}
 """For PgBouncer, as for PostgreSQL, md5 means SCRAM if the role's password is stored that way."""
-_QUOTED = r'"[^"]*"'
 
 
 def primary_rules(section: Mapping[str, object]) -> tuple[str, ...]:
@@ -46,7 +45,7 @@ def pooler_rules(lines: Sequence[str], interface: str, virtual_address: str = ""
     """
     own = ipaddress.ip_interface(interface)
     for line in "\n".join(lines).replace("\\\n", "").splitlines():
-        words = _words(line)
+        words = hba_lines.fields(line)
         if not words or words[0] in ("local", "hostgssenc"):
             continue
         if words[0] not in _TYPES or len(words) < 5:  # such as an include
@@ -64,12 +63,6 @@ def pooler_rules(lines: Sequence[str], interface: str, virtual_address: str = ""
             yield f"{_TYPES[words[0]]} {databases} {roles} {network} {method or 'reject'}"
 
 
-def _words(line: str) -> list[str]:
-    """The fields of a line. A list may have blanks after its commas."""
-    text = re.sub(rf"({_QUOTED})|#.*", r"\1", line)
-    return re.findall(rf"(?:{_QUOTED}|,\s*|\S)+", text)
-
-
 def _prefix_length(mask: str) -> str:
     """The length of a mask; the mask itself if it has none, which no network accepts."""
     try:
@@ -81,7 +74,7 @@ def _prefix_length(mask: str) -> str:
 
 def _names(field: str, never: Sequence[str], unknown: Sequence[str], *, rejects: bool) -> str:
     """A list of databases or roles. The keywords `never` match no client of a pooler, and PgBouncer lacks the `unknown`."""
-    names = [name for name in re.findall(rf"(?:{_QUOTED}|[^,\s])+", field) if name not in never]
+    names = [name for name in hba_lines.names(field) if name not in never]
     plain = [name for name in names if name not in unknown and re.fullmatch(r'\w[\w.$-]*|"[^"/]+"', name)]
     return "all" if "all" in plain or (rejects and plain != names) else ",".join(plain)
 
@@ -115,6 +108,6 @@ def _poolers(proxy: Proxy) -> list[str]:
 
 def _with_pooler_rule(lines: Sequence[str], *, wanted: bool) -> list[str]:
     """The rule goes first, because no other one is meant for that address."""
-    others = [line for line in lines if f"{POOLER_SOURCE}/32" not in _words(line)]
-    method = "md5" if any("md5" in _words(line)[4:] for line in others) else "scram-sha-256"
+    others = [line for line in lines if f"{POOLER_SOURCE}/32" not in hba_lines.fields(line)]
+    method = "md5" if any("md5" in hba_lines.fields(line)[4:] for line in others) else "scram-sha-256"
     return [f"host all all {POOLER_SOURCE}/32 {method}", *others] if wanted else others

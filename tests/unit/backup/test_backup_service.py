@@ -80,6 +80,11 @@ def test_the_rules_of_a_cluster_that_setup_did_not_make_come_after_those_for_the
     assert former.restored(lost, Target(OWN, 0))["postgresql"]["pg_hba"] == [*defaults.rules(), "host a a all md5"]
 
 
+def test_a_password_in_a_rule_keeps_its_hash_sign():
+    rule = 'host all all all ldap ldapbindpasswd="a#b  c"'
+    assert former.with_rules({}, f"{rule} # why\n")["postgresql"]["pg_hba"] == [rule]
+
+
 def test_a_role_gets_only_the_password_of_its_own_name():
     text = configuration.agent_file(
         configuration.Member("prod", "db1", "192.0.2.1", 5432, "/d", "/b"), Layout(), lambda: "new"
