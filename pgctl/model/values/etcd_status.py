@@ -6,8 +6,8 @@ from typing import NamedTuple
 from pgctl.primitives.units import show_bytes
 
 _CANNOT_FOLLOW = "{} runs on {}, and etcd {} cannot follow it: install {} first"
-_LAST_BEFORE = {(3, 6): (3, 5, 26)}
-"""The earliest release that may be upgraded to a minor version. Source: etcd, "Upgrade etcd from v3.5 to v3.6"."""
+_LAST_BEFORE = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
+"""The earliest release that may be upgraded to a minor version. Source: etcd's upgrade guides for 3.6 and 3.7."""
 _NEEDS_SNAPSHOT = (3, 6)
 """From this version on etcd does not start on older data that have no snapshot."""
 

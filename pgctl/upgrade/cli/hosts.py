@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from pgctl.model import backup
 from pgctl.model.upgrade import FORMAT
+from pgctl.model.values import json_values
 from pgctl.model.values.sql_names import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
@@ -112,6 +113,18 @@ def parameters(reading: Reading) -> Iterator[Fact]:
             f"PostgreSQL {reading.to} does not accept the parameter {parameter}",
             f"{reason} (on {', '.join(names)})",
             f"{reading.command('edit-config', '-p', f'{parameter}=null')}; or in the host's own files",
+        )
+
+
+def halved_locks(reading: Reading) -> Iterator[Fact]:
+    """PostgreSQL 19 sizes its lock table differently, and has doubled the default for that. Source: its release notes."""
+    name = "max_locks_per_transaction"
+    value = json_values.integer(reading.parameters.get(name))
+    if value and reading.running // 10000 < 19 <= reading.to:
+        yield Fact(
+            f"in PostgreSQL {reading.to}, {name} = {value} holds half as many locks as now",
+            "the cluster's settings name it, so it does not get the doubled default",
+            f"unless you have doubled it already: {reading.command('edit-config', '-p', f'{name}={2 * value}')}",
         )
 
 

@@ -9,6 +9,7 @@ from pgctl.cli.target import server_addresses
 from pgctl.model import health
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import slot_name
+from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import schema
 from pgctl.upgrade.cli import catalogs
@@ -38,6 +39,7 @@ def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Re
     return Reading(
         cluster.scope, to, leader, int(str(running)), str(wal_level), int(str(size)), databases, _texts(closed), slots,
         read_hosts(context, cluster, to), _kept_slots(cluster, databases), limits, bool(cluster.pod_namespace),
+        json_values.fields(cluster.settings.postgresql.get("parameters")),
     )  # fmt: skip
 
 

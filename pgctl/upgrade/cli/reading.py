@@ -50,6 +50,8 @@ class Reading:
     limits: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """Parameter → its value, and how much of it is in use."""
     in_pods: bool = False
+    parameters: Mapping[str, object] = field(default_factory=dict)
+    """The server's parameters in the cluster's settings."""
 
     @property
     def equipped(self) -> Mapping[str, HostReport]:

@@ -101,8 +101,10 @@ def running(*versions):
         (("3.5.16", "3.5.16", "3.4.23"), "3.6.1", "3.4.23 runs on db3, and etcd 3.6.1 cannot follow it: install 3.5 first"),
         (("3.5.16", "3.4.23", "3.4.23"), "3.4.23", "cannot replace the newer 3.5.16"),
         (("3.5.16", "3.5.16", "3.5.16"), "3.5.9", ""),
-        (("3.5.26", "3.5.16", "3.5.30"), "3.6.1", "3.5.16 runs on db2, and etcd 3.6.1 cannot follow it: install 3.5.26 or"),
-        (("3.5.26", "3.6.1", "3.5.30"), "3.6.1", ""),
+        (("3.5.32", "3.5.31", "3.5.33"), "3.6.1", "3.5.31 runs on db2, and etcd 3.6.1 cannot follow it: install 3.5.32 or"),
+        (("3.5.32", "3.6.1", "3.5.33"), "3.6.1", ""),
+        (("3.6.11", "3.6.10", "3.6.11"), "3.7.0", "install 3.6.11 or"),
+        (("3.6.11", "3.7.0", "3.6.12"), "3.7.0", ""),
     ],
 )
 def test_etcd_takes_one_minor_version_at_a_time_and_none_back(versions, installed, problem):
@@ -116,7 +118,7 @@ def test_who_has_a_vote_and_an_older_etcd_is_named():
 
 
 def test_etcd_3_6_waits_for_a_snapshot():
-    voters = running("3.5.26", "3.5.26", "3.6.1")
+    voters = running("3.5.32", "3.5.32", "3.6.1")
     assert "no snapshot yet" in host_report(voters, "db1", "3.6.1", snapshot=False).problem
     assert not host_report(voters, "db3", "3.6.1", snapshot=False).problem
-    assert not host_report(voters, "db1", "3.5.30", snapshot=False).problem
+    assert not host_report(voters, "db1", "3.5.33", snapshot=False).problem
