@@ -10,11 +10,9 @@ from tests.contract.pg_fixtures import member
 
 pytestmark = pytest.mark.e2e
 
-AS_SETUP = {"synchronous_mode": True, "failsafe_mode": True}
-
 
 def test_reinit_of_the_only_complete_standby_waits_and_a_failed_one_changes_nothing(build):
-    cluster = build(AS_SETUP, nodes=2).start()
+    cluster = build({"synchronous_mode": True}, nodes=2).start()
     cluster.wait("a synchronous standby", lambda: cluster.read().sync.standbys)
     leader, (standby,) = cluster.leader(), cluster.replicas()
     cluster.query(leader, "CREATE TABLE t AS SELECT generate_series(1, 5) AS n")

@@ -35,7 +35,7 @@ def save(instance: Instance) -> None:
     """
     data_dir = instance.data_dir.resolve()
     saved = _saved_at(instance)
-    names = sorted(set(_named_files(instance, data_dir)))
+    names = sorted(set(_inside(data_dir, [*_keys_and_certificates(instance), *_configuration(instance)])))
     if saved.exists() or not names:
         return
     unfinished = saved.with_name(f"{saved.name}.new")
@@ -46,6 +46,17 @@ def save(instance: Instance) -> None:
             _copy(data_dir / name, unfinished / name)
         unfinished.rename(saved)
         files.sync_directory(saved.parent)
+
+
+def remove_links(instance: Instance) -> None:
+    """After `save`: removes the links to keys and certificates. Raises ServerError.
+
+    pg_rewind sees the source's link as a regular file, and refuses a target where the same name is a link.
+    """
+    data_dir = instance.data_dir.resolve()
+    for name in list(_inside(data_dir, _keys_and_certificates(instance))):
+        if (data_dir / name).is_symlink() and (_saved_at(instance) / name).is_symlink():
+            files.remove_if_there(data_dir / name)
 
 
 def restore(instance: Instance) -> None:
@@ -66,18 +77,24 @@ def _saved_at(instance: Instance) -> Path:
     return beside if os.access(beside.parent, os.W_OK) else instance.pgpass.parent / f".{instance.name}.host-files"
 
 
-def _named_files(instance: Instance, data_dir: Path) -> Iterator[Path]:
-    """Yields the host's files that exist in the data directory, relative to it. A link counts, and so does its target."""
+def _keys_and_certificates(instance: Instance) -> list[Path]:
     values = {
         **_PARAMETERS,
         **own_file.values(paths.main(instance)),
         **instance.options.parameters,
-        **own_file.values(data_dir / "postgresql.auto.conf"),
+        **own_file.values(instance.data_dir / "postgresql.auto.conf"),
     }
-    named = [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _PARAMETERS if values[name]]
-    named += [paths.lines(instance, kind) for kind in ("hba", "ident") if paths.is_operators(instance, kind)]
-    if instance.options.custom_conf:
-        named.append(paths.main(instance).parent / paths.included(instance))
+    return [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _PARAMETERS if values[name]]
+
+
+def _configuration(instance: Instance) -> list[Path]:
+    """Returns the configuration files that the operator has named, and that the agent does not write."""
+    named = [paths.lines(instance, kind) for kind in ("hba", "ident") if paths.is_operators(instance, kind)]
+    return [*named, paths.main(instance).parent / paths.included(instance)] if instance.options.custom_conf else named
+
+
+def _inside(data_dir: Path, named: list[Path]) -> Iterator[Path]:
+    """Yields those files that exist in the data directory, relative to it. A link counts, and so does its target."""
     for path in filter(os.path.exists, named):
         links = [step for step in (path, *path.parents) if step.is_symlink()]
         for each in (path.resolve(), *(link.parent.resolve() / link.name for link in links)):

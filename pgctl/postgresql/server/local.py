@@ -531,6 +531,7 @@ class Server:
         host_files.save(self.configured(conf))
         full_disk.free_wal(self._instance, conf.member_slots)
         self.write_conf(conf, reload=False)  # a server that cannot take its configuration cannot finish its recovery either
+        host_files.remove_links(self.configured(conf))
         rewind.rewind(self.configured(conf), source, timeline, conf, controldata.read(self._instance))
 
     def check_set_aside(self, *, required: bool) -> bool:
