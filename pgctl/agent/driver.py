@@ -118,10 +118,16 @@ class Driver:
 
     def begin(self) -> None:
         """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
-        lease, until = self._services.lease.read(), self._services.clock.now() + self.settings.ttl / 3
-        self._until = Instant(
-            min(until, lease.deadline - 2 * leadership.margin(lease, self.settings)) if lease.held else until
-        )
+        self._until = Instant(self._services.clock.now() + self.settings.ttl / 3)
+        if self._lease_lasts():
+            lease = self._services.lease.read()
+            self._until = Instant(min(self._until, lease.deadline - 2 * leadership.margin(lease, self.settings)))
+
+    def _lease_lasts(self) -> bool:
+        """Whether there is a lease to hurry for. After its deadline the fence has stopped the server, and short budgets
+        would only keep a slow DCS from ever being read again.
+        """
+        return self._services.lease.read().left(self._services.clock.now()) > 0
 
     def may_write(self) -> bool:
         """Whether a server may be made writable now. Any thread may ask."""
@@ -302,7 +308,7 @@ class Driver:
 
     def _reading(self) -> Seconds:
         """The budget for reading the DCS. In failsafe mode a leader keeps half of the cycle's time to ask the members."""
-        asks = self.settings.failsafe_mode and self._services.lease.read().held
+        asks = self.settings.failsafe_mode and self._lease_lasts()
         return self._budget(min(self.settings.retry_timeout, self.settings.ttl / 6) if asks else None)
 
     def _log_notes(self, notes: tuple[str, ...]) -> None:

@@ -44,6 +44,8 @@ class Endpoints:
         self._given = self._urls = tuple(urls)
         self._find = find
         self._lost = not urls
+        self._patience: dict[str, float] = {}
+        """Seconds that a server gets in spite of its share, since a round in which no server has answered."""
         self._local_at = Instant(0)
         self._streams: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
         self._streams_lock = threading.Lock()
@@ -128,6 +130,9 @@ class Endpoints:
 
         A `repeatable` call gets an equal share of the remaining time at each server. Any other call gets all of it, because
         it cannot go to the next server after NoReply. Raises the last NotSent or NoReply.
+
+        If no server answers within its share, they may all be slow rather than lost. Each one that took the request then
+        gets twice as long in later rounds, for as long as its answers need that.
         """
         deadline = self._clock.now() + budget
         if self._lost and self._find is not None:
@@ -139,20 +144,30 @@ class Endpoints:
             self._lost = False
         failure: NotSent | NoReply | None = None
         urls = self._urls
+        waited_in_vain: dict[str, float] = {}
         for tried, url in enumerate(urls):
-            left, shares = deadline - self._clock.now(), min(len(urls) - tried, max(_SHARES, len(self._given)))
+            began = self._clock.now()
+            left = deadline - began
+            if left <= 0 and waited_in_vain:  # the servers that were not asked go first in the next round
+                break
+            share = left / min(len(urls) - tried, max(_SHARES, len(self._given))) if repeatable else left
             try:
-                answer = call(url, Seconds(left / shares if repeatable else left))
+                answer = call(url, Seconds(min(left, max(share, self._patience.get(url, 0.0)))))
             except NotSent as error:
                 failure = error
+                self._patience.pop(url, None)
             except NoReply as error:
                 if not repeatable:
                     self.distrust(url)
                     raise
                 failure = error
+                waited_in_vain[url] = self._clock.now() - began
             else:
+                took = self._clock.now() - began
+                self._patience = {each: min(patience, 2 * took) for each, patience in tuple(self._patience.items())}
                 self._close_streams_left_behind()
                 return answer
             self.distrust(url)
+        self._patience |= {url: max(2 * waited, self._patience.get(url, 0.0)) for url, waited in waited_in_vain.items()}
         self._lost = True
         raise failure or NotSent("no server is configured")

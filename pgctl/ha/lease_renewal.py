@@ -94,6 +94,6 @@ def budget(pulse: LeaseStatus, margin: float) -> Seconds:
     An unanswered renewal leaves time for another one before the shutdown, which begins two margins before the end.
     """
     longest = max(SHORTEST, pulse.duration / 5)
-    if not pulse.leading:
+    if not pulse.leading or pulse.now >= pulse.deadline:
         return Seconds(longest)
     return Seconds(min(longest, max(margin / 2, (pulse.deadline - pulse.now - 2 * margin) / 2)))

@@ -100,8 +100,8 @@ def test_the_budget_shrinks_as_the_lease_runs_out() -> None:
         return lease_renewal.budget(LeaseStatus(Instant(100), 30, leading, Instant(100 + left), Instant(100)), 5.0)
 
     assert budget(22) == 6 and budget(20) == 5
-    assert budget(9) == 2.5 and budget(0) == 2.5
-    assert budget(0, leading=False) == 6
+    assert budget(9) == 2.5 and budget(0.1) == 2.5
+    assert budget(0) == budget(0, leading=False) == 6, "after the deadline there is nothing to hurry for"
 
 
 class RenewingAgent(FakeAgent):

@@ -4,9 +4,10 @@ import pytest
 
 from pgctl.dcs import etcd_options
 from pgctl.dcs.endpoints import Endpoints
-from pgctl.primitives.errors import NotSent
+from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import FakeClock, eventually
+from tests.unit.dcs.manual_clock import ManualClock
 
 FAR, LOCAL, OTHER = "http://far.test:2379", "http://127.0.0.1:2379", "http://other.test:2379"
 
@@ -45,3 +46,36 @@ def test_the_local_server_comes_first_again_once_it_answers():
     clock.sleep(Seconds(10))
     endpoints.return_to_local(lambda url, timeout: None)
     assert eventually(lambda: endpoints.urls == (LOCAL, FAR, OTHER))
+
+
+def test_servers_that_are_all_slow_get_more_than_their_share_until_they_are_quick_again():
+    clock = ManualClock()
+    endpoints = Endpoints("etcd", (FAR, LOCAL, OTHER), clock)
+
+    def answering_in(seconds):
+        def call(url, timeout):
+            clock.sleep(min(seconds, timeout))
+            if timeout < seconds:
+                raise NoReply("no answer in time")
+            return timeout
+
+        return endpoints.ask(call, budget=Seconds(3), repeatable=True)
+
+    with pytest.raises(NoReply):
+        answering_in(1.5)
+    assert [answering_in(1.5), answering_in(1.5), answering_in(0.01), answering_in(0.01)] == [2, 2, 2, 1]
+
+
+def test_a_server_that_hangs_and_takes_the_whole_budget_is_not_asked_first_again():
+    clock, asked = ManualClock(), []
+    endpoints = Endpoints("etcd", (FAR, LOCAL, OTHER), clock)
+
+    def hang(url, timeout):
+        asked.append(url)
+        clock.sleep(timeout)
+        raise NoReply("no answer in time")
+
+    for _ in range(9):
+        with pytest.raises(NoReply):
+            endpoints.ask(hang, budget=Seconds(3), repeatable=True)
+    assert set(asked[-3:]) == {FAR, LOCAL, OTHER}
