@@ -239,6 +239,7 @@ class Driver:
             case Quit(reason):
                 self.quitting = reason
             case WriteConf(conf):
+                services.jobs.note_conf(conf)
                 services.server.write_conf(conf, reload=True)
             case NudgeStandbys():
                 services.server.nudge_standbys(self._budget(1.0))

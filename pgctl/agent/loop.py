@@ -222,12 +222,11 @@ class Loop:
         self._services.hosts.follow(host_loss.watch(view))
         self._cycle_log.write(view, decision, self._services.lease.read().left(now), result.failure)
         self._executor.answer_pending(view, decision, self._services.jobs.latest())
-        state = self._services.jobs.running
         self._watcher.awaited = store_watcher.awaited_changes(
             view,
             decision,
             self._services.store.revision,
-            state.job if state else None,
+            self._services.jobs.running,
             waiting_for_members=self._executor.waiting_for_members,
         )
         self._wake_at, self._not_before = decision.wake_at, now

@@ -15,7 +15,7 @@ from pgctl.agent.workers.job_kinds.table import TABLE, JobFunctions
 from pgctl.config.sections import BootstrapSection
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import JobState
-from pgctl.model.server_config import StopMode
+from pgctl.model.server_config import ServerConfig, StopMode
 from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
 from pgctl.primitives.units import Instant, Seconds, show_seconds
 
@@ -36,6 +36,7 @@ class Jobs:
         self._steps, self._clock = steps, steps.clock
         self._state: JobState | None = None
         self._cancelled = threading.Event()
+        self._later_conf: ServerConfig | None = None
         self._thread: threading.Thread | None = None
 
     def start(self, job: Job) -> str | None:
@@ -44,6 +45,7 @@ class Jobs:
         if busy is not None:
             return f"{busy.job.name} already in progress"
         self._cancelled = threading.Event()
+        self._later_conf = None
         self._state = JobState(job, self._clock.now())
         log.info("%s starts  rule=%s", job.name, job.rule)
         thread = threading.Thread(target=self._run, args=(job, self._cancelled), name="job", daemon=True)
@@ -67,6 +69,10 @@ class Jobs:
     def reconfigure(self, bootstrap: BootstrapSection | None) -> None:
         """Sets how the next job creates a cluster."""
         self._steps = replace(self._steps, bootstrap=bootstrap)
+
+    def note_conf(self, conf: ServerConfig) -> None:
+        """Tells the running job of the configuration that a cycle is about to write."""
+        self._later_conf = conf
 
     def latest(self) -> JobState | None:
         """The running job, or an ended one that no cycle has seen yet (`forget`)."""
@@ -132,7 +138,7 @@ class Jobs:
             self._steps.wake()
 
     def _steps_of(self, cancelled: threading.Event) -> Steps:
-        steps = replace(self._steps, cancelled=cancelled.is_set, change=self._change)
+        steps = replace(self._steps, cancelled=cancelled.is_set, change=self._change, later_conf=lambda: self._later_conf)
         return replace(steps, server=steps.server.for_job(steps.tell, steps.cancelled))
 
     def _change(self, change: Callable[[JobState], JobState]) -> None:

@@ -14,8 +14,8 @@ from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.types.jobs import Job, Owns
-from pgctl.ha.types.view import Decision, View
+from pgctl.ha.types.jobs import Owns
+from pgctl.ha.types.view import Decision, JobState, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
@@ -49,12 +49,12 @@ class AwaitedChanges:
 
 
 def awaited_changes(
-    view: View, decision: Decision, since: Revision, job: Job | None, *, waiting_for_members: bool = False
+    view: View, decision: Decision, since: Revision, job: JobState | None, *, waiting_for_members: bool = False
 ) -> AwaitedChanges:
     """The changes to wait for after a cycle. `job` runs now; `waiting_for_members`: a command waits for member keys."""
     members = view.cluster.members if view.cluster else view.recall(Vacancy).known_members
     known = frozenset(member.name for member in members)
-    busy = job is not None and job.owns is not Owns.NOTHING and not job.makes_writable
+    busy = job is not None and job.owns is not Owns.NOTHING and not job.job.makes_writable
     member_keys = (decision.wake_on_members or waiting_for_members) and not busy
     return AwaitedChanges(since, known, member_keys, busy, view.host.name, failover_requests.handover_near(view))
 

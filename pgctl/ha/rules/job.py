@@ -3,9 +3,9 @@
 The guards still apply, but the agent begins no other job until this one ends. It interrupts a job if the lease that it needs
 is lost, if it delays a failover, and for `pgctl reinit --force`. `pgctl explain` shows how far the job is.
 
-A job that runs beside the server, such as the preparation of an upgrade, gets these rules too, except the last. If none
-applies, the member's situation decides as it would without the job. If its rule needs a job of its own, the one under way is
-interrupted first (`job.40`).
+A job that runs beside the server gets these rules too, except the last. Examples are the preparation of an upgrade, and the
+checkpoint before a primary stops. If no rule applies, the member's situation decides as it would without the job. If its
+rule needs a job of its own, the one under way is interrupted first (`job.40`).
 
 A job that gives up the data here, by a rewind or a new clone, needs evidence that another member has its commits. Until
 then it is held back (`job.45`), and `pgctl status` says what it waits for.

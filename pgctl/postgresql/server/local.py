@@ -350,6 +350,7 @@ class Server:
         mode: StopMode,
         *,
         deadline: Instant | None,
+        before_signal: Callable[[], None] = run.ignore,
         on_safe: Callable[[ControlData], None] | None = None,
         on_closed: Callable[[], None] = run.ignore,
         meanwhile: Callable[[], None] = run.ignore,
@@ -360,18 +361,20 @@ class Server:
         When the deadline passes an immediate stop follows, and five seconds later SIGKILL for all its processes. Without a
         deadline it waits until the server is gone or the job is cancelled.
 
+        `before_signal` is called after the operator's before_stop script, and may raise to leave the server running.
         `on_closed` is called when the server begins to disconnect its clients. `on_safe` is called once the shutdown
         checkpoint is written, even if the archiver and walsenders still run. `meanwhile` is called again and again.
         Clients that are just trying a standby get a second to finish; `drain` gives that to those of any server.
         """
+        if mode is not StopMode.IMMEDIATE and self.is_running():
+            self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
+        before_signal()
         if stranded := self._state.probe.without_data(self._instance):
             postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=stranded, on_closed=on_closed)
             return None
         if not self.is_running():
             return controldata.read(self._instance)
         self.require(Operation.STOP)
-        if mode is not StopMode.IMMEDIATE:
-            self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         if drain or probe.phase_from_files(self._instance) is Phase.STANDBY:
             on_closed()
             postmasters.drain(self._instance)

@@ -341,11 +341,13 @@ class FakeServer(Server):
         mode: StopMode,
         *,
         deadline: Instant | None,
+        before_signal: Callable[[], None] = lambda: None,
         on_safe: Callable[[ControlData], None] | None = None,
         on_closed: Callable[[], None] = lambda: None,
         meanwhile: Callable[[], None] = lambda: None,
         drain: bool = False,
     ) -> ControlData | None:
+        before_signal()
         on_closed()
         meanwhile()
         self._do(f"stop {mode}")

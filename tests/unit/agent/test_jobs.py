@@ -385,3 +385,26 @@ def test_a_job_that_gets_no_thread_blocks_no_later_one(runner: JobRunner, monkey
         patched.setattr(threading.Thread, "start", no_thread)
         assert "can't start new thread" in jobs.start(Stop())
     assert jobs.latest() is None and jobs.start(Stop()) is None and jobs.wait(PATIENCE)
+
+
+def test_a_primary_is_the_rules_until_it_stops_and_starts_with_the_names_that_they_have_written(runner, monkeypatch):
+    jobs, owned, started = runner.jobs(), [], []
+    replaced = ServerConfig(standby=False, sync_names="c")
+
+    def checkpoint(self, *, deadline):
+        owned.append(jobs.owns)
+        jobs.note_conf(replaced)
+        return True
+
+    monkeypatch.setattr(FakeServer, "checkpoint", checkpoint)
+    monkeypatch.setattr(FakeServer, "start", lambda self, conf, **_: started.append((conf, jobs.owns)))
+    assert jobs.start(Restart(conf=ServerConfig(standby=False, sync_names="b"))) is None and jobs.wait(PATIENCE)
+    assert (owned, started) == ([Owns.NOTHING], [(replaced, Owns.SERVER)])
+
+
+@pytest.mark.parametrize("job", [Restart(conf=PRIMARY), Stop(checkpoint=True, handover=True, optional=True)])
+def test_a_job_that_is_interrupted_while_the_primary_serves_leaves_it_running(runner, monkeypatch, job):
+    jobs = runner.jobs()
+    monkeypatch.setattr(FakeServer, "checkpoint", lambda self, *, deadline: jobs.cancel("a rule needs the server") or True)
+    assert jobs.start(job) is None and jobs.wait(PATIENCE)
+    assert jobs.latest().not_begun and jobs.latest().cut_off is None

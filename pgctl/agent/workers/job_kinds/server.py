@@ -31,16 +31,19 @@ def restart(steps: Steps, job: Restart) -> str:
     if job.request_id:
         server.insist()
     if not job.at_once:
+        if job.primary:
+            steps.leave_server_to_rules()
         steps.prepare_stop(max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
     with steps.clients_waiting(job.primary):
         deadline = steps.after(job.timeout)
         if job.at_once:
             steps.stop_at_once()
         else:
-            steps.shut_down(min(job.timeout, job.stop_timeout), steps.ending_holdups(), drain=not job.primary)
+            within = min(job.timeout, job.stop_timeout)
+            steps.shut_down(within, steps.ending_holdups(), drain=not job.primary, before_signal=steps.take_server_back)
     steps.tell_step("waiting for the server to start")
     if job.primary:
-        steps.start_primary(job.conf, deadline)
+        steps.start_primary(steps.later_conf() or job.conf, deadline)
     else:
         steps.start_standby_and_wait(job.conf, deadline)
     return str(server.failed_start() or "")
@@ -54,6 +57,8 @@ def copy_slots(steps: Steps, job: CopySlots) -> None:
 def stop(steps: Steps, job: Stop) -> str:
     server = steps.server
     if job.checkpoint:
+        if job.handover:
+            steps.leave_server_to_rules()
         steps.prepare_stop(job.checkpoint_timeout, optional=job.optional)
     if job.keep:
         server.keep_data()
@@ -61,6 +66,7 @@ def stop(steps: Steps, job: Stop) -> str:
         control = server.stop(
             job.mode,
             deadline=steps.after(job.timeout) if job.timeout > 0 else None,
+            before_signal=steps.take_server_back if job.handover else lambda: None,
             on_closed=steps.cut_off,
             on_safe=lambda _: steps.wake(),
             meanwhile=_ending_holdups(steps, job),

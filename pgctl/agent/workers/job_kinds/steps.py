@@ -46,6 +46,8 @@ class Steps:
     wake: Callable[[], None]
     cancelled: Callable[[], bool] = lambda: False
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
+    later_conf: Callable[[], ServerConfig | None] = lambda: None
+    """Returns the configuration that a cycle has written since this job began, if one has."""
 
     def after(self, seconds: float) -> Instant:
         return Instant(self.clock.now() + seconds)
@@ -55,6 +57,21 @@ class Steps:
         if self.cancelled():
             raise ServerError("the job was cancelled")
         self.change(lambda state: replace(state, taken=owns))
+
+    def leave_server_to_rules(self) -> None:
+        """Lets the rules look after a primary for as long as it serves, while this job prepares its stop.
+
+        They go on to replace a lost synchronous standby, and to stop a primary that has lost the leader lock. So the
+        job's configuration may be outdated by the time of `take_server_back`, and a start must use `later_conf`.
+        """
+        self.change(lambda state: replace(state, taken=Owns.NOTHING))
+        self.wake()
+
+    def take_server_back(self) -> None:
+        """Ends `leave_server_to_rules`, right before the stop. Raises NotBegun if a rule needs the server meanwhile."""
+        if self.cancelled():
+            raise NotBegun("the server was not stopped for it, because the agent had something more urgent to do")
+        self.change(lambda state: replace(state, taken=None))
 
     # --- progress -----------------------------------------------------------------------------------------------------
 
@@ -200,10 +217,22 @@ class Steps:
             )
         return bool(ended.terminated)
 
-    def shut_down(self, within: float, meanwhile: Callable[[], None] = lambda: None, *, drain: bool = False) -> None:
+    def shut_down(
+        self,
+        within: float,
+        meanwhile: Callable[[], None] = lambda: None,
+        *,
+        drain: bool = False,
+        before_signal: Callable[[], None] = lambda: None,
+    ) -> None:
         """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
         self.server.stop(
-            StopMode.FAST, deadline=self.after(within), on_closed=self.cut_off, meanwhile=meanwhile, drain=drain
+            StopMode.FAST,
+            deadline=self.after(within),
+            before_signal=before_signal,
+            on_closed=self.cut_off,
+            meanwhile=meanwhile,
+            drain=drain,
         )
 
     def stop_at_once(self, *, drain: bool = False) -> None:
