@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model import election, hazards, health, sync_candidate
+from pgctl.model import election, hazards, health, request_conflicts, sync_candidate
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Assume
 from pgctl.model.failover_request import FailoverRequest
@@ -150,6 +150,8 @@ def _at_any_time(case: _Case) -> Iterator[Rejection]:
     if request.switchover and request.leader == request.candidate:
         own = f"{request.candidate} is the leader already"
         yield Rejection(400, "Switchover target and source are the same", _known(case), own)
+    if conflict := request_conflicts.against_change_of_leader(case.cluster, request, case.now):
+        yield Rejection(409, conflict, "Wait until it has ended; `pgctl list` shows it.")
 
 
 def _stays_asynchronous(case: _Case) -> str | None:

@@ -158,7 +158,7 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
     if earlier is not None and (earlier.scheduled_at or earlier.schedule_error):
         at = f" at {earlier.scheduled_at.isoformat()}" if earlier.scheduled_at else ""
         lines.append(f"this replaces the switchover that is scheduled{at}")
-    elif earlier is not None:
+    elif earlier is not None and not request.switchover:
         lines.append(f"this replaces a {'switchover' if earlier.switchover else 'failover'} that is under way")
     name = request.candidate
     if (

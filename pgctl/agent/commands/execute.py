@@ -19,6 +19,7 @@ from pgctl.ha import irreversible
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.view import ConfigRequest, Decision, JobState, MemberRequest, ReinitRequest, RestartRequest, View
+from pgctl.model import request_conflicts
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import RejectedParameter, ScheduledRestart
@@ -175,6 +176,8 @@ class CommandExecutor:
             allow_hazard=bool(body.get("allow_hazard")),
         )
         now, failover = datetime.fromtimestamp(self._clock.wall(), UTC), command.path == schema.FAILOVER
+        if not failover and request_conflicts.joins(cluster, request, now):
+            return self.await_new_leader(command, request, cluster.leader_name)
         statuses = None if at is not None else switchover_check.ask(cluster, request, view, self.client, self.budget(2.0))
         if refusal := switchover_check.refusal(cluster, request, statuses, now, failover=failover):
             return refusal
@@ -228,7 +231,7 @@ class CommandExecutor:
                 return Reply(409, "Another restart is already scheduled")
             self.scheduled, self._scheduled_by = wanted, command.requested_by
             return Reply(202, "Restart scheduled")
-        if (busy := self.busy(view)) is not None:
+        if (busy := self.busy(view) or self._needed_as_candidate(view)) is not None:
             return Reply(503, busy)
         if (why := scheduled_restart.unmet(wanted, view)) is not None:
             log.info("not restarted: %s", why)
@@ -250,6 +253,8 @@ class CommandExecutor:
             return Reply(503, why)
         if not force and (busy := self.busy(view)) is not None:
             return Reply(503, busy)
+        if (conflict := self._needed_as_candidate(view)) is not None:
+            return Reply(409, conflict)
         loss_accepted = bool(command.body.get("accept_data_loss"))
         request = ReinitRequest(self.next_id, force, from_leader, loss_accepted, by=command.requested_by)
         return self.await_job(command, request, results.rebuilding)
@@ -266,6 +271,13 @@ class CommandExecutor:
     def _waiting_request(self) -> MemberRequest | None:
         """The request whose client still waits. Any later request replaces a deferred one."""
         return None if self.current_request is self._deferred else self.current_request
+
+    def _needed_as_candidate(self, view: View) -> str | None:
+        """Names the switchover or failover that keeps this member from stopping. The view may show one that has ended."""
+        now = datetime.fromtimestamp(self._clock.wall(), UTC)
+        if view.cluster is None or request_conflicts.against_stop_of(view.cluster, self.name, now) is None:
+            return None
+        return request_conflicts.against_stop_of(self.store.read(budget=self.budget()), self.name, now)
 
     def busy(self, view: View) -> str | None:
         """Names the job or request in progress, if any. The last cycle's view lacks a job that this cycle started."""

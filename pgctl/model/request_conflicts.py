@@ -1,0 +1,63 @@
+"""Which of two requests that overlap is refused. Pure.
+
+    open request               new switchover   new failover   new restart or reinitialization
+    switchover, scheduled      replaces it      replaces it    accepted
+    switchover, under way      refused (1)      replaces it    refused on a member that may be its candidate
+    failover, under way        refused          replaces it    refused on its candidate
+    restart, reinitialization  waits (2)        waits (2)      refused on the same member (3)
+
+(1) Unless it asks for the same, or names no candidate. Then its client gets the result of the open request.
+(2) The leader carries it out after its own restart. A candidate that restarts is not eligible, or only afterwards.
+(3) By the member itself, which alone knows its job. `reinit --force` interrupts the job.
+
+A failover is how an operator ends an outage, so no earlier request may stand in its way.
+"""
+
+from datetime import datetime
+
+from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
+
+
+def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
+    """Returns the open request if it is due, and its change of leader has not happened yet."""
+    request = cluster.failover_request
+    if request is None or request.schedule_error or (request.scheduled_at is not None and request.scheduled_at > now):
+        return None
+    leader = cluster.leader_name
+    fulfilled = leader is not None and (request.candidate == leader or request.leader not in (None, leader))
+    return None if fulfilled else request
+
+
+def joins(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:
+    """Returns whether a switchover is under way that does all that this request asks for."""
+    earlier = under_way(cluster, now)
+    if earlier is None or not request.switchover or request.scheduled_at is not None:
+        return False
+    same_kind = (earlier.leader, earlier.restored_to) == (request.leader, request.restored_to)
+    return same_kind and request.candidate in (None, earlier.candidate)
+
+
+def against_change_of_leader(cluster: Cluster, request: FailoverRequest, now: datetime) -> str | None:
+    """Returns why a new switchover or failover is refused because of the open request, or None."""
+    earlier = under_way(cluster, now)
+    if earlier is None or not request.switchover or joins(cluster, request, now):
+        return None
+    return _describe(earlier)
+
+
+def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
+    """Returns why that member may not be restarted or reinitialized because of the open request, or None.
+
+    The leader would stop its primary for a candidate that is about to stop too. Without a leader, a restart may be what
+    the candidate needs.
+    """
+    earlier = under_way(cluster, now)
+    if earlier is None or cluster.leader_name in (None, name) or earlier.candidate not in (None, name):
+        return None
+    return _describe(earlier)
+
+
+def _describe(request: FailoverRequest) -> str:
+    goal = f" to {request.candidate}" if request.candidate else ""
+    return f"{'switchover' if request.switchover else 'failover'}{goal} already in progress"
