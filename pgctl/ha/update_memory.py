@@ -9,7 +9,7 @@ from pgctl.ha.failover import crash_recovery, failsafe, preferred, request, serv
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstream
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import logical, lost, wanted
-from pgctl.ha.sync import evidence, host_loss, next_step, release, slow
+from pgctl.ha.sync import candidates, evidence, host_loss, next_step, release, slow
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 
@@ -36,6 +36,7 @@ OBSERVERS: tuple[Observer, ...] = (
     preferred.observe,
     evidence.observe,
     next_step.observe,
+    candidates.observe,
     slow.observe,
     release.observe,
     irreversible.observe,

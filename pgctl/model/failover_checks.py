@@ -84,6 +84,14 @@ def rejections(
     return found if found or case.scheduled else tuple(_of_candidates(case, statuses, final=final))
 
 
+def against_scheduled(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus] | None) -> tuple[Rejection, ...]:
+    """Returns why the switchover that is scheduled for later would be refused if it were due now."""
+    request = cluster.failover_request
+    if request is None or request.scheduled_at is None or request.scheduled_at <= now:
+        return ()
+    return rejections(cluster, request._replace(scheduled_at=None), now=now, statuses=statuses)
+
+
 def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
     """A sentence for each member with a hazard that the request could make the leader, also one that is not published."""
     held, members = election.of_answers(cluster, statuses, request), election.candidates(cluster, statuses)

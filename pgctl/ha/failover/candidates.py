@@ -178,7 +178,7 @@ def backoff(view: ReadView) -> float:
     since, grew = view.recall(Vacancy).since, view.recall(Progress).wal_grew_at
     patience = view.settings.primary_race_backoff
     streams = view.server.replication_state == "streaming"
-    requested = view.cluster.failover_request is not None
+    requested = failover_requests.due(view)
     if patience <= 0 or since is None or not streams or requested or remote_primary.section(view) is not None:
         return 0.0
     waited = view.now - since

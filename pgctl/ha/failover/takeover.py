@@ -20,6 +20,7 @@ from pgctl.ha.failover import candidates
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.failover.request import DueRequest
 from pgctl.ha.replication import divergence, own_data
+from pgctl.ha.sync import evidence
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import election, failover_outcome, sync_candidate
@@ -27,6 +28,10 @@ from pgctl.model.election import Assume, Election
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.server import Phase, WalEnd
+from pgctl.primitives.units import show_seconds
+
+SYNCHRONOUS_WITHIN = 60.0
+"""Seconds that a candidate which streams has to become synchronous. Clients write meanwhile, and load can make it slow."""
 
 
 def eligible(view: ReadView, request: FailoverRequest | None = None, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
@@ -70,11 +75,17 @@ def catching_up(view: ReadView, request: FailoverRequest) -> bool:
     only the lock changes hands, and there is no wait.
     """
     since = view.recall(DueRequest).since
-    if since is None or view.now - since > election.CATCH_UP_WITHIN or view.server.phase is not Phase.PRIMARY:
+    limit = SYNCHRONOUS_WITHIN if _being_made_synchronous(view, request) else election.CATCH_UP_WITHIN
+    if since is None or view.now - since > limit or view.server.phase is not Phase.PRIMARY:
         return False
     held = _election(view, request)
     soon = held._replace(made_synchronous=sync_candidate.pending(held.cluster, request))
     return not eligible(view, request) and bool(election.eligible(soon, view.peers or (), Assume.CATCHES_UP))
+
+
+def _being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool:
+    """Whether the candidate streams from this primary, and only its entry in `/sync` is missing."""
+    return sync_candidate.pending(view.cluster, request) and request.candidate in evidence.streaming(view)
 
 
 def refusal(view: ReadView) -> str | None:
@@ -84,6 +95,8 @@ def refusal(view: ReadView) -> str | None:
         return None
     if request.schedule_error:
         return f"its time cannot be read: {request.schedule_error}"
+    if failover_requests.wait_for(view) > 0:  # members come and go, and leaders change, until it is due
+        return None
     if request.leader and request.leader != view.me:
         return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:
@@ -91,16 +104,18 @@ def refusal(view: ReadView) -> str | None:
     if view.ended is not None and view.ended.not_begun and isinstance(view.ended.job, Stop):
         return view.ended.message
     at = request.scheduled_at
-    if at is not None and view.wall - at.timestamp() > 1.5 * view.settings.loop_wait:
+    waited = view.since(view.recall(DueRequest).since)
+    if at is not None and view.wall - waited - at.timestamp() > 1.5 * view.settings.loop_wait:
         return "its time has passed"
     if request.candidate and view.cluster.member(request.candidate) is None:
         return f"the candidate {request.candidate} is not a member, or does not report"
     if view.settings.pause and not request.candidate:
         return "in pause it must name a candidate"
-    asked = view.peers is not None and failover_requests.wait_for(view) == 0
-    if asked and not eligible(view, request) and not catching_up(view, request):
-        return f"no candidate is eligible: {explain(view, request)}"
-    return None
+    if view.peers is None or eligible(view, request) or catching_up(view, request):
+        return None
+    if _being_made_synchronous(view, request):
+        return f"{request.candidate} has not caught up with the primary's WAL within {show_seconds(waited)}"
+    return f"no candidate is eligible: {explain(view, request)}"
 
 
 # --- members that `/sync` leaves out ------------------------------------------------------------------------------------

@@ -3,16 +3,18 @@
 Names compare without case here, and are spelt as their members spell them.
 """
 
+from typing import NamedTuple
+
 from pgctl.ha.sync import evidence, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
-from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model import election, sync_candidate
 from pgctl.model.lsn import Lsn, lag
 from pgctl.model.member import Member, State
 from pgctl.model.server import WalSender
 from pgctl.model.settings import SyncMode
-from pgctl.model.sync import PLACEHOLDER
+from pgctl.model.sync import PLACEHOLDER, parse_sync_names
 
 RETURN = 3.0
 """Seconds that synchronous standbys have to connect again after a start of the primary, before commits continue without
@@ -23,6 +25,25 @@ They try every second. Without them only this member could be the leader, and wo
 
 _RANK = {"sync": 0, "quorum": 0, "potential": 1}
 """pg_stat_replication.sync_state → rank: standbys that are synchronous already come first."""
+
+
+class AddedCandidate(NamedTuple):
+    """Names the standby that is synchronous only for a switchover. If that fails, it does not displace the usual one."""
+
+    name: str | None = None
+
+
+def observe(view: View) -> AddedCandidate:
+    """It is remembered for as long as the request is open, or PostgreSQL or `/sync` has its name."""
+    last = view.recall(AddedCandidate)
+    if not was_read(view):
+        return last
+    cluster, request = view.cluster, view.cluster.failover_request
+    if view.leads and request is not None and sync_candidate.pending(cluster, request):
+        return AddedCandidate(request.candidate)
+    named = evidence.member_spellings(view, (*cluster.sync.standbys, *parse_sync_names(view.server.sync_names).names))
+    beside_usual = last.name in named and len(named) > view.settings.synchronous_node_count
+    return last if view.leads and beside_usual else AddedCandidate()
 
 
 def quorum_mode(view: View) -> bool:
@@ -124,6 +145,7 @@ def eligible(view: ReadView) -> list[tuple[Member, WalSender]]:
             one[0].tags.nofailover,
             bool(one[0].hazard),
             -one[0].tags.sync_priority,
+            one[0].name == view.recall(AddedCandidate).name,
             _RANK.get(one[1].sync_state, 2),
             not listed.is_standby(one[0].name),
             -(evidence.position(view, one[1]) or 0),
