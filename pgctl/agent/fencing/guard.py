@@ -15,6 +15,8 @@ armed.
                            must not wake up believing that it is the leader. An agent that ticks knows that its lease is
                            over.
 
+* A stop is completed once it is begun. A renewal that arrives after the SIGINT cannot undo the shutdown, so it does not put
+  off the kill either: a shutdown can wait a minute for a lost standby, and the agent can start the server only after it.
 * The clock is CLOCK_BOOTTIME, which keeps counting while the machine is suspended. poll() does not, so the fence checks once
   a second, and acts within a second after a resume. Only the kernel's watchdog protects against a frozen machine. An agent
   that dies leaves the watchdog running and its mark in the run directory; the fence closes it once the server is gone.
@@ -110,9 +112,18 @@ class ServerStopper:
         self.deadline = 0
         self.stage = NOTHING
         self.clean = False
+        self.stopping: tuple[int, int, FenceRecord] | None = None
+        """The postmaster that was asked to stop, its start time, and the record that called for it."""
 
-    def act(self, record: FenceRecord, now: int) -> None:
+    def binding(self, record: FenceRecord) -> FenceRecord:
+        """Returns the record to act on: that of a stop which is under way, if the lease was extended since."""
+        if self.stopping is not None and (not record.armed or started(self.stopping[0]) != self.stopping[1]):
+            self.stopping = None
+        return record if self.stopping is None or record.deadline <= self.stopping[2].deadline else self.stopping[2]
+
+    def act(self, latest: FenceRecord, now: int) -> None:
         """Does what is due. Nothing here waits longer than a sixth of the margin."""
+        record = self.binding(latest)
         if record.deadline != self.deadline or not record.armed:
             self.deadline, self.stage, self.clean = record.deadline, NOTHING, False
         self.remember_program()
@@ -128,10 +139,13 @@ class ServerStopper:
                 f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and was not renewed: stopping PostgreSQL "
                 f"(fast), process {server}"
             )
+            self.stopping = (server, started(server), record)
             send(server, SIGINT)
         if stage >= KILL and (server or not self.clean):
             self.kill(server, record, now)
-        if stage == END and self.stage < END:
+        if record is not latest:
+            self.stopping = None if stage >= KILL else self.stopping
+        elif stage == END and self.stage < END:
             self.end_agent(record)
         self.stage = max(self.stage, stage)
 
@@ -276,7 +290,7 @@ def guard(run_dir: str, data_dir: str, lock: int, file: int) -> None:
                 close_watchdog(run_dir)
             if over(latest, now_ns(), fence):
                 return
-        agent.wait(look_in(latest, now_ns()))
+        agent.wait(min(look_in(each, now_ns()) for each in (latest, fence.binding(latest))))
 
 
 def main(arguments: list[str]) -> int:

@@ -546,3 +546,18 @@ def test_a_server_in_another_directory_of_the_same_path_is_not_of_the_family(tmp
     if not started:
         pytest.skip("no mounts of one's own here")
     assert (found, after) == ([own.pid], [own.pid])
+
+
+def test_a_renewal_after_the_signal_does_not_leave_a_shutdown_hanging(fenced: FencedServer) -> None:
+    """The shutdown cannot be undone, and may wait a minute for a lost standby."""
+    server = fenced.server("slow")
+    stopper, agent = guard.ServerStopper(str(fenced.data)), (os.getpid(), signals.started(os.getpid()))
+    ending = FenceRecord(1, True, 100 * SECOND, 30 * SECOND, 0, *agent)
+    renewed = FenceRecord(2, True, 200 * SECOND, 30 * SECOND, 0, *agent)
+    stopper.act(ending, 70 * SECOND)
+    assert eventually(lambda: fenced.got == f"{signal.SIGINT} ")
+    stopper.act(renewed, 80 * SECOND)
+    assert server.poll() is None
+    stopper.act(renewed, 90 * SECOND)
+    assert eventually(lambda: server.poll() is not None)
+    assert stopper.binding(renewed) is renewed
