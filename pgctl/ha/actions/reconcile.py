@@ -22,6 +22,7 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import (
     Answer,
     ClaimTimeline,
+    EndReplayBlockers,
     KeepLogicalSlots,
     MoveFence,
     PublishMember,
@@ -249,8 +250,12 @@ def following(view: ReadView) -> Plan:
 
 
 def detach(view: View) -> Effects:
-    """Takes the upstream from this standby."""
-    return conf(view, replace(upstreams.standby_conf(view), upstream=None))
+    """Takes the upstream from this standby.
+
+    It is the startup process that stops the WAL receiver, and it does not while replay waits for a query.
+    """
+    unblocked = (EndReplayBlockers(),) if view.server.replay_blockers and not view.server.detached else ()
+    return (*conf(view, replace(upstreams.standby_conf(view), upstream=None)), *unblocked)
 
 
 def quiet(view: View) -> Plan:
