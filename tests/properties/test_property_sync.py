@@ -138,8 +138,23 @@ def test_what_covers_the_published_overlaps_with_it(said: PublishedVoters) -> No
 
 
 @given(standings, st.data())
-def test_commits_never_wait_for_more_than_are_alive(now: CurrentSync, data: st.DataObject) -> None:
-    """No step makes PostgreSQL wait for a confirmation that nobody can give."""
-    step = planner.next_step(now, data.draw(goals(now.streaming)))
-    if isinstance(step, RequiredStandbys):
-        assert step.needed <= len(step.names & now.streaming)
+def test_no_step_makes_commits_wait_for_more_than_are_alive(now: CurrentSync, data: st.DataObject) -> None:
+    """Commits that wait for a lost standby already may go on waiting, but only until its replacement is proven."""
+    goal = data.draw(goals(now.streaming))
+    step = planner.next_step(now, goal)
+    if isinstance(step, RequiredStandbys) and step.needed > len(step.names & now.streaming):
+        assert now.required.needed > len(now.required.names & now.streaming)
+        assert planner.next_step(now._replace(required=step, proven=goal.required.names), goal) == goal.published
+
+
+@given(st.data())
+def test_a_lost_standby_is_replaced_without_an_empty_sync(data: st.DataObject) -> None:
+    quorum, count = data.draw(st.booleans()), data.draw(st.integers(1, 3))
+    before, alive = data.draw(some.filter(bool)), data.draw(some.filter(bool))
+    goal = planner.goal_for(alive if quorum else frozenset(sorted(alive)[:count]), count, quorum=quorum)
+    world = World(CurrentSync(*planner.goal_for(before, count, quorum=quorum), frozenset(), alive))
+    for _ in range(MOST_STEPS):
+        step = planner.next_step(world.now, goal)
+        world.catch_up(MEMBERS) if step is None else world.do(step)
+        assert world.now.published.voters
+    assert (world.now.published, world.now.required) == goal

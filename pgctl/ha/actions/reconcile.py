@@ -17,6 +17,7 @@ from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.slots import changes as slot_changes
 from pgctl.ha.slots import logical as logical_slots
 from pgctl.ha.slots import wanted as wanted_slots
+from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import next_step, slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.effects import (
@@ -53,6 +54,8 @@ WATCH_EVERY = 1.0
 Commits wait for synchronous standbys, and only the server knows soon that one of them is gone. Any news starts a cycle,
 which decides.
 """
+_WHILE_ALONE = 0.15
+"""Seconds between two cycles of a new primary whose commits have only one copy, until a standby has connected."""
 
 
 def publish(view: View) -> Effects:
@@ -109,8 +112,11 @@ def leading(view: ReadView) -> Plan:
         *history(view),
         *reported,
     )
-    watch = synchronous and not sync.pending and not sync.awaits and only_positions(effects)
-    wake_in = next_step.SOON if sync.pending else WATCH_EVERY if synchronous and not watch else None
+    expects_standby = synchronous and sync_candidates.expected(view)
+    watch = synchronous and not (sync.pending or sync.awaits or expects_standby) and only_positions(effects)
+    wake_in = WATCH_EVERY if synchronous and not watch else None
+    if sync.pending or expects_standby:
+        wake_in = next_step.SOON if sync.pending else _WHILE_ALONE
     return Plan(effects, memory, wake_in, sync.reason, synchronous, sync.alarm, watch)
 
 

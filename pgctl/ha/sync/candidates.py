@@ -5,7 +5,7 @@ Names compare without case here, and are spelt as their members spell them.
 
 from typing import NamedTuple
 
-from pgctl.ha.sync import evidence, planner, slow
+from pgctl.ha.sync import evidence, host_loss, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import Goal, Names, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.view import ReadView, View, was_read
@@ -22,6 +22,9 @@ them.
 
 They try every second. Without them only this member could be the leader, and would have the latest commits alone.
 """
+
+_EXPECTED_WITHIN = 5.0
+"""Seconds after a promotion within which the other standbys usually connect."""
 
 _RANK = {"sync": 0, "quorum": 0, "potential": 1}
 """pg_stat_replication.sync_state → rank: standbys that are synchronous already come first."""
@@ -83,8 +86,26 @@ def never_empty(names: RequiredStandbys) -> RequiredStandbys:
 
 
 def chosen_names(view: ReadView) -> tuple[str, ...]:
-    """The desired names: the usual ones, and the candidate of a switchover."""
-    return tuple(dict.fromkeys((*_usual(view), *_for_switchover(view))))
+    """The desired names: the usual ones, stand-ins for those whose hosts are silent, and the candidate of a switchover."""
+    usual = _usual(view)
+    return tuple(dict.fromkeys((*usual, *_stand_ins(view, usual), *_for_switchover(view))))
+
+
+def _stand_ins(view: ReadView, usual: tuple[str, ...]) -> tuple[str, ...]:
+    """The next standbys in line, one for each usual one that is suspected. They are proven by the time that it is lost."""
+    suspected = host_loss.suspected(view)
+    if quorum_mode(view) or suspected.isdisjoint(usual):
+        return ()
+    others = (member.name for member, _ in _near_enough(view, eligible(view)) if member.name not in (*usual, *suspected))
+    return tuple(others)[: len(suspected.intersection(usual))]
+
+
+def expected(view: ReadView) -> bool:
+    """Whether a primary that has just begun to commit alone may get its first synchronous standby at any moment."""
+    if view.cluster.sync.standbys or view.since(view.recall(SyncEvidence).role_since) >= _EXPECTED_WITHIN:
+        return False
+    others = (member for member in view.cluster.members if member.name != view.me and not member.tags.nosync)
+    return view.recall(SyncEvidence).role_since is not None and any(member.state == State.RUNNING for member in others)
 
 
 def _for_switchover(view: ReadView) -> tuple[str, ...]:

@@ -36,6 +36,8 @@ class SyncEvidence(NamedTuple):
     """How often standbys were made to answer under these names."""
     run_since: Instant | None = None
     """When this run of the server was first seen."""
+    role_since: Instant | None = None
+    """When it was first seen in its present role, as a primary or as a standby."""
 
 
 def observe(view: View) -> SyncEvidence:
@@ -46,15 +48,22 @@ def observe(view: View) -> SyncEvidence:
     life = (server.postmaster.pid, server.postmaster.started, server.phase.value) if server.postmaster else None
     if life != last.server_run or server.sync_names != last.names:
         same_run = life is not None and last.server_run is not None and life[:2] == last.server_run[:2]
-        waited = same_run and last.wal_mark is not None and last.names != ""
+        waited = same_run and (last.switched_on or last.wal_mark is not None) and last.names != ""
         since = last.run_since if same_run else view.now
-        return SyncEvidence(life, server.sync_names, switched_on=waited, run_since=since)
+        role_since = last.role_since if life == last.server_run else view.now
+        return SyncEvidence(life, server.sync_names, switched_on=waited, run_since=since, role_since=role_since)
     if server.problem:  # its state is an old answer, and the names may have changed since
         return last._replace(switched_on=False, wal_mark=None, proven=frozenset())
     if last.wal_mark is None:
         ready = last.switched_on or server.checkpointer_idle
         return last._replace(wal_mark=server.lsn or Lsn(0)) if ready else last
     return last._replace(proven=last.proven | _caught_up(view, last.wal_mark))
+
+
+def provable(view: View) -> bool:
+    """Whether a standby can be proven as soon as it has caught up: the server answers, and no checkpoint delays that."""
+    known = view.recall(SyncEvidence)
+    return not view.server.problem and (known.switched_on or known.wal_mark is not None or view.server.checkpointer_idle)
 
 
 def _caught_up(view: View, mark: Lsn) -> frozenset[str]:

@@ -156,6 +156,7 @@ def current_sync(view: ReadView) -> CurrentSync:
         RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
         view.recall(SyncEvidence).proven,
         frozenset(sync_evidence.streaming(view)) - host_loss.lost(view),
+        sync_evidence.provable(view),
     )
 
 

@@ -18,8 +18,9 @@ Priority mode is the same invariant with q = 0: each of V may be promoted alone,
   no voters, q = 0: may always be published, for then only P itself may win, and P has everything
 
 The last one makes the planner total: from any state, a broken or interrupted one too, it leads to the goal in three steps,
-at the price of a moment without a candidate. So it is taken only where no other way is open. Worked sequences are in
-tests/unit/ha/test_sync_planner.py.
+at the price of a moment without a candidate. So it is taken only where no other way is open. If commits wait for a lost
+standby anyway, they wait a moment longer, until its replacement is proven; one write then exchanges the two. Worked
+sequences are in tests/unit/ha/test_sync_planner.py.
 """
 
 from typing import NamedTuple
@@ -49,6 +50,8 @@ class CurrentSync(NamedTuple):
     required: RequiredStandbys
     proven: Names = NONE
     streaming: Names = NONE
+    provable: bool = True
+    """Whether a standby that catches up can be proven without a long wait."""
 
 
 class Goal(NamedTuple):
@@ -72,7 +75,7 @@ def required_for(published: PublishedVoters) -> RequiredStandbys:
 
 def next_step(now: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
     """What to publish or to put into effect next; None at the goal, or while what is in effect must be proven first."""
-    if now == CurrentSync(*goal, now.proven, now.streaming):
+    if (now.published, now.required) == goal:
         return None
     if now.published != goal.published and may_publish(goal.published, now):
         return goal.published
@@ -126,4 +129,21 @@ def _intermediate(now: CurrentSync, goal: Goal) -> PublishedVoters | RequiredSta
         if count <= len(names & now.streaming):
             more = RequiredStandbys(names, count)
             return None if more == now.required else more
-    return _drop_unwanted_voters(now, goal) or PublishedVoters()
+    if fewer := _drop_unwanted_voters(now, goal):
+        return fewer
+    both = _with_replacements(now, goal)
+    if both is None:
+        return PublishedVoters()
+    return None if both == now.required else both
+
+
+def _with_replacements(now: CurrentSync, goal: Goal) -> RequiredStandbys | None:
+    """Returns names under which the wanted standbys can be proven while the lost ones stay published, or None.
+
+    No commit is confirmed under these names, so they are used only while none is confirmed under the present ones.
+    """
+    commits_wait = len(now.required.names & now.streaming) < now.required.needed
+    if not (commits_wait and now.provable and goal.published.voters):
+        return None
+    names = now.published.voters | goal.published.voters
+    return RequiredStandbys(names, len(names) - min(now.published.quorum, goal.published.quorum))

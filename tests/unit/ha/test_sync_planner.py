@@ -35,7 +35,7 @@ PRIORITY = {
     "a second one: names, then catch up, then /sync": "x 0  x 1  xy 2 -> sync 2 xy; quorum 0 xy",
     "one less: /sync, then names": "xy 0  xy 2  x 1 -> quorum 0 x; sync 1 x",
     "a lagging one is replaced by way of both": "x 0  x 1  y 1 +x -> sync 2 xy; quorum 0 y; sync 1 y",
-    "a dead one is replaced by way of none": "x 0  x 1  y 1 -> quorum 0 -; sync 1 y; quorum 0 y",
+    "a dead one is replaced by way of both, too": "x 0  x 1  y 1 -> sync 2 xy; quorum 0 y; sync 1 y",
     "one of two is replaced: the other stays published": "xz 0  xz 2  yz 2 -> quorum 0 z; sync 2 yz; quorum 0 yz",
     "all are gone": "xy 0  xy 2  - 1 -> quorum 0 -; sync 0 -",
     "from quorum mode": "xyz 2  xyz 1  x 1 -> sync 1 x; quorum 0 x",
@@ -98,3 +98,10 @@ def test_a_quorum_is_lowered_once_enough_have_caught_up() -> None:
     )
     assert planner.next_step(now, goal) is None
     assert planner.next_step(now._replace(proven=frozenset("xz")), goal) == PublishedVoters(frozenset("xyz"), 1)
+
+
+def test_commits_do_not_wait_for_a_proof_that_cannot_come():
+    goal = planner.goal_for(frozenset("y"), 1, quorum=False)
+    now = CurrentSync(PublishedVoters(frozenset("x")), RequiredStandbys(frozenset("xy"), 2), streaming=frozenset("y"))
+    assert planner.next_step(now, goal) is None
+    assert planner.next_step(now._replace(provable=False), goal) == PublishedVoters()
