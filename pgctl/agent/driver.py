@@ -39,8 +39,10 @@ from pgctl.ha.types.effects import (
     NudgeStandbys,
     Quit,
     ReadActivity,
+    ReadClock,
     ReadCluster,
     ReadJobOwnership,
+    ReadLeaderLease,
     ReadLeaseDeadline,
     ReadServer,
     ReadUpstreamHistory,
@@ -74,7 +76,10 @@ CALLBACK_WITHIN = 3.0
 _POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
 _LEAST = 0.5
 """Seconds that a request gets even when the cycle's time is used up, or a twentieth of a short TTL."""
+_LEASE_QUESTION_WITHIN = 1.0
+"""Seconds for the question about the leader's lease, which must not delay a failover."""
 _AT_ONCE = (
+    ReadClock,
     ReadLeaseDeadline,
     ShowView,
     AskPeers,
@@ -180,7 +185,7 @@ class Driver:
         """The answer to a request that timed out, or that failed on the local server."""
         late = isinstance(error, StillRunning)
         match request:
-            case ReadUpstreamHistory():
+            case ReadUpstreamHistory() | ReadLeaderLease():
                 return None
             case FindMissingWal():
                 return ""
@@ -206,6 +211,10 @@ class Driver:
                 return services.jobs.owns
             case ReadLeaseDeadline():
                 return services.lease.read().deadline
+            case ReadLeaderLease():
+                return services.store.leader_lease_until(budget=self._budget(_LEASE_QUESTION_WITHIN))
+            case ReadClock():
+                return services.clock.now()
             case ShowView():
                 return services.published_state.set_view(request.view)
             case AskPeers():

@@ -26,7 +26,7 @@ from pgctl.model.sync import SyncState
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
-from pgctl.primitives.units import Seconds, show_bytes
+from pgctl.primitives.units import Instant, Seconds, show_bytes
 
 _TELLING = frozenset({keys.LEADER, keys.INITIALIZE, keys.CONFIG, keys.STATUS, keys.HISTORY, keys.FAILOVER, keys.SYNC})
 """A path is a cluster only if it has one of these keys or a member. Other programs may use the same namespace."""
@@ -73,6 +73,12 @@ class ClusterStore:
         with suppress(StoreUnreachable):
             return cluster._replace(alarms=self._store.alarms(budget=budget))
         return cluster
+
+    def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
+        """See `Store.leader_lease_until`. Returns None, too, if the DCS does not answer."""
+        with suppress(StoreUnreachable):
+            return self._store.leader_lease_until(budget=budget)
+        return None
 
     def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
         """See `Store.services`."""

@@ -169,6 +169,13 @@ class Store(ABC):
         """Why the DCS refuses all writes although it can be read, if it says so. Raises StoreUnreachable."""
         return ()
 
+    def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
+        """Until when the lease of the leader key in the last snapshot lasts at least, if the DCS can say that.
+
+        Raises StoreUnreachable.
+        """
+        return None
+
     def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
         """`primary` and `replica` → the host and port that the platform keeps pointed at that role, if it does."""
         return {}

@@ -8,7 +8,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pgctl.ha import decide, readings, update_memory
+from pgctl.ha import decide, early_loss, readings, update_memory
 from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import failsafe
 from pgctl.ha.failover.failsafe import Topology
@@ -22,6 +22,7 @@ from pgctl.ha.types.effects import (
     Answer,
     EffectOutcome,
     HoldLease,
+    ReadClock,
     ReadCluster,
     ReadJobOwnership,
     ReadLeaseDeadline,
@@ -73,7 +74,11 @@ def cycle(start: View, rulebook: Rulebook) -> Cycle:
     )
     view = outdated_dcs.corrected(view)
     view = foreign_timeline.keep_out(replace(view, memory=update_memory.update(view, rulebook.observers)))
+    if early_loss.just_vanished(view):
+        view = replace(view, memory=view.memory.put(early_loss.after_vanishing(view, (yield ReadClock()))))
     yield ShowView(view)
+    if (about_lease := early_loss.question(view)) is not None:
+        view = replace(view, memory=view.memory.put(early_loss.with_answer(view, (yield about_lease))))
     for field, needed in _QUESTIONS:
         if (question := needed(view)) is not None:
             history_read = view.upstream_history_read or field == "upstream_history"

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from pgctl.ha import vacancy
+from pgctl.ha import early_loss, vacancy
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
@@ -44,7 +44,8 @@ def _peers(view: View) -> AskPeers | None:
         last = view.cluster.member(former) if former else None
         # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
         heard = last is not None and not health.is_leading(last)
-        unheard = not (heard or vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view))
+        may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
+        unheard = not (heard or may_write)
         return AskPeers(candidates.electorate(view), frozenset({former} if former and unheard else ()))
     if serving.overdue(view):
         return AskPeers(candidates.electorate(view))

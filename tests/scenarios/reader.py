@@ -62,6 +62,8 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         away 20  crashes 2  primary-up  yielding    seconds since the server is away; past crashes; up at the last look
         refusals 8  foreign 3                       of the leader lock, in a row; a timeline that was found foreign
         unready 5                                   seconds since another member could not take over yet
+        vanished 2                                  seconds since the leader lock was found gone before its lease had ended
+        added c                                     the standby that was made synchronous for a switchover
         withheld 5                                  seconds for which the gate has held back a job
         seen-primary                                this agent has seen its server as a primary
         told primary  [stopped] [earlier]           what callbacks were last told, of this run of the server or one before
@@ -79,6 +81,7 @@ from types import ModuleType
 
 from pgctl.backup.rules import jobs as backup_jobs
 from pgctl.backup.rules.jobs import RecoverRequest
+from pgctl.ha.early_loss import LeaderLease
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.preferred import Preferred
@@ -89,6 +92,7 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals, Retries
 from pgctl.ha.slots.logical import CopiedSlots
+from pgctl.ha.sync.candidates import AddedCandidate
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.next_step import NamesInEffect, OwnSyncWrites
 from pgctl.ha.sync.release import ReleaseRequest
@@ -716,6 +720,8 @@ def memory(draft: Draft, words: Words) -> None:
         Preferred(words.value("fit") or None, ago("for")),
         ReleaseRequest(ago("leaving")),
         Withheld(ago("withheld")),
+        LeaderLease(vanished_at=ago("vanished")),
+        AddedCandidate(words.value("added") or None),
         Notified(words.value("told"), told_of) if "told" in words.words else Notified(),
     )
 

@@ -103,6 +103,12 @@ def read_snapshot(reply: Document, prefix: str, leases: Container[int]) -> Snaps
     return Snapshot(items, header_revision(reply))
 
 
+def lease_of(reply: Document, key: str) -> int:
+    """The lease of that key in the answer to a range request; 0 if the key is absent or has none."""
+    encoded = b64(key)
+    return next((number(row.get("lease")) for row in rows(reply.get("kvs")) if row.get("key") == encoded), 0)
+
+
 def is_at(key: str, revision: Revision) -> dict[str, object]:
     """A comparison that the key is at this revision; 0 means absent."""
     if revision:

@@ -97,6 +97,7 @@ class Etcd3Store(LeasedStore[int]):
         base = keys.base_path(section.namespace, section.scope)
         super().__init__(base, Etcd3Lease(self._client, f"{base}/{keys.LEADER}", clock), clock)
         self._streams = Streams("etcd", clock)
+        self._leader_lease = 0
 
     def log_in_with(self, section: StoreSection) -> bool:
         self._client.log_in_with(etcd_options.read_options("etcd3", section.options, agent=bool(section.member)))
@@ -104,7 +105,19 @@ class Etcd3Store(LeasedStore[int]):
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         reply = self._client.call("/kv/range", messages.prefix_range(self._base), end=self._end(budget), repeatable=True)
+        self._leader_lease = messages.lease_of(reply, self._base + keys.LEADER)
         return messages.read_snapshot(reply, self._base, self._lease.ids())
+
+    def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
+        """etcd rounds the remaining time down, and a new leader of etcd only lengthens it."""
+        if not (lease := self._leader_lease):
+            return None
+        sent = self._clock.now()
+        try:
+            reply = self._client.call("/lease/timetolive", {"ID": str(lease)}, end=self._end(budget), repeatable=True)
+        except LeaseGone:
+            return None
+        return Instant(sent + number(reply.get("TTL")))
 
     @property
     def alarmed(self) -> bool:

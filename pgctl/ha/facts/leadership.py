@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from pgctl.ha import vacancy
+from pgctl.ha import early_loss, vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import (
     awaited,
@@ -185,6 +185,14 @@ def free_to_lead(view: ReadView) -> bool:
 )
 def former_leader_may_accept_writes(view: View) -> bool:
     return vacancy.may_accept_writes(view)
+
+
+@fact(
+    "the leader lock has vanished before its lease ended, and its holder may still accept writes",
+    "the leader lock has not vanished early, or its holder accepts no writes",
+)
+def lock_vanished_early(view: View) -> bool:
+    return early_loss.time_to_wait(view) > 0
 
 
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)

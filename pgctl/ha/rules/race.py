@@ -24,6 +24,12 @@ RACE = (
         lead.follow_soon,
     ),
     rule(
+        "race.28",
+        "the leader lock has vanished early, and its holder is not known to have stopped: wait until its lease ends",
+        [leadership.lock_vanished_early],
+        lead.wait_out_lease,
+    ),
+    rule(
         "race.30",
         "another member is asked to take over, and still has time: wait",
         [leadership.another_asked_to_lead],

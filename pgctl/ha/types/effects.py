@@ -81,6 +81,14 @@ class ReadLeaseDeadline(Request[Instant]):
     """Until when the lease on the leader key lasts by now; 0 if it is not held."""
 
 
+class ReadLeaderLease(Request[Instant | None]):
+    """Until when the lease of another member's leader key lasts at least; None if the DCS does not say."""
+
+
+class ReadClock(Request[Instant]):
+    """The time, which may be much later than `View.now` after a slow reading."""
+
+
 class AskPeers(Request[tuple[PeerStatus, ...]]):
     """Status of members, all at once, each by its api_url; answers in the order of `members`.
 
