@@ -9,6 +9,7 @@ Patroni ignores the key. The event history is limited in events and in bytes, be
 """
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -188,6 +189,7 @@ def read_list(value: object) -> tuple[Event, ...]:
     return tuple(event for event in parsed if event is not None)
 
 
+@lru_cache(maxsize=1)  # every cycle reads it, and it seldom changes
 def read(text: str) -> Journal:
     """The event history in `events`; an empty one, not `known`, when it cannot be read."""
     document = json_values.mapping(json_values.load(text))

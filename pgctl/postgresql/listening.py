@@ -4,6 +4,7 @@ Source: PostgreSQL 15, src/include/utils/pidfile.h; postmaster.opts is described
 """
 
 from contextlib import suppress
+from functools import lru_cache
 from typing import NamedTuple
 
 from pgctl.postgresql import files, run
@@ -24,8 +25,13 @@ class Listening(NamedTuple):
 def last_command(instance: Instance) -> list[str]:
     """The command line with which the server was started last; empty if it cannot be read."""
     with suppress(ServerError):
-        return run.split(files.read_text(instance.data_dir / "postmaster.opts") or "")
+        return list(_words(files.read_text(instance.data_dir / "postmaster.opts") or ""))
     return []
+
+
+@lru_cache(maxsize=1)  # every cycle and every login asks, and splitting takes milliseconds
+def _words(command: str) -> tuple[str, ...]:
+    return tuple(run.split(command))
 
 
 def read(instance: Instance) -> Listening:

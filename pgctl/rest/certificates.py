@@ -9,6 +9,7 @@ issuer, validity SEQUENCE { notBefore, notAfter }, ... }, ... }
 import binascii
 import re
 from datetime import UTC, datetime
+from functools import lru_cache
 
 NOT_YET_VALID = "not yet valid"
 """Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
@@ -38,6 +39,7 @@ def split(text: str) -> tuple[str, ...]:
     return tuple(found.group().replace("\r", "") + "\n" for found in _PEM.finditer(text))
 
 
+@lru_cache(maxsize=8)
 def _date(der: bytes, index: int) -> datetime:
     try:
         fields = _values(_values(_values(der)[0][1])[0][1])

@@ -40,9 +40,9 @@ def better_host(cluster: Cluster, voters: Sequence[EtcdStatus]) -> str | None:
     return best if _need(cluster, best) < _need(cluster, leader) else None
 
 
-def place(cluster: Cluster, options: Mapping[str, object], clock: Clock) -> None:
+def place(cluster: Cluster, etcd: EtcdMembers, options: Mapping[str, object], clock: Clock) -> None:
     """Moves etcd's leader if there is a better host. If that fails, the next call tries again."""
-    with suppress(StoreUnreachable, OutcomeUnknown), closing(EtcdMembers(options, clock)) as etcd:
+    with suppress(StoreUnreachable, OutcomeUnknown):
         members = {each.name: each for each in etcd.list()}
         leader_id = etcd.leader_id()
         leader = next((each for each in members.values() if each.id == leader_id), None)

@@ -4,6 +4,7 @@ No function here raises on any text.
 """
 
 from collections.abc import Mapping
+from functools import lru_cache
 from urllib.parse import parse_qsl, urlsplit, urlunsplit
 
 from pgctl.model import addresses, events
@@ -17,6 +18,7 @@ OURS = "pgctl"
 """The key of the object that holds pgctl's own fields. Patroni keeps it and ignores it."""
 
 
+@lru_cache(maxsize=32)  # every cycle reads all members, and most of them are as before
 def read_member(name: str, text: str) -> Member:
     """Reads `members/<name>`. An unusable text gives a member that has only its name."""
     if text.startswith("postgres"):

@@ -34,6 +34,8 @@ class Configuration:
         """The instance without options."""
         self.dynamic: Mapping[str, object] = nothing()
         """The cluster's `postgresql` section that is now in effect."""
+        self._merged: tuple[object, object, Options] = (None, None, Options())
+        """The local and the cluster's section that were merged last, and the result. All periodic work asks for it."""
         self._accepted = (Options(), Options())
         self._rejected: tuple[RejectedParameter, ...] = ()
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
@@ -48,7 +50,11 @@ class Configuration:
 
         Rejected parameters are left out, if these options have been checked.
         """
-        configured = pg_options.merge(self.bare.section.local, self.dynamic if conf is None else conf.postgresql)
+        local, dynamic = self.bare.section.local, self.dynamic if conf is None else conf.postgresql
+        last_local, last_dynamic, configured = self._merged
+        if local is not last_local or dynamic is not last_dynamic:
+            configured = pg_options.merge(local, dynamic)
+            self._merged = local, dynamic, configured
         checked, accepted = self._accepted
         return accepted if configured == checked else configured
 

@@ -1,7 +1,7 @@
 """Looks after a host that `pgctl setup` made: its etcd, its certificate, and what earlier releases left."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from pgctl.agent.shared.published_state import PublishedState
@@ -11,6 +11,7 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, etcd_leader, etcd_members, renewal, repair
+from pgctl.setup.etcd_members import EtcdMembers
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +37,7 @@ class HostCare:
     ) -> None:
         self._own, self._state, self._clock, self._ask_reload = own, state, clock, ask_reload
         self._errors: dict[str, str] = {}
+        self._kept_etcd: tuple[Mapping[str, object], EtcdMembers] | None = None
 
     def start(self, runner: LongCommands) -> None:
         """Call it before the first cycle, which may write the server's files."""
@@ -81,7 +83,16 @@ class HostCare:
     def _place_etcd_leader(self) -> None:
         view = self._state.last_view
         if view.cluster is not None and view.cluster.leader_name == view.me:
-            etcd_leader.place(view.cluster, self._own().store.options, self._clock)
+            options = self._own().store.options
+            etcd_leader.place(view.cluster, self._etcd(options), options, self._clock)
+
+    def _etcd(self, options: Mapping[str, object]) -> EtcdMembers:
+        """Returns a client that is kept while its options hold, because a TLS handshake costs more than its requests."""
+        if self._kept_etcd is None or self._kept_etcd[0] != options:
+            if self._kept_etcd is not None:
+                self._kept_etcd[1].close()
+            self._kept_etcd = options, EtcdMembers(options, self._clock)
+        return self._kept_etcd[1]
 
     def _try(self, work: Callable[[], None], failure: str) -> None:
         """Logs each error once."""
