@@ -12,10 +12,10 @@ from pgctl.backup.postgresql import base_backup
 from pgctl.backup.rules.catalog import BackupList, write_backups
 from pgctl.backup.rules.served import Goal
 from pgctl.model.server import LastBackup
+from pgctl.postgresql.operations import copy_isolation
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
-from pgctl.postgresql.sql import outside_links
 from pgctl.primitives.errors import ServerError
 
 _EVERY = 600.0
@@ -38,7 +38,7 @@ def answer(runner: LongCommands, command: Command) -> Document:
 
 def _links(runner: LongCommands) -> Document:
     """Lists what in this member's data acts on other systems, for `pgctl recover --only`."""
-    links = outside_links.find(replace(runner.server.configured(), cancelled=runner.stopped))
+    links = copy_isolation.find(replace(runner.server.configured(), cancelled=runner.stopped))
     return {"active": [link._asdict() for link in links.active], "unknown": list(links.unknown)}
 
 

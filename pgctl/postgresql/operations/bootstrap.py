@@ -16,12 +16,11 @@ from pgctl.postgresql import conninfo, files, run
 from pgctl.postgresql import options as pg_options
 from pgctl.postgresql.config import dcs_copies, parameters, paths, settings_copy
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import login, outside, restored, script, staging
+from pgctl.postgresql.operations import copy_isolation, login, outside, restored, script, staging
 from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.process import parameter_check, start
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.sql import connection, roles
-from pgctl.postgresql.sql import outside_links as link_queries
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
@@ -112,7 +111,7 @@ def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConf
         extra = outside_links.NO_WORKERS if is_copy else ()
         with restored.running_apart(instance, _recovery(method), conf, extra=extra, tcp=tcp) as host:
             if is_copy:
-                link_queries.switch_off(instance, host)
+                copy_isolation.switch_off(instance, host)
             _set_up(instance, section, host)
     _append_hba(instance, section)
     parameter_check.write_files(instance, conf)
