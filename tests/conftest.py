@@ -3,6 +3,8 @@
 A test says what it needs by a marker; nothing here starts or fakes a service.
 """
 
+import fcntl
+import gc
 import os
 import re
 import shutil
@@ -76,13 +78,35 @@ def pytest_timeout_set_timer(settings):
     return done
 
 
-def pytest_xdist_auto_num_workers() -> int:
-    """Much of the time tests wait for servers, so two processors bear four workers."""
-    return (os.cpu_count() or 1) + 2
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Tests with servers wait much of the time, so two processors bear four workers, or six where those tests prevail."""
+    return (os.cpu_count() or 1) + (4 if config.option.all or config.option.slow else 2)
 
 
-ORDER = ("unit", "scenarios", "properties", "docs", "mutants", "checks", "sim", "chaos", "contract", "e2e", "hosts")
-"""The folders of tests, the quick ones first."""
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Modules and tests live to the end of the run, so the garbage collector need not visit them again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Workers take turns at each file, so that the first one compiles it and the others read its bytecode."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
+
+
+ORDER = ("unit", "scenarios", "properties", "docs", "mutants", "checks", "sim", "chaos", "e2e", "contract", "hosts")
+"""The folders of tests, the quick ones first. The short tests of `contract` keep all workers busy to the end."""
 
 
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
@@ -91,7 +115,8 @@ def pytest_collection_modifyitems(config, items):
     left_out = {item for item in items if not _is_in_tier(item, config)}
     config.hook.pytest_deselected(items=list(left_out))
     items[:] = [item for item in items if item not in left_out]
-    items.sort(key=lambda item: ORDER.index(item.path.relative_to(TESTS).parts[0]))
+    # Upgrades take longest, and would leave one worker alone at the end.
+    items.sort(key=lambda item: (ORDER.index(_folder(item)), "_upgrade" not in item.path.name))
     for item in items:
         group = _group(item)
         if group and not item.get_closest_marker("xdist_group"):
@@ -107,12 +132,21 @@ def _is_in_tier(item, config):
 
 
 def _group(item):
-    """Tests of a group share a worker, and so the servers that last for the session: idle ones take processor time, too.
+    """Tests of a group share a worker, so that what they have in common is set up once.
 
+    That is the server of a store, the fixtures of a file, or the constants that hypothesis gathers from the source.
     One large group would end long after the others, on a single worker.
     """
     served = sorted(_named_stores(item) - {"inproc", "sqlite"}) if item.get_closest_marker("contract") else []
-    return served[0] if served else None
+    if served:
+        return served[0]
+    if _folder(item) == "properties" or hypothesis.is_hypothesis_test(item.function):
+        return "hypothesis"
+    return item.path.stem if _folder(item) in ("unit", "scenarios", "docs", "checks") else None
+
+
+def _folder(item):
+    return item.path.relative_to(TESTS).parts[0]
 
 
 def pytest_sessionfinish(session, exitstatus):

@@ -3,7 +3,7 @@
 import signal
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -66,8 +66,8 @@ class BreakableBackend:
 class Servers:
     """One running server for all stores that are served alike, started when it is first asked for."""
 
-    def __init__(self, stack: ExitStack, factory: pytest.TempPathFactory) -> None:
-        self._stack = stack
+    def __init__(self, factory: pytest.TempPathFactory) -> None:
+        self._stack = ExitStack()
         self._factory = factory
         self._running: dict[object, Server] = {}
 
@@ -77,22 +77,47 @@ class Servers:
             self._running[serve] = self._stack.enter_context(serve(self._factory.mktemp(kind)))
         return self._running[serve]
 
+    def close(self) -> None:
+        """Ends the servers. `get` would start new ones."""
+        self._running.clear()
+        self._stack.close()
+
+
+_SERVERS = pytest.StashKey[list[Servers]]()
+
+
+def _servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
+    with closing(Servers(request.getfixturevalue("tmp_path_factory"))) as made:
+        request.config.stash.setdefault(_SERVERS, []).append(made)
+        yield made
+
 
 @pytest.fixture(scope="session")
-def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
+def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
     """Servers that no test may harm."""
-    with ExitStack() as stack:
-        yield Servers(stack, tmp_path_factory)
+    yield from _servers(request)
 
 
 @pytest.fixture(scope="session")
-def breakable_servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
+def breakable_servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
     """Servers to be harmed: each test finds them healthy."""
-    with ExitStack() as stack:
-        yield Servers(stack, tmp_path_factory)
+    yield from _servers(request)
 
 
-@pytest.fixture(scope="session")
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
+    """Ends the servers when a worker has run its group of tests, because idle servers take processor time too."""
+    if hasattr(item.config, "workerinput") and nextitem and _group(nextitem) != _group(item):
+        for each in item.config.stash.get(_SERVERS, []):
+            each.close()
+
+
+def _group(item: pytest.Item) -> object:
+    marker = item.get_closest_marker("xdist_group")
+    return marker and marker.args
+
+
+@pytest.fixture
 def etcd_node(servers: Servers) -> Etcd:
     node = servers.get("etcd3")
     assert isinstance(node, Etcd)

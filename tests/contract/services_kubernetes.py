@@ -23,6 +23,7 @@ import pytest
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied, Rejected, Store
 from tests.contract import services
+from tests.contract.certificates import NEW
 from tests.contract.services import Etcd, etcd_program, free_ports, wait_for
 from tests.signals import send
 
@@ -221,9 +222,7 @@ def make_keys(directory: Path, *addresses: str) -> None:
     openssl(
         "req",
         "-x509",
-        "-newkey",
-        "rsa:2048",
-        "-nodes",
+        *NEW,
         "-days",
         "30",
         "-subj",
@@ -233,7 +232,7 @@ def make_keys(directory: Path, *addresses: str) -> None:
         "-out",
         "ca.crt",
     )
-    openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=server", "-keyout", "server.key", "-out", "server.csr")
+    openssl("req", *NEW, "-subj", "/CN=server", "-keyout", "server.key", "-out", "server.csr")
     openssl(
         "x509",
         "-req",
@@ -251,8 +250,8 @@ def make_keys(directory: Path, *addresses: str) -> None:
         "-out",
         "server.crt",
     )
-    openssl("genrsa", "-out", "sa.key", "2048")
-    openssl("rsa", "-in", "sa.key", "-pubout", "-out", "sa.pub")
+    openssl("ecparam", "-genkey", "-noout", "-name", "prime256v1", "-out", "sa.key")
+    openssl("ec", "-in", "sa.key", "-pubout", "-out", "sa.pub")
 
 
 class Admitting:

@@ -14,7 +14,7 @@ from tests.contract.certificates import Authority
 from tests.contract.pg_fixtures import CLOCK, PASSWORDS, Member, member, soon
 from tests.contract.services import wait_for
 
-pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
+pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13"), pytest.mark.xdist_group("sessions")]
 
 Connect = Callable[..., Connection]
 

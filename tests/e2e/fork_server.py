@@ -23,15 +23,16 @@ from tests import process
 
 
 class Program(NamedTuple):
-    """A program of pgctl: its name, the module with its `main`, and what else it imports in every run."""
+    """A program of pgctl: its name, the module with its `main`, and what else most of its runs import."""
 
     name: str
     module: str
     imports: tuple[str, ...] = ()
 
 
-AGENT = Program("pgctl-agent", "pgctl.agent.main")
-COMMAND_LINE = Program("pgctl", "pgctl.cli.main", ("pgctl.cli.program",))
+_STORES = ("pgctl.dcs.etcd3.store", "pgctl.dcs.sqlite.store")
+AGENT = Program("pgctl-agent", "pgctl.agent.main", _STORES)
+COMMAND_LINE = Program("pgctl", "pgctl.cli.main", ("pgctl.cli.program", *_STORES, "tabulate", "psycopg2"))
 
 _READ_AT_START = ("PYTHON", "LANG", "LC_", "TZ", "LD_", "COVERAGE")
 """An interpreter reads the variables that begin so only once. A test that changes one gets another server."""

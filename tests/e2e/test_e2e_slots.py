@@ -13,7 +13,7 @@ from pgctl.model import lsn
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import QUICK, Cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.pg(">= 13")]
+pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.pg(">= 13"), pytest.mark.xdist_group("slots")]
 
 SETTINGS = {
     **QUICK,
