@@ -323,7 +323,10 @@ class Cluster:
             if time.monotonic() - begun > timeout:
                 raise AssertionError(f"after {timeout:.0f} s still not so: {what}\n{self.last_words()}")
             # A probe that starts a process must leave the processors to what it waits for.
-            time.sleep(min(max(time.monotonic() - asked, 0.02), 0.5))
+            pause = max(time.monotonic() - asked, 0.02)
+            if self.head_start:  # no benchmark, so a long wait may end a little late
+                pause = max(pause, min((asked - begun) / 40, 0.1))
+            time.sleep(min(pause, 0.5))
 
     def wait_healthy(self, timeout: float = PATIENCE, names: Iterable[str] | None = None) -> None:
         """Waits for one running primary and everyone else (or `names`) streaming from it on its timeline."""
