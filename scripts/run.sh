@@ -30,7 +30,9 @@ mkdir "$place/checkout" "$place/home" "$place/tmp" "$place/small"
 if mount -t tmpfs -o "size=96m,uid=$(id -u "$PGCTL_RUN_AS")" tmpfs "$place/small" 2>/dev/null; then
     export PGCTL_SMALL_DISK="${small:=$place/small}"
 fi
-tar --exclude=./.git --exclude=./.venv --exclude=./build --exclude=__pycache__ --exclude='./.*_cache' --exclude=./.hypothesis \
+# The bytecode of pgctl is made here, where the next run finds it again. That of pytest would name the files of this checkout.
+python -m compileall -qq pgctl || true
+tar --exclude=./.git --exclude=./.venv --exclude=./build --exclude='*-pytest-*.pyc' --exclude='./.*_cache' --exclude=./.hypothesis \
     -cf - . | tar -xf - --no-same-owner -C "$place/checkout"
 chown -R "$PGCTL_RUN_AS" "$place"
 cd "$place/checkout"
