@@ -19,7 +19,7 @@ instead of it.
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.replication import divergence, own_data, remote_primary
+from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.replication import upstream as upstreams
 from pgctl.ha.slots import droppable
 from pgctl.ha.sync import release as sync_release
@@ -68,7 +68,7 @@ def _against_giving_up_data(view: ReadView, job: Rebuild | Rewind) -> str | None
     if leader is None:
         return "there is no leader, so no other member is known to have its commits"
     if view.leads:
-        return None if remote_primary.section(view) is not None else "it is the leader"
+        return None if job.source is None or job.source.remote else "it is the leader"  # without a source the job fails
     from_leader = job.source is not None and (job.source.name == leader or job.source.remote)
     if _listed(view):
         has_all_confirmed_wal = from_leader and (isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP)
@@ -124,7 +124,13 @@ def _against_removing_replaced_data(view: View) -> str | None:
     if replaced.wal_end is None:
         return None
     same_history = server.history is not None and timelines.can_follow(server.history, *replaced.wal_end)
-    return None if same_history and (server.lsn or 0) >= replaced.wal_end.lsn else "the clone has not caught up with them"
+    return None if same_history and not lacks_replaced_wal(view) else "the clone has not caught up with them"
+
+
+def lacks_replaced_wal(view: View) -> bool:
+    """Returns whether the clone here has less WAL than the data that it has replaced."""
+    replaced = view.server.replaced_data
+    return replaced is not None and replaced.wal_end is not None and (view.server.lsn or 0) < replaced.wal_end.lsn
 
 
 def abandoned_data(view: View) -> ReplacedData | None:

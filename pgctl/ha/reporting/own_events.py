@@ -8,6 +8,7 @@ recorded once. A new agent continues with the events in its own key.
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from pgctl.ha import irreversible
 from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.leader_loss import LeaderLoss
@@ -106,7 +107,9 @@ def _event(view: View, job: Job) -> Event:
                 moved = "switchover" if request.switchover else "failover"
                 event = event._replace(restored_to=request.restored_to)
             if moved == "failover" and seen.leader == former:
-                event = event._replace(cause=seen.cause, synchronous=seen.synchronous)
+                # An operator may have replaced the data that `/sync` vouched for (`reinit --accept-data-loss`).
+                synchronous = seen.synchronous and not irreversible.lacks_replaced_wal(view)
+                event = event._replace(cause=seen.cause, synchronous=synchronous)
             return event._replace(what=moved, source=former, target=view.me, by=request.by if request and due else "")
         case Stop():
             fell = view.server.phase is Phase.PRIMARY

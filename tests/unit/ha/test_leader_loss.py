@@ -16,7 +16,7 @@ from pgctl.model.cluster import Leader, Revision, Status
 from pgctl.model.events import Journal
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member
-from pgctl.model.server import Phase, ServerState
+from pgctl.model.server import Phase, ReplacedData, ServerState, WalEnd
 from pgctl.model.sync import SyncState
 from pgctl.model.values.setting_types import SyncMode
 from tests.unit.ha.test_downtime import commit
@@ -26,7 +26,15 @@ SETTINGS = settings.Settings(ttl=20, loop_wait=5, synchronous_mode=SyncMode.ON)
 
 
 def failover(
-    *, last_commit=100, stream_ends=999, unreplayed=0, sync=SyncState("a", ("b",)), former=(), lock_first=False, **stored
+    *,
+    last_commit=100,
+    stream_ends=999,
+    unreplayed=0,
+    sync=SyncState("a", ("b",)),
+    former=(),
+    lock_first=False,
+    replaced=None,
+    **stored,
 ):
     """Commits come steadily until `last_commit`. The lease of a ends at 118, and b is the primary at 119."""
     memory = Memory()
@@ -37,7 +45,7 @@ def failover(
         published = SyncState("b") if leader == "b" else sync  # which b rewrites before its promotion
         lock = leader and Leader(leader, Revision(1), leader == "b")
         cluster = seen.cluster._replace(leader=lock, settings=SETTINGS, sync=published, **stored)
-        server = ServerState(phase, timeline=2, replay_lsn=500, receive_lsn=500 + unreplayed)
+        server = ServerState(phase, timeline=2, replay_lsn=500, receive_lsn=500 + unreplayed, replaced_data=replaced)
         stream = "streaming" if now < stream_ends else None
         server = replace(server, replay_timestamp=commit(min(now, last_commit)), replication_state=stream)
         seen = replace(seen, cluster=cluster, server=server, job=job)
@@ -90,3 +98,7 @@ def test_a_former_leader_that_still_reports_says_what_happened():
 def test_without_proof_the_former_leader_may_have_acknowledged_more(unproven):
     event = failover(**unproven)
     assert (event.synchronous, event.refused) == (False, (1, 19))
+
+
+def test_a_clone_that_lacks_wal_of_the_data_before_it_does_not_vouch_for_every_commit():
+    assert not failover(replaced=ReplacedData("/data.replaced", WalEnd(2, 900))).synchronous
