@@ -6,8 +6,9 @@ an operator's `etcdctl lease revoke` or `del`. A leader whose agent works notice
 partitioned continues.
 
 So a standby asks the DCS now and then how long the leader's lease lasts at least. If the lock is gone before that time, the
-lease may have been renewed until a moment ago, and no member is promoted for a TTL. The wait ends earlier on evidence that
-the former primary is stopped, as after every release, and where the proof of fast failover holds (`sync.host_loss`).
+lease may have been renewed until a moment ago, and no member is promoted for a TTL. The wait ends earlier if the former
+leader answers or is known to be stopped, as after every release, and where the proof of fast failover holds
+(`sync.host_loss`).
 """
 
 from typing import NamedTuple
@@ -77,22 +78,23 @@ def time_to_wait(view: View) -> float:
     former = view.recall(Vacancy).former_leader
     if not was_read(view) or vanished_at is None or former in (None, view.me):
         return 0.0
-    if _known_stopped(view, former) or _fenced_by_synchronous_commit(view, former):
+    if _accounted_for(view, former) or _fenced_by_synchronous_commit(view, former):
         return 0.0
     return max(0.0, vanished_at + view.settings.ttl - view.now)
 
 
-def _known_stopped(view: ReadView, former: str) -> bool:
-    """Whether the former leader says that its server is no primary, or its host is up and has neither agent nor stream."""
+def _accounted_for(view: ReadView, former: str) -> bool:
+    """Whether the former leader's agent answers, or its server is known to be stopped.
+
+    An agent that answers says whether its server is still a primary, and the election waits for that (rule race.60).
+    """
     key = view.cluster.member(former)
     if key is not None and key.state in _NOT_WRITABLE:
         return True
     answer = next((peer for peer in view.peers or () if peer.name == former), None)
-    if answer is None:
-        return False
-    if answer.unserved:
+    if answer is not None and answer.unserved:  # its host is up, and would have closed the stream of a stopped server
         return view.server.replication_state != "streaming"
-    return answer.state in _NOT_WRITABLE or (bool(answer.state) and not answer.primary and answer.state != State.RESTARTING)
+    return answer is not None and (answer.reachable or bool(answer.state))
 
 
 def _fenced_by_synchronous_commit(view: ReadView, former: str) -> bool:

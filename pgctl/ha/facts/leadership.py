@@ -191,8 +191,10 @@ def former_leader_may_accept_writes(view: View) -> bool:
     "the leader lock has vanished before its lease ended, and its holder may still accept writes",
     "the leader lock has not vanished early, or its holder accepts no writes",
 )
-def lock_vanished_early(view: View) -> bool:
-    return early_loss.time_to_wait(view) > 0
+def lock_vanished_early(view: ReadView) -> bool:
+    """A member that takes no part in the election asks no other, and has nothing to wait for."""
+    takes_part = view.peers is not None or asked_to_lead(view)
+    return takes_part and early_loss.time_to_wait(view) > 0
 
 
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)
