@@ -15,6 +15,7 @@ A member that lacks more WAL than the disk has free space loses it: a new clone 
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from enum import StrEnum
 
 from pgctl.ha.slots import droppable
@@ -190,7 +191,11 @@ def _notes(view: ReadView, want: dict[str, WantedSlot], gone: tuple[str, ...]) -
                 f"replication slot {slot.name} belongs to no member and no setting: it is dropped; "
                 "to keep such a slot, name it in slots or ignore_slots"
             )
-        kept = wanted_slots.ignored(view, slot) or slot.temporary or _servers_own(view, slot) or view.settings.pause
-        kept = kept or droppable.serves_work_of_postgresql(view, slot)
-        if slot.active and not kept and (slot.name not in want or differs(slot, want[slot.name])):
+        unwanted = slot.active and (slot.name not in want or differs(slot, want[slot.name]))
+        if unwanted and not _kept_anyway(view, slot):
             yield f"replication slot {slot.name} is in use and belongs to no member and no setting: it is left alone"
+
+
+def _kept_anyway(view: ReadView, slot: Slot) -> bool:
+    """Whether the slot would stay even if it were not in use."""
+    return _servers_own(view, slot) or droppable.objection(view, replace(slot, active=False)) is not None

@@ -19,12 +19,12 @@ def objection(view: ReadView, slot: Slot) -> str | None:
         return f"replication slot {slot.name} is in use"
     if wanted_slots.ignored(view, slot):
         return f"ignore_slots matches replication slot {slot.name}"
-    if serves_work_of_postgresql(view, slot):
+    if slot.name.startswith("pg_") and _serves_work_of_postgresql(view, slot):
         return f"PostgreSQL has made replication slot {slot.name} for work that is under way"
     return None
 
 
-def serves_work_of_postgresql(view: View, slot: Slot) -> bool:
+def _serves_work_of_postgresql(view: View, slot: Slot) -> bool:
     """Returns whether PostgreSQL has made the slot for itself, such as for a subscriber that copies a table.
 
     Such a slot is inactive for as long as the copy takes. On a former primary it would stay for ever, so on a standby it
