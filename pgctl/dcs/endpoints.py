@@ -28,6 +28,8 @@ Finder = Callable[[Seconds], Sequence[str]]
 
 _LOCAL_EVERY = 10.0
 _LOCAL_WITHIN = Seconds(0.5)
+_MOST_LEARNT = 2.0
+"""Seconds of patience that one slow answer earns: it may have been a watch that waited for a change."""
 _SHARES = 3
 """Learnt servers divide the time of a request no further: they may be the configured ones under other names."""
 
@@ -45,7 +47,7 @@ class Endpoints:
         self._find = find
         self._lost = not urls
         self._patience: dict[str, float] = {}
-        """Seconds that a server gets in spite of its share, since a round in which no server has answered."""
+        """Seconds that a server gets in spite of its share, because the DCS has been slow."""
         self._local_at = Instant(0)
         self._streams: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
         self._streams_lock = threading.Lock()
@@ -131,8 +133,8 @@ class Endpoints:
         A `repeatable` call gets an equal share of the remaining time at each server. Any other call gets all of it, because
         it cannot go to the next server after NoReply. Raises the last NotSent or NoReply.
 
-        If no server answers within its share, they may all be slow rather than lost. Each one that took the request then
-        gets twice as long in later rounds, for as long as its answers need that.
+        A DCS may be slow rather than lost. So each server gets at least twice as long as the last answer took. After a
+        round without any answer, each one that took the request gets twice as long as it has just had.
         """
         deadline = self._clock.now() + budget
         if self._lost and self._find is not None:
@@ -164,7 +166,7 @@ class Endpoints:
                 waited_in_vain[url] = self._clock.now() - began
             else:
                 took = self._clock.now() - began
-                self._patience = {each: min(patience, 2 * took) for each, patience in tuple(self._patience.items())}
+                self._patience = dict.fromkeys(urls, min(2 * took, max(_MOST_LEARNT, self._patience.get(url, 0.0))))
                 self._close_streams_left_behind()
                 return answer
             self.distrust(url)

@@ -36,6 +36,8 @@ class LeaseStatus:
     """Seconds that a leader's renewed lease lasts, which a watchdog makes less than the ttl."""
     after_readings: bool = False
     """Whether a renewal costs the DCS less right after a reading."""
+    took: float = 0.0
+    """Seconds that the last renewal took, answered or not. With a slow DCS the next one begins earlier, and gets longer."""
 
     @property
     def duration(self) -> float:
@@ -72,7 +74,7 @@ def loop_stuck(pulse: LeaseStatus) -> bool:
 def pause(pulse: LeaseStatus) -> float:
     """Seconds until the next renewal, after an answer. The cycle replaces a lease that has ended."""
     share = 1 / 4 if not pulse.after_readings else 9 / 20 if pulse.leading else 1 / 2
-    return max(SHORTEST, pulse.duration * share)
+    return max(SHORTEST, pulse.duration * share - pulse.took)
 
 
 def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
@@ -96,4 +98,5 @@ def budget(pulse: LeaseStatus, margin: float) -> Seconds:
     longest = max(SHORTEST, pulse.duration / 5)
     if not pulse.leading or pulse.now >= pulse.deadline:
         return Seconds(longest)
-    return Seconds(min(longest, max(margin / 2, (pulse.deadline - pulse.now - 2 * margin) / 2)))
+    least = max(margin / 2, min(2 * pulse.took, 0.9 * margin))
+    return Seconds(min(longest, max(least, (pulse.deadline - pulse.now - 2 * margin) / 2)))

@@ -47,6 +47,7 @@ class LeaseRenewer(threading.Thread):
         self._lease, self._clock = services.lease, services.clock
         self._fence, self._watchdog = fence, watchdog
         self._progress = LoopProgress(settings, self._clock.now(), self._clock.now())
+        self._took = 0.0
         self._last_renewal = self._status()
         self._stopped = threading.Event()
         self._wake = Wakeup()
@@ -104,7 +105,9 @@ class LeaseRenewer(threading.Thread):
         ttl = progress.settings.ttl
         within = self._watchdog.lead_duration(ttl) if lease.held else ttl
         after_readings = self._services.store.renewed_after_readings
-        return LeaseStatus(self._clock.now(), ttl, lease.held, lease.deadline, progress.last_cycle, within, after_readings)
+        return LeaseStatus(
+            self._clock.now(), ttl, lease.held, lease.deadline, progress.last_cycle, within, after_readings, self._took
+        )
 
     def _tick(self) -> None:
         if self._clock.now() - self._progress.last_turn <= self._progress.settings.ttl:
@@ -122,6 +125,8 @@ class LeaseRenewer(threading.Thread):
         except (StoreUnreachable, OutcomeUnknown) as error:
             self._no_answer(str(error))
             return Answer(EffectOutcome.UNKNOWN, str(error))
+        finally:
+            self._took = self._clock.now() - status.now
         if isinstance(outcome, Rejected):
             self._lost(token, outcome.reason)
             return Answer(EffectOutcome.REJECTED, outcome.reason)
