@@ -160,19 +160,20 @@ class InprocStore(Store):
     def _write(
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
     ) -> Applied | Rejected:
-        sent = self._clock.now()
-
-        def apply() -> Applied | Rejected:
-            if (conflict := self._compare(key, expect)) is not None:
-                return conflict
-            if ttl is not None:
-                if not self._alive():
-                    self._grant(ttl, sent)
-                return Applied(self._shared_store.write(key, value, self._lease), self._deadline)
-            gone = value is None and key not in self._shared_store.rows
-            return Applied(self._shared_store.revision if gone else self._shared_store.write(key, value))
-
+        apply = partial(self._apply_write, key, value, expect, ttl, self._clock.now())
         return self._call("delete" if value is None else "put", budget, apply)
+
+    def _apply_write(
+        self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, sent: Instant
+    ) -> Applied | Rejected:
+        if (conflict := self._compare(key, expect)) is not None:
+            return conflict
+        if ttl is not None:
+            if not self._alive():
+                self._grant(ttl, sent)
+            return Applied(self._shared_store.write(key, value, self._lease), self._deadline)
+        gone = value is None and key not in self._shared_store.rows
+        return Applied(self._shared_store.revision if gone else self._shared_store.write(key, value))
 
     def hold(
         self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = NO_GUARD, budget: Seconds
@@ -197,15 +198,13 @@ class InprocStore(Store):
         return self._call("hold", budget, apply)
 
     def renew(self, *, ttl: Seconds, budget: Seconds) -> Applied | Rejected:
-        sent = self._clock.now()
+        return self._call("renew", budget, partial(self._apply_renewal, ttl, self._clock.now()))
 
-        def apply() -> Applied | Rejected:
-            if not self._alive():
-                return LEASE_ENDED
-            self._extend(ttl, sent)
-            return Applied(self._shared_store.revision, self._deadline)
-
-        return self._call("renew", budget, apply)
+    def _apply_renewal(self, ttl: Seconds, sent: Instant) -> Applied | Rejected:
+        if not self._alive():
+            return LEASE_ENDED
+        self._extend(ttl, sent)
+        return Applied(self._shared_store.revision, self._deadline)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         """Waits in real time, for tests with threads; a simulator uses `SharedStore.listeners` instead."""

@@ -1,15 +1,41 @@
 """References to the objects that `wiring` constructs and the agent's parts use."""
 
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from pgctl.agent.api.server import RestServer
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.watchdog import Watchdog
+from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.logical_slots import LogicalSlotWorker
 from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.agent.workers.prober import Prober
+from pgctl.dcs.store import Store
+from pgctl.model.server import Postmaster
+from pgctl.postgresql.server import Server
+from pgctl.primitives.clock import Clock
+from pgctl.rest.client import MemberClient
+
+
+@dataclass(frozen=True, slots=True)
+class Platform:
+    """The objects through which an agent reaches the world. The simulator runs the same agent on a platform of its own."""
+
+    clock: Clock
+    store: Store
+    server: Server
+    client: MemberClient
+    fence: Fence
+    watchdog: Watchdog
+    promise_file: PromiseFile
+    rest_server: Callable[..., RestServer]
+    serves: Callable[[Postmaster], bool]
+    """Tells whether that postmaster still accepts clients."""
+    kept_settings: Mapping[str, object] | None
+    """The copy of the cluster's settings in the data directory, if there is one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.loop import Loop
 from pgctl.agent.notifier import Notifier
-from pgctl.agent.services import Services
+from pgctl.agent.services import Platform, Services
 from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import PromiseFile, SharedPromise
 from pgctl.agent.shared.lease import SharedLease
@@ -70,7 +70,14 @@ from pgctl.rest.client import MemberClient
 
 log = logging.getLogger(__name__)
 
-FEATURES = extension.combined(features.load("agent.extension", "EXTENSION"))
+
+def _start_inspector(runner: LongCommands, _leads: Callable[[], bool]) -> None:
+    runner.repeat(inspector.EVERY, inspector.Inspector(runner.services).poll)
+
+
+FEATURES = extension.combined(
+    (*features.load("agent.extension", "EXTENSION"), extension.Extension(periodic=(_start_inspector,)))
+)
 
 _NAME_CHECK = Seconds(3.0)
 _STORE_TRIAL = 2.0
@@ -86,16 +93,21 @@ class Agent:
         path: str | None,
         environment: Mapping[str, str],
         set_up_logs: Callable[[LogSection], None] = lambda section: None,
+        platform: Platform | None = None,
+        extensions: extension.Extension = FEATURES,
     ) -> None:
-        """Constructs all parts, and starts none. Raises ConfigError."""
+        """Constructs all parts, and starts none. The default `platform` is this host. Raises ConfigError."""
+        platform = platform or this_host(configuration, environment)
+        self._extensions = extensions
         self._configuration = configuration
         self._set_up_logs = set_up_logs
         self._path = path
         self._environment = environment
-        settings, host = first_settings(configuration), host_of(configuration)
-        self.services = services = self._make_services(settings, host)
+        settings = first_settings(configuration, platform.kept_settings)
+        host = host_of(configuration)
+        self.services = services = self._make_services(platform, settings, host)
         server, store = services.server, services.store
-        self._driver = Driver(services, settings)
+        self.driver = Driver(services, settings)
         self._notifier = Notifier(services)
         self._long_commands = LongCommands(
             services,
@@ -103,42 +115,32 @@ class Agent:
                 schema.NOTIFY: self._notifier.test,
                 schema.STOP: stop_server.stop,
                 schema.REINITIALIZE_CHECK: lambda runner, _: {"data_go_first": runner.server.why_data_go_first()},
-                **FEATURES.long_commands,
+                **extensions.long_commands,
             },
             OwnConfiguration(lambda: self._configuration, lambda: self.loop.ask_reload()),
         )
         self._executor = CommandExecutor(
             services,
             self.reload,
-            lambda section: self._driver.wait_for(CONFIGURATION, partial(server.rejected_parameters, section), section),
+            lambda section: self.driver.wait_for(CONFIGURATION, partial(server.rejected_parameters, section), section),
             self._long_commands.begin,
-            lambda: self._driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
-            FEATURES.commands,
+            lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
+            extensions.commands,
         )
         self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
         self._watcher = StoreWatcher(store, services.wakeup)
-        self._rest = RestServer(configuration.rest, services, routes={**ROUTES, **FEATURES.routes})
-        self.loop = Loop(services, self._driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
+        self._rest = platform.rest_server(configuration.rest, services, routes={**ROUTES, **extensions.routes})
+        self.loop = Loop(services, self.driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
 
-    def _make_services(self, settings: Settings, host: MemberConfig) -> Services:
+    def _make_services(self, platform: Platform, settings: Settings, host: MemberConfig) -> Services:
         """Constructs the services that cycles and threads share."""
-        configuration, clock = self._configuration, SystemClock()
-        section, data_dir = configuration.agent, configuration.postgres.data_dir
-        backend = factory.open_store(store_section(configuration), clock)
-        store = ClusterStore(backend, section.scope, settings)
-        server = Server(
-            configuration.postgres,
-            section.scope,
-            clock,
-            name=section.name,
-            environment=self._environment,
-            probes=FEATURES.probes,
-            clone_methods=FEATURES.clone_methods,
-        )
+        configuration, section = self._configuration, self._configuration.agent
+        clock, server, fence = platform.clock, platform.server, platform.fence
+        store = ClusterStore(platform.store, section.scope, settings)
         poolers = PoolerWorker(server, lambda leads: self._rest.handler.balancers.wait(BALANCERS_WITHIN, leads=leads))
-        serves = postmasters.ServesLately(Path(data_dir) / "postmaster.pid", clock)
-        wakeup, lease, fence = Wakeup(), SharedLease(), Fence(section.run_dir, data_dir)
-        promise = SharedPromise(lease, PromiseFile(section.run_dir), lambda: fence.armed)
+        wakeup = Wakeup()
+        lease = SharedLease()
+        promise = SharedPromise(lease, platform.promise_file, lambda: fence.armed)
         return Services(
             section.name,
             clock,
@@ -146,15 +148,15 @@ class Agent:
             CommandQueue(wakeup),
             store,
             server,
-            MemberClient.of_member(configuration.ctl, clock),
+            platform.client,
             lease,
             promise,
-            PublishedState(section.scope, host, clock.now(), clock.wall(), lease, promise, serves),
+            PublishedState(section.scope, host, clock.now(), clock.wall(), lease, promise, platform.serves),
             fence,
-            Watchdog(configuration.watchdog, section.run_dir, clock),
+            platform.watchdog,
             Jobs(
-                Steps(server, poolers, configuration.bootstrap, clock, lambda: self._driver.may_write(), wakeup.set),
-                {**TABLE, **FEATURES.jobs},
+                Steps(server, poolers, configuration.bootstrap, clock, lambda: self.driver.may_write(), wakeup.set),
+                {**TABLE, **self._extensions.jobs},
             ),
             LogicalSlotWorker(server.maintain_logical_slots),
             poolers,
@@ -162,17 +164,18 @@ class Agent:
             HostWatch(
                 clock,
                 wakeup.set,
-                lambda budget: backend.snapshot(budget=budget),
-                lambda: leadership.end_isolated(self.services, self._driver.settings),
+                lambda budget: platform.store.snapshot(budget=budget),
+                lambda: leadership.end_isolated(self.services, self.driver.settings),
             ),
         )
 
     def run(self) -> str:
         """Raises PgctlError when it cannot start."""
         with data_dir_lock.held(self.services.server.instance):
-            return self._live()
+            self._start_fence()
+            return self.live()
 
-    def _live(self) -> str:
+    def _start_fence(self) -> None:
         run_dir = self._configuration.agent.run_dir
         make_run_dir(run_dir, in_pod="KUBERNETES_SERVICE_HOST" in self._environment)
         notice = factory.start_warning(self._configuration.store)
@@ -183,9 +186,12 @@ class Agent:
         if self.services.fence.armed:
             left = self.services.fence.deadline - self.services.clock.now()
             log.info("took over the fence process of the previous agent  armed=yes left=%.1fs", left)
+
+    def live(self) -> str:
+        """All of `run` that follows once the data directory is locked and the fence has started."""
         self.services.promise.load(self.services.clock.now())
         self.services.server.recover_interrupted_clone()
-        for clean_up in FEATURES.cleanups:
+        for clean_up in self._extensions.cleanups:
             clean_up(self.services.server.instance)
         self._lease_renewer.start()
         if (cluster := self._read_at_start()) is not None:
@@ -194,10 +200,9 @@ class Agent:
         self._rest.start()
         self._watcher.start()
         self.services.hosts.start()
-        for start in FEATURES.periodic:
+        for start in self._extensions.periodic:
             start(self._long_commands, lambda: self.services.lease.read().held)
         self._long_commands.repeat(notifier.POLL_EVERY, self._notifier.poll)
-        self._long_commands.repeat(inspector.EVERY, inspector.Inspector(self.services).poll)
         if self._configuration.store.kind == "kubernetes":
             self._long_commands.repeat(removed_members.EVERY, removed_members.RemovedMembers(self.services).poll)
         systemd.notify(self._environment, systemd.READY)
@@ -234,7 +239,7 @@ class Agent:
             self._set_up_logs(fresh.log)
         store, refusal = self._log_in_again(fresh)
         self.services.server.reconfigure(fresh.postgres)
-        self._driver.forget_configuration()
+        self.driver.forget_configuration()
         faults = self._reload_server()
         self.services.watchdog.reconfigure(fresh.watchdog)
         self.services.jobs.reconfigure(fresh.bootstrap)
@@ -254,7 +259,7 @@ class Agent:
         server, conf = self.services.server, self.loop.memory.conf
         try:
             if conf is not None:
-                self._driver.wait_for(CONFIGURATION, partial(server.check_files, conf))
+                self.driver.wait_for(CONFIGURATION, partial(server.check_files, conf))
         except ServerError as error:
             return (f"{error}  hint: {error.hint}",)
         finally:
@@ -269,7 +274,7 @@ class Agent:
         section = store_section(fresh)
         try:
             with closing(factory.open_store(section, self.services.clock)) as trial:
-                trial.snapshot(budget=Seconds(min(_STORE_TRIAL, self._driver.settings.ttl / 6)))
+                trial.snapshot(budget=Seconds(min(_STORE_TRIAL, self.driver.settings.ttl / 6)))
             if self.services.store.log_in_with(section) or fresh.store == last:
                 return fresh.store, ()
         except (StoreUnreachable, ConfigError) as error:
@@ -315,7 +320,7 @@ class Agent:
     def _end(self, *, orderly: bool) -> None:
         self._rest.stop()
         if orderly:
-            shutdown.shut_down(self.services, self._driver, self._lease_renewer)
+            shutdown.shut_down(self.services, self.driver, self._lease_renewer)
         self._lease_renewer.stop(Seconds(3.0))
         self.services.hosts.stop(Seconds(1.0))
         self.services.logical_slots.stop(Seconds(1.0))
@@ -325,9 +330,36 @@ class Agent:
         self.services.server.close()
 
 
-def first_settings(configuration: Configuration) -> Settings:
-    """The settings until the DCS is read: the copy in the data directory, else those of a new cluster."""
-    kept, bootstrap = settings_copy.read(Path(configuration.postgres.data_dir)), configuration.bootstrap
+def this_host(configuration: Configuration, environment: Mapping[str, str]) -> Platform:
+    """The real clock, DCS, server, network and guards. Raises ConfigError."""
+    clock = SystemClock()
+    section = configuration.agent
+    data_dir = configuration.postgres.data_dir
+    return Platform(
+        clock,
+        factory.open_store(store_section(configuration), clock),
+        Server(
+            configuration.postgres,
+            section.scope,
+            clock,
+            name=section.name,
+            environment=environment,
+            probes=FEATURES.probes,
+            clone_methods=FEATURES.clone_methods,
+        ),
+        MemberClient.of_member(configuration.ctl, clock),
+        Fence(section.run_dir, data_dir),
+        Watchdog(configuration.watchdog, section.run_dir, clock),
+        PromiseFile(section.run_dir),
+        RestServer,
+        postmasters.ServesLately(Path(data_dir) / "postmaster.pid", clock),
+        settings_copy.read(Path(data_dir)),
+    )
+
+
+def first_settings(configuration: Configuration, kept: Mapping[str, object] | None) -> Settings:
+    """The settings until the DCS is read: those that are `kept` in the data directory, else those of a new cluster."""
+    bootstrap = configuration.bootstrap
     return settings_table.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]
 
 

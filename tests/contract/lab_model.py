@@ -1,34 +1,22 @@
-"""The server contract's model world: the simulator's servers and its jobs, under virtual time."""
+"""The server contract's model world: the agent's jobs on the simulator's servers, under virtual time."""
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 
-from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.view import JobState
 from pgctl.model.member import Tags
 from pgctl.model.server import ServerState
 from pgctl.model.server_config import ServerConfig, SlotPlan, Upstream
 from tests.contract.lab import Commit, Fate
-from tests.sim import modes
-from tests.sim.agent_model import Agent
+from tests.sim import modes, substitutes
+from tests.sim.agent import Agent
 from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Node
 from tests.sim.world import World
 
 STEP = 0.05
-
-
-class Hand(Agent):
-    """An agent whose loop never turns: its hands alone."""
-
-    allowed = True
-
-    def ring(self, delay: float = 0.0) -> None:
-        pass
-
-    def may_write(self) -> bool:
-        return self.allowed
 
 
 @dataclass(frozen=True)
@@ -48,15 +36,18 @@ class ModelCommit:
 
 
 class ModelLab:
-    """`begin`, `slots` and `configure` are what a simulated agent does for a decision."""
+    """Each member has an agent whose loop never runs. The test gives the orders in its place."""
 
     def __init__(self) -> None:
         self.world = World(1)
-        self._hands: dict[str, Hand] = {}
+        self._stack = ExitStack()
+        self._stack.enter_context(substitutes.in_place(self.world))
+        self._agents: dict[str, Agent] = {}
         for name in "abc":
             document = modes.document(Mode.ASYNCHRONOUS, 30.0)
             node = Node(self.world, name, bootstrap=document, tags=Tags(), mutation=SOUND)
-            node.agent = self._hands[name] = Hand(node)
+            node.agent = self._agents[name] = Agent(node)
+            self.lease(name, good=True)
         self.world.replication.clients = False
         self.world.replication.begin(self.world.now)
 
@@ -65,30 +56,32 @@ class ModelLab:
         return ServerConfig(standby=bool(follows), upstream=upstream, sync_names=names)
 
     def begin(self, member: str, job: Job) -> JobState | None:
-        jobs = self._hands[member].jobs
-        refusal = jobs.start(job)
+        jobs = self._agents[member].services.jobs
+        refusal, state = self._in_thread(member, lambda: (jobs.start(job), jobs.latest()))
         assert not refusal, refusal
-        return jobs.look()
+        return state
 
     def job_state(self, member: str) -> JobState | None:
-        return self._hands[member].jobs.look()
+        return self._agents[member].services.jobs.latest()
 
     def call_off(self, member: str) -> None:
-        self._hands[member].jobs.cancel()
+        self._in_thread(member, lambda: self._agents[member].services.jobs.cancel("the test says so"))
 
     def lease(self, member: str, *, good: bool) -> None:
-        self._hands[member].allowed = good
+        self._agents[member].real.driver.may_write = lambda: good
 
     def configure(self, member: str, conf: ServerConfig) -> None:
-        self._perform(member, effects.WriteConf(conf))
+        self._in_thread(member, lambda: self._agents[member].services.server.write_conf(conf, reload=True))
 
     def slots(self, member: str, plan: SlotPlan) -> None:
-        self._perform(member, effects.SetSlots(plan))
+        self._in_thread(member, lambda: self._agents[member].services.server.change_slots(plan))
 
-    def _perform(self, member: str, request: effects.Request[effects.Answer]) -> None:
-        answers: list[effects.Answer] = []
-        self._hands[member].driver.perform(request, answers.append)
-        assert self.until(lambda: bool(answers)) and answers[0].outcome is effects.EffectOutcome.APPLIED
+    def _in_thread(self, member, work):
+        """Returns the result of `work`, which runs in a thread of that member's agent."""
+        results = []
+        self._agents[member].process.spawn("test", lambda: results.append(work()))
+        assert self.until(lambda: bool(results))
+        return results[0]
 
     def look(self, member: str) -> ServerState:
         server = self.world.servers[member]
@@ -107,10 +100,10 @@ class ModelLab:
         self.world.servers[commit.member].cancel(commit.row)
 
     def crash(self, member: str) -> None:
-        self._hands[member].node.crash_server()
+        self.world.nodes[member].crash_server()
 
     def kill_backend(self, member: str) -> None:
-        self._hands[member].node.kill_backend()
+        self.world.nodes[member].kill_backend()
 
     def hang(self, member: str) -> None:
         self.world.servers[member].hung = True
@@ -119,11 +112,11 @@ class ModelLab:
         self.world.servers[member].hung = False
 
     def fill_disk(self, member: str) -> None:
-        self._hands[member].node.fail_jobs = True
-        self._hands[member].node.crash_server("a full disk")
+        self.world.nodes[member].fail_jobs = True
+        self.world.nodes[member].crash_server("a full disk")
 
     def empty_disk(self, member: str) -> None:
-        self._hands[member].node.fail_jobs = False
+        self.world.nodes[member].fail_jobs = False
 
     def until(self, holds: Callable[[], bool], seconds: float = 20.0) -> bool:
         until = self.world.now + seconds
@@ -132,4 +125,4 @@ class ModelLab:
         return holds()
 
     def close(self) -> None:
-        pass
+        self._stack.close()

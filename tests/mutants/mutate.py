@@ -5,7 +5,6 @@ whatever the scenarios say. What it does not notice is listed; it is no judge of
 """
 
 import argparse
-import logging
 import sys
 from collections.abc import Iterable
 
@@ -37,7 +36,6 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=0, help="seeds that the simulator plays against each mutant, at most")
     parser.add_argument("--start", type=int, default=0)
     options = parser.parse_args()
-    logging.disable()
     began, given = SystemClock().now(), rules.views()
     mutants = [each for each in rules.every() if not options.rules or each.name.startswith(tuple(options.rules))]
     unseen, survivors = [], []

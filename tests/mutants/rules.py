@@ -7,11 +7,11 @@ rows differ in id.
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from unittest.mock import patch
 
-from pgctl.agent import rulebook
+from pgctl.agent import loop, rulebook
 from pgctl.ha.rules.tables import Rulebook, Table
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types import rule as rules
@@ -70,6 +70,8 @@ def _holds(book: Rulebook, view: View) -> str:
     return rules.match(book.rows_for(view), view)[0].id
 
 
-def planted(mutant: Mutant) -> AbstractContextManager[object]:
+@contextmanager
+def planted(mutant: Mutant) -> Iterator[None]:
     """While it lasts, the simulator decides by the changed table."""
-    return patch.object(rulebook, "RULES", mutant.book)
+    with patch.object(rulebook, "RULES", mutant.book), patch.object(loop, "RULES", mutant.book):
+        yield

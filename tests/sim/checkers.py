@@ -73,7 +73,7 @@ def check(record: Record) -> list[Finding]:
 def _judge(invariant: Invariant, record: Record) -> Finding:
     if invariant.end and record.end is None:
         return Finding(invariant.name, Result.UNKNOWN, ("the history has no end",))
-    if not record.acknowledged:
+    if not record.acknowledged and invariant.seen is not agents.nothing_unexpected:
         return Finding(invariant.name, Result.UNKNOWN, ("nothing was ever written",))
     if invariant.end and record.end is not None and record.end.stranded and not invariant.stranded:
         return Finding(invariant.name, Result.UNTRIED)

@@ -8,11 +8,12 @@ only in the mode that requires one.
 from collections.abc import Callable
 from functools import partial
 
+from pgctl.agent.fencing.record import FenceRecord
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha.types.effects import HoldLease, WriteSync
+from pgctl.ha.types.effects import HoldLease, StartJob, WriteSync
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Seconds
-from tests.sim import generators, modes, status_model, stored
+from tests.sim import agent, generators, modes, status_model, stored
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
@@ -82,7 +83,7 @@ class Injector:
             node = self._member(act)
             until = self._world.now + max(act.lasts, act.due_in)
             if act.kind == "lose host" and self._world.record.asks_status:
-                status_model.take(node)
+                status_model.take(self._world)
             self._world.note(ActBegan(self._world.now, act.kind, node.name, until, act.order))
             self._world.tell(f"{'ORDER' if act.order else 'FAULT'} {str(act).strip()} {node.name}")
             if self._strikes(act, node)[act.kind]() is False:
@@ -114,7 +115,7 @@ class Injector:
             "restart agent": lambda: self._kill(node, min(lasts, 2.0)),
             "old fence record": lambda: self._replace_agent(node),
             "freeze agent": lambda: self._freeze(node, lasts),
-            "stick loop": lambda: self._fail(node, "stuck_until", lasts),
+            "stick loop": lambda: self._hold(node, agent.LOOP, lasts),
             "crash server": node.crash_server,
             "stop server": node.stop_server,
             "kill backend": node.kill_backend,
@@ -145,7 +146,7 @@ class Injector:
             "kill guards": lambda: self._kill_guards(node, lasts),
             "watchdog fails": lambda: self._span(node.device, "broken", lasts, True, False),
             "freeze fence": lambda: self._freeze_fence(node, min(lasts, FENCE_MOST)),
-            "stall heartbeat": lambda: self._fail(node, "pulseless_until", lasts),
+            "stall heartbeat": lambda: self._hold(node, agent.RENEWAL, lasts),
             "slow disk": lambda: self._span(node.server, "slow_disk", lasts, act.number / 10, 0.0),
             "full disk": lambda: self._full_disk(node, lasts),
             "stale reads": lambda: self._span(node, "stale_for", lasts, min(act.number, 8.0), 0.0),
@@ -159,10 +160,14 @@ class Injector:
             modes.FREEZE: lambda: self._freeze_machine(node, lasts),
             modes.STALL: lambda: self._span(node.server, "stalled", lasts, True, False),
             modes.OPEN: lambda: self._open_transaction(node, lasts),
+            modes.SLOW_STORE: self._each(lambda each: self._span(each, "slow_store", lasts, min(1.0, act.number / 15), 0.0)),
+            modes.SLOW_CHECKPOINT: lambda: self._span(node, "slow_checkpoints", lasts, True, False),
+            modes.LOSE_WITNESS: lambda: self._span(self._world, "witness_lost", lasts, True, False),
             modes.EMPTIED: self._empty_store,
             modes.SUSPECT: lambda: self._span(node, "suspects", lasts, True, False),
             modes.STALL_AT_LOCK: lambda: self._span(node, "stalls_at", lasts, {HoldLease: lasts}, {}),
             modes.STALL_AT_SYNC: lambda: self._span(node, "stalls_at", lasts, {WriteSync: lasts}, {}),
+            modes.STALL_AT_JOB: lambda: self._span(node, "stalls_at", lasts, {StartJob: lasts}, {}),
             modes.ISOLATE: lambda: self._isolate(node, lasts),
             "replace data": lambda: self._replace_data(node, min(lasts, 8.0)),
         }
@@ -183,15 +188,13 @@ class Injector:
         def end() -> None:
             if self._spans[key] == number:
                 setattr(target, name, healed)
-                for node in self._nodes.values():
-                    node.ring(0.1)
 
         self._world.at(lasts, end)
 
     # --- agents, fences, hosts --------------------------------------------------------------------------------------
 
     def _agent_may_fail(self, node: Node) -> bool:
-        return self._world.now >= node.fence.frozen_until
+        return self._world.now >= node.fence.process.frozen_until
 
     def _kill(self, node: Node, lasts: float) -> bool:
         if not self._agent_may_fail(node):
@@ -206,22 +209,23 @@ class Injector:
         """
         if node.watchdog_mode != "off" or not self._calm() or not self._kill(node, 0.5):
             return False
-        node.fence.find_old_record()
+        node.fence.record = FenceRecord()  # its lease ended before this server began, and does not count
         return True
 
-    def _fail(self, node: Node, how: str, lasts: float) -> bool:
-        """An agent that lives and does nothing, in one of three ways, for a while."""
+    def _hold(self, node: Node, thread: str, lasts: float) -> bool:
+        """One thread of the agent stands still for a while."""
         if not self._agent_may_fail(node) or node.agent is None:
             return False
-        setattr(node.agent, how, self._world.now + lasts)
+        node.agent.process.held_until[thread] = self._world.now + lasts
         return True
 
     def _freeze(self, node: Node, lasts: float) -> bool:
         """Starts it again afterwards: the fence may end an agent that is frozen."""
-        frozen = self._fail(node, "frozen_until", lasts)
-        if frozen:
-            self._world.at(lasts + 1.0, node.start_agent)
-        return frozen
+        if not self._agent_may_fail(node) or node.agent is None:
+            return False
+        node.agent.process.frozen_until = self._world.now + lasts
+        self._world.at(lasts + 1.0, node.start_agent)
+        return True
 
     def _hang(self, node: Node, lasts: float) -> bool:
         if node.server.running:
@@ -241,23 +245,21 @@ class Injector:
 
     def _freeze_fence(self, node: Node, lasts: float) -> bool:
         """Not with a failing agent; and the agent that is to stand in must find out in time."""
-        agent = node.agent
-        failing = max(agent.frozen_until, agent.stuck_until, agent.pulseless_until) if agent is not None else 0.0
-        if not node.alive or self._world.now < failing:
+        if not node.alive or self._world.now < node.agent.failing_until:
             return False
-        node.fence.frozen_until = self._world.now + lasts
+        node.fence.process.frozen_until = self._world.now + lasts
         return True
 
     def _freeze_guards(self, node: Node, lasts: float) -> bool:
         """The whole machine stands still, but for the server: only the kernel's watchdog is left."""
         frozen = self._freeze(node, lasts)
         if frozen:
-            node.fence.frozen_until = self._world.now + lasts
+            node.fence.process.frozen_until = self._world.now + lasts
         return frozen
 
     def _freeze_machine(self, node: Node, lasts: float) -> bool:
         """Server, agent and fence stand still. Not during a job, whose postmaster the model cannot hold."""
-        world, idle = self._world, node.alive and not node.frozen and node.agent.jobs.running is None
+        world, idle = self._world, node.alive and not node.frozen and node.agent.services.jobs.running is None
         if not idle or not _is_up(node) or lasts < 1 or not self._freeze_guards(node, lasts - RESUMES):
             return False
         world.note(MachineFrozen(world.now, node.name, True))
@@ -278,7 +280,7 @@ class Injector:
     def _kill_guards(self, node: Node, lasts: float) -> bool:
         killed = self._kill(node, lasts)
         if killed:
-            node.fence.die()
+            node.fence.process.alive = False
         return killed
 
     def _lose_host(self, node: Node, lasts: float) -> None:
@@ -293,6 +295,7 @@ class Injector:
 
         def put_back() -> None:
             self._lose_host(node, lasts)
+            node.server.replaced, node.server.cloning = None, False
             node.server.put_back(snapshot)
             node.server.restored = backup
 
@@ -333,6 +336,7 @@ class Injector:
         node.remove_by_order()
         server = node.server
         server.empty()
+        server.replaced, server.cloning = None, False
         server.identifier, server.phase, server.control = "7999999999999999999", Phase.DOWN, "shut down"
         self._world.note(ForeignData(self._world.now, node.name, True))
         node.boot()
@@ -400,7 +404,7 @@ class Injector:
             return False
         node = self._nodes[row.value]
         promotes = node.server.standby and self._remote is None  # or is about to, on what it has read already
-        if not covered and (promotes or not (self._calm() and node.alive and node.agent.jobs.running is None)):
+        if not covered and (promotes or not (self._calm() and node.alive and node.agent.services.jobs.running is None)):
             return False
         node.lease_ended_early(row.revision, covered=covered)
         shared_store.end_early(row.lease, lease.ttl if covered else Seconds(0))
@@ -433,6 +437,7 @@ class Injector:
         self._world.tell("everything heals")
         self._world.cut_links.clear()
         self._world.cut_ways.clear()
+        self._world.witness_lost = False
         self._operator.configure(pause=False)
         self._operator.finish_upgrades()
         if self._remote is not None:
@@ -441,12 +446,12 @@ class Injector:
             self._take_away(node)
             node.cut_from_store, node.fail_jobs, node.host_up, node.server.hung = False, False, True, False
             node.server.frozen = node.server.stalled = node.server.busy = node.suspects = False
-            node.slow_jobs = node.server.disk_hangs = node.server.postmaster_hangs = False
+            node.slow_jobs = node.slow_checkpoints = node.server.disk_hangs = node.server.postmaster_hangs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False
             node.server.replay_stands_at, node.server.recovers_for = None, 0.0
-            node.stale_for = node.clock.wall_off = node.server.slow_disk = node.slow_steps = 0.0
-            node.lose_replies = node.late_requests = node.slow_stop = node.fence.late = node.fence.frozen_until = 0.0
+            node.stale_for = node.clock.wall_off = node.server.slow_disk = node.slow_steps = node.slow_store = 0.0
+            node.lose_replies = node.late_requests = node.slow_stop = node.fence.late = node.fence.process.frozen_until = 0.0
             if node.agent is not None:
-                node.agent.frozen_until = node.agent.stuck_until = node.agent.pulseless_until = 0.0
+                node.agent.process.frozen_until = 0.0
+                node.agent.process.held_until.clear()
             node.start_agent()
-            node.ring(0.1)

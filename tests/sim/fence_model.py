@@ -1,134 +1,158 @@
-"""The fence process of one simulated host: the real one's decisions (`guard`), under virtual time.
+"""The fence of one simulated host. The agent's `Fence` and the process's `ServerStopper` are the real ones.
 
-It goes on when its agent does not. One that does not look when it should counts as dead, and its agent puts up another.
+What is simulated is their file, and the processes that they look for and signal. The fence process goes on when its agent
+does not.
 """
 
 from contextlib import suppress
+from copy import copy
 from typing import Any
 
-from pgctl.agent.fencing import guard
-from pgctl.agent.fencing.guard import ASK, END, KILL, NOTHING
+from greenlet import getcurrent
+
+from pgctl.agent.fencing import guard, signals
+from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.record import FenceRecord, shown_in_time
 from pgctl.agent.shared.disk_record import SECOND
+from tests.sim.record import GuardsReleased
+from tests.sim.scheduler import Event, Process, sleep
+
+POSTMASTER, AGENT = 10**8, 10**8 + 1
+"""Process ids that no real process can have."""
 
 
-class FenceModel:
-    """`node` is the host. `frozen_until` and `late` (seconds by which each look comes too late) are faults."""
+class FenceProcess:
+    """`record` is the content of the file. `late`, the most seconds by which each check comes too late, is a fault."""
 
-    def __init__(self, node: Any, *, broken: bool = False) -> None:
-        self.node = node
-        self.broken = broken
-        self.frozen_until = 0.0
+    def __init__(self, node: Any) -> None:
+        self._node = node
+        self.record = FenceRecord()
         self.late = 0.0
-        self._record = FenceRecord()
-        self._number = 0
-        self._mark = self._called = 0.0
-        self._stage, self._deadline = NOTHING, 0
-
-    # --- the agent's side: as `pgctl.agent.fence` -------------------------------------------------------------------
-
-    def adopt(self) -> None:
-        """A new agent takes over the record, but for a lease that ended with its server."""
-        record, now = self._record, self._now()
-        record.armed = record.armed and (now < record.deadline - record.margin or self.node.server.running)
-        self.tick()
+        self.mark = 0
+        self.woken = Event()
+        self.process = Process(node.world, node.name)
+        self.process.alive = False
 
     def start(self) -> None:
-        """Puts up a fence if none shows itself."""
-        if not self.alive():
-            self._number += 1
-            self.frozen_until = 0.0
-            self._look(self._number)
-
-    def alive(self) -> bool:
-        now, mark, called = (int(at * SECOND) for at in (self.node.world.now, self._mark, self._called))
-        return bool(self._number and mark >= 0 and shown_in_time(now, mark, called, armed=self._record.armed))
-
-    @property
-    def armed(self) -> bool:
-        return self._record.armed
-
-    def arm(self, deadline: float, margin: float) -> None:
-        rested, self._record.armed = not self._record.armed, True
-        self.move(deadline, margin)
-        self._called = self.node.world.now if rested else self._called
-        if rested:
-            self.wake()
-
-    def wake(self) -> None:
-        if self.alive():
-            self._number += 1
-            self._look_in(0.0)
-
-    def move(self, deadline: float, margin: float) -> None:
-        if self._record.armed:
-            self._record.deadline, self._record.margin = int(deadline * SECOND), int(margin * SECOND)
-        self.tick()
-
-    def disarm(self) -> None:
-        self._record.armed = False
-        self.tick()
-
-    def tick(self) -> None:
-        self._record.alive = self._now()
-
-    def find_old_record(self) -> None:
-        """Another program kept this server meanwhile: the lease in the record ended before it began, and does not count."""
-        self._record = FenceRecord()
-
-    # --- the process ------------------------------------------------------------------------------------------------
+        self.process = Process(self._node.world, self._node.name)
+        self.mark = now_ns()
+        self.process.spawn("fence", self._guard)
 
     def lose(self) -> None:
-        """The host is gone; after a boot the record is another boot's, and counts for nothing."""
-        self._number += 1
-        self._mark = -1.0
-        self._record = FenceRecord()
+        """The host is gone. After a boot the record is another boot's, and counts for nothing."""
+        self.process.alive = False
+        self.record = FenceRecord()
 
-    def die(self) -> None:
-        """What it was told stays in its file, for the next one."""
-        self._number += 1
-        self._mark = -1.0
+    def _guard(self) -> None:
+        node, stopper = self._node, guard.ServerStopper("")
+        stopper.remember_program = lambda: None
+        while True:
+            self.woken.clear()
+            self.mark = now_ns()
+            if not node.mutation.no_fence:
+                stopper.act(copy(self.record), self.mark)
+            if node.mark.exists() and not node.alive and guard.idle(self.record, now_ns(), "", ""):
+                with suppress(OSError):
+                    node.device.close()
+                    node.mark.unlink()
+            records = (self.record, stopper.binding(self.record))
+            self.woken.wait(min(guard.look_in(each, now_ns()) for each in records) / SECOND)
+            if self.late:
+                sleep(node.world.random.uniform(0, self.late))
 
-    def _now(self) -> int:
-        return int(self.node.clock.now() * SECOND)
 
-    def _look(self, number: int) -> None:
-        if number != self._number:
-            return
-        world = self.node.world
-        if world.now < self.frozen_until:
-            world.at(self.frozen_until - world.now, lambda: self._look(number))
-            return
-        self._mark = world.now
-        if not self.broken:
-            self._act(guard.due(self._record, self._now()))
-        self._look_in(guard.look_in(self._record, self._now()) / SECOND)
+class HostFence(Fence):
+    """The real one, with the methods replaced that touch a file or start a process."""
 
-    def _look_in(self, seconds: float) -> None:
-        world, number = self.node.world, self._number
-        late = world.random.uniform(0, self.late) if self.late else 0.0
-        world.at(seconds + 1e-6 + late, lambda: self._look(number))
+    def __init__(self, node: Any) -> None:
+        super().__init__("", "")
+        self._node = node
+        self._fence = node.fence
 
-    def _act(self, stage: int) -> None:
-        record, server = self._record, self.node.server
-        if record.deadline != self._deadline or not record.armed:
-            self._deadline, self._stage = record.deadline, NOTHING
-        if stage == ASK and self._stage < ASK and server.running:
-            self.node.world.tell(f"{self.node.name}: the fence stops the server")
-            self.node.stop_server("fence")
-        if stage >= KILL and server.running:
-            self.node.world.tell(f"{self.node.name}: the fence kills the server")
-            self.node.crash_server("fence")
-        if stage == END and self._stage < END and guard.frozen(record):
-            self.node.end_frozen_agent()
-        self._stage = max(self._stage, stage)
-        self._close_watchdog(stage)
+    def adopt(self) -> None:
+        self._record = copy(self._fence.record)
+        self._record.armed = self._record.armed and not self._outlived(self._record)
+        self._record.agent_pid = AGENT
+        self._record.agent_started = started(AGENT)
+        self._tick()
 
-    def _close_watchdog(self, stage: int) -> None:
-        """In a dead agent's place, once nothing can write."""
-        node = self.node
-        idle = not self._record.armed or (stage > NOTHING and not node.server.running)
-        if node.mark.exists() and not node.alive and idle:
-            with suppress(OSError):
-                node.device.close()
-                node.mark.unlink()
+    def alive(self) -> bool:
+        return self._stands() and shown_in_time(now_ns(), self._fence.mark, self._called, armed=self._record.armed)
+
+    def arm(self, deadline: float, margin: float) -> None:
+        super().arm(deadline, margin)
+        node = self._node
+        if node.agent.services.lease.read().held:
+            node.world.note(GuardsReleased(node.world.now, node.name, False))
+
+    def wake(self) -> None:
+        self._fence.woken.set()
+
+    def _tick(self) -> None:
+        self._record.alive = now_ns()
+        self._fence.record = self._record
+
+    def _stands(self) -> bool:
+        return self._fence.process.alive
+
+    def _end_stuck(self) -> None:
+        self._fence.process.alive = False
+
+    def _spawn(self) -> None:
+        self._fence.start()
+
+
+# --- in the place of `fencing.signals`, on the host of the calling thread ------------------------------------------------
+
+
+def _host() -> Any:
+    process = getcurrent().process
+    return process.world.nodes[process.name]
+
+
+def now_ns() -> int:
+    return int(_host().clock.now() * SECOND)
+
+
+def started(pid: int) -> int:
+    node = _host()
+    if pid == AGENT:
+        return node.lives if node.alive else 0
+    return node.server.born if pid == POSTMASTER and node.server.running else 0
+
+
+def begun(pid: int) -> int:
+    return int(_host().postmaster_began * SECOND)
+
+
+def postmaster(data_dir: str) -> int:
+    return POSTMASTER if _host().server.running else 0
+
+
+def family(data_dir: str, parent: int, program: str) -> list[int]:
+    return []
+
+
+def send(pid: int, number: int, start: int = 0) -> bool:
+    node = _host()
+    node.world.catch_up()
+    if pid == AGENT:
+        node.end_frozen_agent()
+    elif number == signals.SIGINT:
+        node.stop_server("fence")
+    elif number == signals.SIGKILL or (number == signals.SIGQUIT and not node.server.still):
+        node.crash_server("fence")
+    return True
+
+
+def wait_gone(pid: int, longest: int) -> bool:
+    node = _host()
+    return not node.server.running or node.postmaster_exit.wait(longest / SECOND)
+
+
+def say(text: str) -> None:
+    node = _host()
+    node.world.tell(f"{node.name}: fence: {text}")
+
+
+SIGNALS = (started, begun, postmaster, family, send, wait_gone, say)

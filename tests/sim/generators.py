@@ -11,6 +11,8 @@ from tests.sim.modes import Mode
 
 SPAN = 90.0
 NAMES = ("a", "b", "c")
+FIVE = (*NAMES, "d", "e")
+WITNESS = "w"
 LEADER = "leader"
 """Whoever accepts writes when the act happens."""
 SYNCHRONOUS, OTHER = "synchronous", "other"
@@ -72,7 +74,12 @@ class Plan:
     tags: tuple[tuple[str, str, object], ...] = ()
     """More tags: member, name and value."""
     probes: bool = False
-    """Whether hosts are probed."""
+    """Whether hosts are probed, as they are by default. That costs much time."""
+    members: tuple[str, ...] = NAMES
+    voters: tuple[str, ...] = ()
+    """The hosts on which the DCS runs, with `WITNESS` for one that is no member. Empty if it has hosts of its own."""
+    first: str = ""
+    """Who makes the cluster; by default the seed says so. With seed 1 it is b."""
     asks_status: bool = False
     """Whether `pgctl status` is taken and judged. That costs time, and changes nothing in the history."""
 
@@ -85,6 +92,7 @@ class Plan:
         more = {name: value for row in self.rows for name, value in row.settings.items()}
         return {
             **more,
+            **({} if self.probes else {"host_silence_timeout": 0}),
             **modes.document(self.mode, self.ttl, self.count),
             "primary_start_timeout": self.primary_start_timeout,
         }
@@ -118,6 +126,13 @@ def any_acts(rng: random.Random, kinds: tuple[str, ...], first: str) -> list[Act
     for _ in range(rng.randint(2, 12)):
         acts.append(_act(rng, rng.choice(kinds), acts[-1] if acts else None))
     return acts
+
+
+def overlapping_requests(rng: random.Random) -> list[Act]:
+    """Two or three requests within about a second."""
+    at = rng.uniform(5, SPAN)
+    acts = (_act(rng, rng.choice(modes.REQUESTS), None) for _ in range(rng.randint(2, 3)))
+    return [replace(act, at=at + rng.choice((0.05, 0.3, 1.2)) * rng.random()) for act in acts]
 
 
 def _told(rng: random.Random, story: modes.Story) -> list[Act]:

@@ -2,20 +2,20 @@
 
 from dataclasses import dataclass, field, replace
 
-from pgctl.agent.workers.store_watcher import matters
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.replication.remote_primary import NAME as REMOTE
 from pgctl.model.cluster import Revision
 from pgctl.model.documents import tags as tag_documents
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
-from tests.sim import checkers, shortcuts, spread, stored, swarm
+from tests.sim import checkers, shortcuts, spread, stored, substitutes, swarm
 from tests.sim.checkers import Finding
 from tests.sim.checks import liveness
 from tests.sim.faults import Injector
-from tests.sim.generators import NAMES, SPAN, Plan
+from tests.sim.generators import SPAN, Plan
 from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation, Node
+from tests.sim.reachability import Reachability
 from tests.sim.record import End, FailsafeSet, FinalServer, KeySet, Record, RequestSet, SyncSet, WritesBegan
 from tests.sim.record_agents import ConfigSet, InitializeSet
 from tests.sim.remote_model import Remote
@@ -25,6 +25,8 @@ BOOTSTRAP = 20.0
 """Seconds for the cluster to be made, at most."""
 BOOTSTRAP_WITH_FAULTS = 100.0
 """With faults in it."""
+HEAD_START = 0.2
+"""Seconds by which one agent starts before the others, so that it becomes the first leader. With faults they all race."""
 
 
 @dataclass
@@ -49,15 +51,21 @@ class Outcome:
 @shortcuts.taken()
 def run(seed: int, plan: Plan | None = None, mutation: Mutation = SOUND, mode: Mode = Mode.ASYNCHRONOUS) -> Outcome:
     """Plays the history of `seed` in a mode; with a plan given, that one instead of the drawn one (for shrinking)."""
-    world, drawn = World(seed), plan or swarm.plan(seed, mode)
+    world = World(seed)
+    with substitutes.in_place(world):
+        return _play(world, plan or swarm.plan(seed, mode), mutation)
+
+
+def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     admin = ClusterStore(InprocStore(world.shared_store, "operator", world.clock), "sim")
-    remote = Remote(world, NAMES) if drawn.mode is Mode.STANDBY else None
+    remote = Remote(world, drawn.members) if drawn.mode is Mode.STANDBY else None
     nodes = _nodes(world, drawn, mutation)
     Watchers(world, nodes)
     world.replication.begin(world.now)
     injector = Injector(world, nodes, admin, remote)
     injector.plan(drawn.bootstrap_acts)
     _settle(world, admin, BOOTSTRAP_WITH_FAULTS if drawn.bootstrap_acts else BOOTSTRAP, steady=2.0)
+    Reachability(world, ClusterStore(InprocStore(world.shared_store, "observer", world.clock), "sim")).look()
     injector.plan(drawn.acts)
     over = min(SPAN + 10.0, max((act.at + act.lasts for act in drawn.acts), default=0.0))
     world.run(world.now + over + drawn.after)
@@ -69,7 +77,7 @@ def run(seed: int, plan: Plan | None = None, mutation: Mutation = SOUND, mode: M
     found = [finding for finding in findings if not finding.result.passes]
     for finding in found:
         world.tell(f"VIOLATION {finding}")
-    return Outcome(seed, drawn, world.record, found, findings, world.story, mutation)
+    return Outcome(world.seed, drawn, world.record, found, findings, world.story, mutation)
 
 
 def _settle(world: World, admin: ClusterStore, within: float, *, steady: float) -> float:
@@ -92,25 +100,25 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
     world.record.nofailover = frozenset({plan.nofailover} - {""})
     world.record.beside = frozenset(plan.beside)
     world.record.nosync = frozenset(name for name, tag, _ in plan.tags if tag == "nosync")
+    world.voters = plan.voters
     nodes = {}
-    for name in NAMES:
+    for name in plan.members:
         published = {"preferred_leader": True} if name == plan.preferred else {}
         published |= {tag: value for member, tag, value in plan.tags if member == name}
-        tags = tag_documents.read(published)._replace(nofailover=name == plan.nofailover)
+        tags = tag_documents.read(published | ({"nofailover": True} if name == plan.nofailover else {}))
         nodes[name] = Node(world, name, bootstrap=document, tags=tags, mutation=mutation)
         nodes[name].watchdog_mode = next((row.watchdog for row in plan.rows if row.watchdog != "off"), "off")
         nodes[name].server.version = max(row.version for row in plan.rows)
         nodes[name].server.can_rewind = plan.rewinds
         nodes[name].server.boasts = 1000 if mutation.reports_ahead else 0
+    first = plan.first or plan.members[world.seed % len(plan.members)]
     for node in nodes.values():
-        node.peers = {name: other for name, other in nodes.items() if other is not node}
-        node.probes = plan.probes
-        node.start_agent()
+        world.at(0.0 if plan.bootstrap_acts or node.name == first else HEAD_START, node.start_agent)
     return nodes
 
 
 class Watchers:
-    """What members hear of a changed key, if they can hear; and who held the leader key when it went."""
+    """Tells the members' watches of each changed key, and notes the change in the record."""
 
     def __init__(self, world: World, nodes: dict[str, Node]) -> None:
         self._world, self._nodes = world, nodes
@@ -119,8 +127,8 @@ class Watchers:
 
     def _changed(self, keys: frozenset[str]) -> None:
         for node in self._nodes.values():
-            if node.agent is not None and not node.cut_from_store and matters(keys, node.agent.interest):
-                node.ring(self._world.random.uniform(0.001, 0.05))
+            if node.alive:
+                node.agent.store.changed(keys)
         notes = {"leader": self._leader_changed, "sync": self._sync_changed, "failover": self._request_changed,
                  "initialize": self._claimed, "config": self._configured,
                  "failsafe": self._failsafe_changed}  # fmt: skip
@@ -177,8 +185,10 @@ class Watchers:
 
     def _request_changed(self) -> None:
         shared_store = self._world.shared_store
-        revision = stored.revision(shared_store, "failover") if stored.failover_request(shared_store) is not None else 0
-        self._world.note(RequestSet(self._world.now, revision))
+        request, now = stored.failover_request(shared_store), self._world.now
+        revision = stored.revision(shared_store, "failover") if request is not None else 0
+        at = request and request.scheduled_at
+        self._world.note(RequestSet(now, revision, now + at.timestamp() - self._world.clock.wall() if at else 0.0))
 
 
 def _with_stranded(world: World, nodes: dict[str, Node], end: End) -> End:
@@ -186,7 +196,7 @@ def _with_stranded(world: World, nodes: dict[str, Node], end: End) -> End:
     if end.holder is not None:
         return end
     shown = {name: node.agent.shown for name, node in nodes.items() if node.agent is not None}
-    asking = {name for name, view in shown.items() if view is not None and view.memory.needs_operator}
+    asking = {name for name, view in shown.items() if view.memory.needs_operator}
     servers = tuple(replace(server, needs_operator=server.member in asking) for server in end.servers)
     stranded = spread.stranded(world, end.identifier, stored.latest_timeline(world.shared_store))
     return replace(end, servers=servers, stranded=stranded)
@@ -198,7 +208,7 @@ def _end(world: World, admin: ClusterStore, settled: float = 0.0) -> End:
         FinalServer(name, str(server.phase), server.streams, server.writable, tuple(server.wal),
                  tuple(server.slots.items()), server.timeline, server.identifier, len(server.waiting), server.upstream)
         for name, server in world.servers.items()
-        if name in NAMES
+        if name in world.nodes
     )  # fmt: skip
     return End(world.now, cluster.leader_name, servers, cluster.known_identifier, cluster.sync,
                cluster.failover_request is not None,

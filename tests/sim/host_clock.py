@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from pgctl.primitives.units import Wall
+from tests.sim import scheduler
 
 DRIFT = 0.001
 """The most by which a clock's rate is wrong: ten times what NTP lets pass, and a tenth of what a lease's margin bears."""
@@ -24,6 +25,9 @@ class HostClock:
 
     def wall(self) -> Wall:
         return Wall(self._wall() + self.wall_off)
+
+    def sleep(self, duration: float) -> None:
+        scheduler.sleep(duration)
 
     def run_at(self, rate: float) -> None:
         """From now on a second is shown as `rate` seconds."""

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from pgctl.model.settings import NEW_CLUSTER
 from tests.sim.logical_model import FEED
 from tests.sim.remote_model import SECTION
 
@@ -29,7 +30,15 @@ FREEZE, STALL, OPEN, EMPTIED = OF_SWARM = ("freeze machine", "stall disk", "open
 """Faults that only `swarm` draws."""
 SUSPECT, STALL_AT_LOCK, STALL_AT_SYNC, ISOLATE = OF_PROBES = ("suspect", "stall at lock", "stall at /sync", "isolate")
 """Faults of the mode `fast`: probes go unanswered for no reason; an agent stands still between a decision and its write."""
-KEPT, STRAY, GONE = "kept", "stray", "d"
+STALL_AT_JOB = "stall at job"
+SLOW_STORE, SLOW_CHECKPOINT = OF_DELAYS = ("slow store", "slow checkpoint")
+"""Faults of the swarm that delay, and break nothing."""
+LOSE_WITNESS = "lose witness"
+REQUESTS = ("switchover", "switchover", "scheduled switchover", "failover", "restart", "reinitialize")
+"""Orders that the swarm also draws several at a time."""
+WRITTEN_REQUEST = "written request"
+"""What becomes of a switchover or failover that is written into the DCS, and that no agent has checked."""
+KEPT, STRAY, GONE = "kept", "stray", "z"
 """Slots that `ignore_slots` matches, that belong to nobody, and of a member that comes and goes."""
 
 
@@ -194,7 +203,7 @@ TABLE: Mapping[Mode, Row] = {
     Mode.LOGICAL: Row({"slots": {FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}, version=160000),
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
     Mode.FAST: Row({"fast_failover": True}, more=(*OF_SWARM, *OF_PROBES)),
-    Mode.SWARM: Row(more=OF_SWARM),
+    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, LOSE_WITNESS)),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,
         Mode.WATCHED, Mode.LOGICAL, Mode.UPGRADE)  # fmt: skip
@@ -234,5 +243,7 @@ def document(mode: Mode, ttl: float, count: int = 0) -> dict[str, object]:
 
 
 def timing(ttl: float) -> dict[str, object]:
-    """Settings that fit this TTL."""
+    """Settings that fit this TTL; for that of a new cluster, its own."""
+    if ttl == NEW_CLUSTER["ttl"]:
+        return {name: NEW_CLUSTER[name] for name in ("ttl", "loop_wait", "retry_timeout")}
     return {"ttl": ttl, "loop_wait": min(10, round(ttl / 3)), "retry_timeout": max(1.0, ttl / 10)}

@@ -5,21 +5,14 @@ Agent and fence can each be killed or frozen; the server can crash and hang; the
 
 from dataclasses import dataclass
 
-from pgctl.ha.failover import awaited, candidates, crash_recovery, failsafe, serving
-from pgctl.ha.failover import request as failover_requests
-from pgctl.ha.replication import own_data
-from pgctl.ha.reporting import member_key
 from pgctl.ha.types.view import Lease
 from pgctl.model.cluster import Revision
-from pgctl.model.lsn import Lsn
 from pgctl.model.member import MemberName, Tags
-from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase
 from pgctl.primitives.units import Instant
 from tests.sim import stored
-from tests.sim.agent_model import Agent
-from tests.sim.failsafe_model import Disk
-from tests.sim.fence_model import FenceModel
+from tests.sim.agent import Agent, PromiseFile
+from tests.sim.fence_model import FenceProcess
 from tests.sim.host_clock import TOLERATED, HostClock
 from tests.sim.postgres_model import Server
 from tests.sim.record import (
@@ -33,6 +26,7 @@ from tests.sim.record import (
     WritesEnded,
 )
 from tests.sim.record_agents import AgentBegan, HostLost, ShutdownEnded
+from tests.sim.scheduler import Event
 from tests.sim.watchdog_model import DeviceModel, MarkModel
 from tests.sim.world import World
 
@@ -42,63 +36,46 @@ NOTICED_WITHIN = 0.5
 
 @dataclass(frozen=True)
 class Mutation:
-    """What is broken on purpose, to see that the checkers find it."""
+    """What is broken in the world on purpose, to see that the checkers find it. Tests break the agent by patching it."""
 
     no_fence: bool = False
-    ignores_lease: bool = False
-    """Deeds that can make the server writable do not ask for the lease."""
-    believes_longer: float = 0.0
-    """Seconds that the heartbeat adds to each renewal."""
-    forgets_promises: bool = False
-    """What an agent promised a leader without the store is not known to its next life."""
-    boot_ends_promises: bool = False
-    """An agent whose host has just booted does not wait for what it may have promised before."""
-    silence_ends_promises: bool = False
-    """A promise is dropped when its leader's host is unreachable."""
     rewinds_nothing: bool = False
     """pg_rewind reports success, and leaves the data as it is."""
-    silence_agrees: bool = False
-    """A leader without the store takes silence for consent."""
-    ignores_watchdog: bool = False
-    """A watchdog that is required is not asked for before a job."""
-    closes_watchdog_first: bool = False
-    """Whoever steps down closes the watchdog first."""
     reports_ahead: bool = False
     """A standby says that it has replayed more than it has."""
     sets_nothing_aside: bool = False
     """Data that has diverged is removed, whatever it holds."""
-    rebuilds_on_failure: bool = False
-    """A start that failed is taken for a reason to build the data again."""
-    reclaims_at_once: bool = False
-    """A leader by promises takes its key back on a lease that is nearly out."""
     never_resets: bool = False
     """The watchdog resets no machine."""
-    leader_compares_nothing: bool = False
-    """A primary writes `/sync` whatever its revision."""
-    candidate_compares_nothing: bool = False
-    """A standby acquires the leader lock and writes `/sync` whatever its revision."""
 
 
 SOUND = Mutation()
 
 
 class Node:
-    """`peers` are the other hosts, by name."""
+    """Most of its attributes are faults that are at work on it."""
 
     def __init__(self, world: World, name: str, *, bootstrap: dict[str, object], tags: Tags, mutation: Mutation) -> None:
         self.world, self.name, self.tags = world, MemberName(name), tags
         self.bootstrap, self.mutation = bootstrap, mutation
-        self.server = world.servers.setdefault(name, Server(name, self._opened, self._closed, self._renamed))
-        self.fence = FenceModel(self, broken=mutation.no_fence)
+        self.server = world.servers.setdefault(name, Server(name, self._opened, self._closed, self._renamed, self._exited))
+        self.postmaster_exit = Event()
+        """Is set when the postmaster that runs now, or else the next one, exits."""
+        self.fence = FenceProcess(self)
         self.device, self.mark, self.watchdog_mode = DeviceModel(self), MarkModel(), "off"
-        self.disk = Disk(forgets_promises=mutation.forgets_promises, boot_ends_promises=mutation.boot_ends_promises)
+        self.promise_file = PromiseFile(self)
         self.agent: Agent | None = None
-        self.peers: dict[str, Node] = {}
+        self.lives = 0
+        """How many agents have started here."""
+        self.postmaster_began = 0.0
+        self.loss_accepted = False
+        """Whether a person has overridden the gate for the data that were given up last."""
+        world.nodes[name] = self
         self.host_up = True
         self.clock = HostClock(lambda: world.now, world.clock.wall)
         self.cut_from_store = self.fail_jobs = self.slow_jobs = self.copies_incomplete = False
-        self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.stale_for = 0.0
-        self.probes = self.suspects = False
+        self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.slow_store = self.stale_for = 0.0
+        self.slow_checkpoints = self.suspects = False
         self.stalls_at: dict[type, float] = {}
         """Seconds for which its loop stands still before the next request of that kind."""
         self._released: set[Revision] = set()
@@ -109,33 +86,34 @@ class Node:
 
     @property
     def alive(self) -> bool:
-        return self.agent is not None and self.agent.alive
+        return self.agent is not None and self.agent.process.alive
 
     @property
     def frozen(self) -> bool:
-        return self.agent is not None and self.world.now < self.agent.frozen_until
+        return self.alive and self.world.now < self.agent.process.frozen_until
+
+    @property
+    def listens(self) -> bool:
+        """Whether its REST API accepts connections."""
+        return self.alive and self.agent.rest.listens
 
     def start_agent(self) -> None:
         if self.host_up and not self.alive:
             self.world.tell(f"{self.name}: agent starts")
             self.world.note(AgentBegan(self.world.now, self.name))
-            self.server.prepared = ""  # it settles what is left of an upgrade
+            self.lives += 1
             self.agent = Agent(self)
             self.agent.start()
 
     def kill_agent(self) -> None:
         if self.agent is not None:
-            self.agent.end()
+            self.agent.process.alive = False
 
     def end_frozen_agent(self) -> None:
         if self.alive:
             self.world.tell(f"{self.name}: the fence ends the agent")
             self.kill_agent()
             self.world.at(1.0, self.start_agent)  # as systemd does
-
-    def ring(self, delay: float = 0.0) -> None:
-        if self.agent is not None:
-            self.agent.ring(delay)
 
     # --- the server -------------------------------------------------------------------------------------------------
 
@@ -168,7 +146,6 @@ class Node:
                 return
             server.end_stop()
             self.world.note(ShutdownEnded(self.world.now, self.name, began))
-            self.ring()
 
         begin()
 
@@ -177,7 +154,6 @@ class Node:
         if not self.server.running:
             return False
         self.server.crash(how)
-        self.ring()
         return True
 
     def kill_backend(self) -> bool:
@@ -188,7 +164,6 @@ class Node:
         server.start_over("started over")
         number = server.starts
         self.world.at(self.world.random.uniform(0.05, 1.0), lambda: server.come_up() if server.starts == number else None)
-        self.ring()
         return True
 
     def remove_by_order(self) -> None:
@@ -203,7 +178,7 @@ class Node:
         self.server.vanish()
         self.server.frozen = False
         self.fence.lose()
-        self.disk.lose()
+        self.promise_file = PromiseFile(self)
         self.device.lose()
         self.mark.unlink()
         self.host_up = False
@@ -218,7 +193,7 @@ class Node:
         sync = stored.sync(self.world.shared_store)
         self.world.note(WritesBegan(self.world.now, server.name, how, tuple(server.wal), server.timeline, sync,
                                      server.identifier or ""))  # fmt: skip
-        if how == "started" and self.agent is not None and self.agent.settings.pause and not self.fence.armed:
+        if how == "started" and self.agent is not None and self.agent.settings.pause and not self.fence.record.armed:
             self.world.note(GuardsReleased(self.world.now, server.name, True))  # as it was before an ordered restart
 
     def _closed(self, server: Server, how: str) -> None:
@@ -226,53 +201,33 @@ class Node:
         self.world.note(WritesEnded(self.world.now, server.name, how))
         self.world.note(GuardsReleased(self.world.now, server.name, False))
 
+    def _exited(self) -> None:
+        self.postmaster_exit.set()
+        self.postmaster_exit = Event()
+
     def _renamed(self, server: Server) -> None:
         self.world.tell(f"{server.name}: synchronous_standby_names {server.names_text!r}")
         self.world.note(NamesSet(self.world.now, server.name, server.names_text))
 
-    # --- as others see it -------------------------------------------------------------------------------------------
+    # --- the network ------------------------------------------------------------------------------------------------
 
-    def silent(self, name: str) -> bool:
-        """Whether a question to that member gets no answer at all; a refused connection is one."""
-        other = self.peers.get(name)
-        return other is None or not other.host_up or other.frozen or not self.world.linked(self.name, name)
+    @property
+    def peers(self) -> dict[str, "Node"]:
+        return {name: other for name, other in self.world.nodes.items() if other is not self}
 
-    def ask(self, name: str, *, current: bool = False) -> PeerStatus:
-        other = self.peers.get(name)
-        agent = None if other is None or self.silent(name) or not other.alive else other.agent
-        if other is None or agent is None or agent.shown is None:
-            unserved = other is not None and not self.silent(name) and not other.alive
-            return PeerStatus(name, False, problem="no answer", unserved=unserved)
-        server, cluster = agent.shown.server, agent.shown.cluster
-        if (current or failover_requests.handover_near(agent.shown)) and (now := agent.driver.look()).phase is server.phase:
-            server = now  # its positions, which are asked for then
-        tags, withdrawn = (
-            agent.shown.host.tags,
-            crash_recovery.lets_others_lead(agent.shown) or serving.reported(agent.shown),
-        )
-        return PeerStatus(
-            name,
-            server.lsn is not None,
-            role=member_key.role(agent.shown),
-            state=member_key.state(agent.shown),
-            primary=server.phase is Phase.PRIMARY,
-            lsn=server.lsn or Lsn(0),
-            replayed=server.replay_lsn,
-            timeline=server.timeline,
-            wal_end=awaited.own_end(agent.shown),
-            tags=tags._replace(nofailover=True) if withdrawn else tags,
-            watchdog_failed=bool(agent.shown.host.watchdog_error),
-            up_to_date=cluster is None or cluster.leader is None or (current and server is not agent.shown.server),
-            identifier=server.system_identifier or "",
-            failsafe=agent.failsafe_active,
-            withdrawn=candidates.withdrawn(agent.shown) or "",
-            final=own_data.status(agent.shown).final,
-            unbound=failsafe.unbound(agent.shown, agent.promise.read(), Instant(other.clock.now())),
-            last_promotion=server.last_promotion,
-            detached=server.detached,
-            next_record_end=server.next_record_end,
-            live=False,
-        )
+    def answers_probes(self, sender: str) -> bool:
+        """Whether its kernel answers a handshake from that host."""
+        return self.host_up and not self.server.frozen and self.world.linked(sender, self.name)
+
+    @property
+    def reaches_dcs(self) -> bool:
+        world = self.world
+        return not self.cut_from_store and any(world.dcs_server_answers(self.name, name) for name in world.voters or [""])
+
+    def lateness(self) -> float:
+        """Seconds by which the next request from this host is late."""
+        random = self.world.random
+        return random.uniform(0.0, self.late_requests) if self.late_requests and random.random() < 0.5 else 0.0
 
     # --- the leader key ---------------------------------------------------------------------------------------------
 
@@ -286,7 +241,7 @@ class Node:
 
     def _believed(self) -> Lease:
         """The leader lock that my agent believes in, if it does."""
-        lease = self.agent.cell.read() if self.agent is not None and self.alive else Lease()
+        lease = self.agent.services.lease.read() if self.agent is not None and self.alive else Lease()
         return lease if lease.left(Instant(self.clock.now())) > TOLERATED else Lease()
 
     def others_leading(self) -> frozenset[str]:

@@ -1,25 +1,27 @@
 """What an operator does to a cluster, and what comes and goes there: wishes, settings, orders, slots made by hand.
 
-`faults` strikes with it as with everything else. The operator's own way to the store always works.
+`faults` strikes with it as with everything else. Requests go to the agents' REST API. The operator reaches the DCS and every
+host that is up.
 """
 
 from collections.abc import Callable
 from datetime import UTC, datetime
 
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha.types.view import ReinitRequest, RestartRequest
-from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, MemberName, State
 from pgctl.model.server import Phase
-from pgctl.model.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
+from pgctl.model.upgrade import BACK, IN_PLACE, LIVE, Step
 from pgctl.primitives.units import Seconds
-from pgctl.upgrade.rules import parts
-from tests.sim import modes
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall
+from tests.sim import modes, network
 from tests.sim.generators import Act
 from tests.sim.node import Node
+from tests.sim.record import ActBegan
 from tests.sim.record_agents import SlotChanged
 from tests.sim.remote_model import SECTION
+from tests.sim.scheduler import Process
 from tests.sim.world import World
 
 SOON = Seconds(1)
@@ -34,8 +36,10 @@ ODD: dict[float, tuple[str, object]] = {
     30.0: ("retry_timeout", 0),
 }
 """Settings that cannot be taken as written, by an act's number."""
-DROPPED_AFTER = 30.0
-"""Seconds after which an order that was not taken up is dropped."""
+PATIENCE = Seconds(60.0)
+"""Seconds that the operator waits for an answer."""
+WRITTEN = 8.0
+"""The number of an act whose switchover or failover is written into the DCS, unchecked, as by `patronictl`."""
 
 
 class Operator:
@@ -43,19 +47,20 @@ class Operator:
 
     def __init__(self, world: World, nodes: dict[str, Node], admin: ClusterStore) -> None:
         self._world, self._nodes, self._admin = world, nodes, admin
-        self._orders = 0
+        self._process = Process(world, network.OPERATOR)
+        self._client = network.client(world, network.OPERATOR, world.clock)
 
     def strikes(self, act: Act, node: Node) -> dict[str, Strike]:
         """What an act on a member comes to, by its kind."""
         return {
             "promote cluster": lambda: self.configure(standby_cluster=None),
             "demote cluster": lambda: self.configure(standby_cluster=SECTION),
-            "switchover": lambda: self._switch(node),
-            "scheduled switchover": lambda: self._switch(node, self._wall(act.number)),
-            "failover": lambda: self._ask_for(FailoverRequest(None, node.name)),
+            "switchover": lambda: self._switch(act, node),
+            "scheduled switchover": lambda: self._switch(act, node, self._wall(act.number)),
+            "failover": lambda: self._ask_for(act, FailoverRequest(None, node.name)),
             "pause": lambda: self._pause(act.lasts),
-            "restart": lambda: self._order(node, RestartRequest(self._next())),
-            "reinitialize": lambda: self._order(node, ReinitRequest(self._next(), force=act.number > 10)),
+            "restart": lambda: self._send(node, "POST", schema.RESTART, {}),
+            "reinitialize": lambda: self._reinitialize(act, node),
             "stray slots": lambda: self._slots(node, (modes.KEPT, modes.STRAY)),
             "gone member": self._come_and_go,
             "upgrade in place": self._upgrade,
@@ -76,52 +81,57 @@ class Operator:
         self._admin.write_config({**config, **changes}, budget=SOON)
         self._world.keep_leases()
 
-    def _next(self) -> int:
-        self._orders += 1
-        return self._orders
+    def _send(self, node: Node | None, method: str, path: str, body: dict[str, object]) -> bool:
+        """Sends a request to that member's agent, if it listens, and tells the answer in the story."""
+        if node is None or not node.listens:
+            return False
+        call = ApiCall(node.name, f"http://{node.name}:8008/patroni", method, path, body)
 
-    def _ask_for(self, request: FailoverRequest) -> None:
-        self._admin.write_failover_request(request, budget=SOON)
-        self._world.keep_leases()
+        def send() -> None:
+            (result,) = self._client.call_all((call,), budget=PATIENCE)
+            answer = f"{result.response.status} {result.response.text}" if result.response else result.problem
+            self._world.tell(f"{node.name} answers {method} {path}: {answer}")
 
-    def _switch(self, node: Node, at: datetime | None = None) -> bool:
+        self._process.spawn(path, send)
+        return True
+
+    def _reinitialize(self, act: Act, node: Node) -> bool:
+        body = {"force": act.number > 10, "accept_data_loss": act.number > 20}
+        return self._send(node, "POST", schema.REINITIALIZE, body)
+
+    def _ask_for(self, act: Act, request: FailoverRequest) -> None:
+        """Asks the leader, else the candidate or any member. If no agent answers, the request goes into the DCS."""
+        names = (self.leader, request.candidate, *self._nodes)
+        answering = [node for name in names if (node := self._nodes.get(name)) and node.listens and not node.frozen]
+        if act.number == WRITTEN or not answering:
+            now = self._world.now
+            self._world.note(ActBegan(now, modes.WRITTEN_REQUEST, "", now, order=True))
+            self._admin.write_failover_request(request, budget=SOON)
+            self._world.keep_leases()
+            return
+        at = request.scheduled_at
+        body = {"leader": request.leader, "candidate": request.candidate, "scheduled_at": at and at.isoformat()}
+        self._send(answering[0], "POST", schema.SWITCHOVER if request.switchover else schema.FAILOVER, body)
+
+    def _switch(self, act: Act, node: Node, at: datetime | None = None) -> bool:
         """To the member that is struck; where that one leads, to whoever is fit. Without a leader it would be a failover."""
         leader = self.leader
         if leader is None:
             return False
-        self._ask_for(FailoverRequest(leader, node.name if node.name != leader else None, at))
+        self._ask_for(act, FailoverRequest(leader, node.name if node.name != leader else None, at))
         return True
 
     def _upgrade(self, way: str = IN_PLACE, *, keep: bool = False) -> bool:
-        """As the leader's agent takes the order."""
-        cluster = self._admin.read(budget=SOON)
-        node = self._nodes.get(cluster.leader_name or "")
-        under_way = cluster.upgrade.open or cluster.upgrade.keeper != ""
-        if node is None or not node.server.writable or under_way or cluster.settings.pause:
+        node = self._nodes.get(self.leader or "")
+        if node is None:
             return False
-        to = node.server.version // 10000 + 2
-        plan = UpgradePlan(to, way, leader=node.name, old=node.server.identifier or "", former=node.server.version // 10000)
-        if way == LIVE:
-            first, copies = parts.assign(cluster, node.name, self._roomy())
-            if first is None or self._nodes[first].tags.nofailover:
-                return False
-            plan = plan._replace(first=first, copies=copies, back=node.name if keep else "", format=FORMAT)
-        return self._order_upgrade(cluster, plan)
-
-    def _order_upgrade(self, cluster: Cluster, plan: UpgradePlan) -> bool:
-        self._admin.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=SOON)
-        self._world.keep_leases()
-        return True
+        body = {"to": node.server.version // 10000 + 2, "way": way, "way_back": keep, "copies": self._roomy()}
+        return self._send(node, "POST", schema.UPGRADE, body)
 
     def _go_back(self) -> bool:
-        cluster = self._admin.read(budget=SOON)
-        found, node = cluster.upgrade, self._nodes.get(cluster.leader_name or "")
-        if not found.keeper or found.back_step != Step.FOLLOWING or cluster.settings.pause:
-            return False
-        if node is None or not node.server.writable or cluster.member(MemberName(found.keeper)) is None:
-            return False
-        copies = parts.able_to_clone(cluster, (node.name, found.keeper), self._roomy())
-        return self._order_upgrade(cluster, found.turned(Step.FOLLOWING)._replace(copies=copies))
+        kept = self._admin.read(budget=SOON).upgrade.keeper != ""
+        body = {"way": BACK, "copies": self._roomy()}
+        return kept and self._send(self._nodes.get(self.leader or ""), "POST", schema.UPGRADE, body)
 
     def _roomy(self) -> list[str]:
         """Who has room for a copy of another version's data."""
@@ -132,7 +142,8 @@ class Operator:
         cluster = self._admin.read(budget=SOON)
         found = cluster.upgrade
         if found.keeper and found.step == Step.DONE:
-            self._order_upgrade(cluster, found._replace(back_step=Step.GIVEN_UP, fault=""))
+            given_up = found._replace(back_step=Step.GIVEN_UP, fault="")
+            self._admin.write_upgrade(given_up, expect=cluster.revision("upgrade"), budget=SOON)
         self._world.at(3.0, self.finish_upgrades)
 
     def _wall(self, after: float) -> datetime:
@@ -154,21 +165,6 @@ class Operator:
 
         self._world.at(act.lasts, mend)
 
-    def _order(self, node: Node, order: RestartRequest | ReinitRequest) -> bool:
-        """An order that was not taken up in time is dropped."""
-        agent = node.agent
-        if agent is None or not agent.alive or agent.order is not None:
-            return False
-        agent.order = order
-        agent.ring()
-
-        def drop() -> None:
-            if agent.order is order:
-                agent.order = None
-
-        self._world.at(DROPPED_AFTER, drop)
-        return True
-
     def _slots(self, node: Node, names: tuple[str, ...]) -> bool:
         """Somebody makes slots by hand."""
         up = node.server.phase in (Phase.PRIMARY, Phase.STANDBY)
@@ -180,7 +176,7 @@ class Operator:
     def _come_and_go(self) -> None:
         """Another member registers, and is never heard of again; its slots are retained for a while."""
         self.configure(member_slots_ttl=RETAINED)
-        found = Member(MemberName(modes.GONE), "postgres://d:5432/postgres", "http://d:8008/patroni", state=State.STOPPED)
+        found = Member(MemberName(modes.GONE), "postgres://z:5432/postgres", "http://z:8008/patroni", state=State.STOPPED)
         self._admin.write_member(found, ttl=Seconds(5), budget=SOON)
         self._world.keep_leases()
         for node in self._nodes.values():

@@ -21,7 +21,9 @@ from pgctl.model.server import (
     ControlData,
     KeptNames,
     Phase,
+    Positions,
     Postmaster,
+    ReplacedData,
     RestoredBackup,
     ServerState,
     Slot,
@@ -60,6 +62,8 @@ class Server:
     closed: Callable[["Server", str], None] = lambda server, how: None
     renamed: Callable[["Server"], None] = lambda server: None
     """Hears of other synchronous_standby_names in force."""
+    exited: Callable[[], None] = lambda: None
+    """Hears that its postmaster has exited."""
     identifier: str | None = None
     wal: list[int] = field(default_factory=list)
     timeline: int = 1
@@ -110,6 +114,11 @@ class Server:
     can_rewind: bool = True
     set_aside: list[list[int]] = field(default_factory=list)
     """The logs of data directories that were kept when a copy took their place."""
+    replaced: "Server | None" = None
+    """The data that a clone replaces, until the agent removes them or puts them back."""
+    replaced_end: WalEnd | None = None
+    cloning: bool = False
+    """The clone that replaces them is not complete."""
     vanished: bool = False
     """Its host is lost: nobody is told of it."""
     flushed: int = 0
@@ -154,6 +163,11 @@ class Server:
     @property
     def writable(self) -> bool:
         return self.phase is Phase.PRIMARY and not self.apart
+
+    @property
+    def kept_logs(self) -> list[list[int]]:
+        """The logs that lie beside the data directory."""
+        return [*self.set_aside, *([self.replaced.wal] if self.replaced else [])]
 
     @property
     def still(self) -> bool:
@@ -212,10 +226,21 @@ class Server:
     def look(self, senders: tuple[WalSender, ...] = ()) -> ServerState:
         """What a probe finds. The marks of an upgrade are files, so it finds them in every phase."""
         state, former, copy = self._state(senders), self._former(), self._copied()
+        if self.replaced is not None and not self.cloning:
+            state = replace(state, replaced_data=ReplacedData("beside", self.replaced_end), history=self.history())
         begun = self.cut_at == self.flushed and not self.writable and not self.streams
         return replace(state, prepared_upgrade=self.prepared, upgraded_from=former, upgraded_copy=copy,
-                       kept_settings=self.kept_settings, kept_names=self.kept_names,
+                       kept_settings=self.kept_settings, kept_names=self.kept_names, last_promotion=self.last_promotion,
                        next_record_end=position(self.flushed + 1) if begun else None)  # fmt: skip
+
+    def positions(self) -> Positions | None:
+        """What a query for the WAL positions returns; None if the agent gets no answer."""
+        if self.phase not in (Phase.PRIMARY, Phase.STANDBY) or self.still or self.refuses_login:
+            return None
+        state = self._state(())
+        return Positions(
+            state.phase, state.postmaster.start_time, state.lsn, state.receive_lsn, state.replay_lsn, timeline=state.timeline
+        )
 
     def _state(self, senders: tuple[WalSender, ...]) -> ServerState:
         if (self.hung and self.running) or self.phase in (Phase.STARTING, Phase.STOPPING):
@@ -236,7 +261,7 @@ class Server:
         reached = self.end(len(self.wal) if standby and self.stalled else self.flushed)  # a standby tells what is written
         return ServerState(
             self.phase,
-            postmaster=Postmaster(1, self.born) if self.running else None,
+            postmaster=Postmaster(1, self.born, f"start {self.born}") if self.running else None,
             version=self.version,
             system_identifier=self.identifier,
             timeline=self.timeline if up else None,
@@ -313,6 +338,7 @@ class Server:
             self.phase = Phase.STOPPING
         elif self.phase is Phase.STARTING:
             self.phase = Phase.DOWN
+            self.exited()
 
     def finish(self) -> None:
         """The last checkpoint of a clean stop: from here on it is one, whatever comes."""
@@ -325,6 +351,7 @@ class Server:
         if self.phase is Phase.STOPPING:
             self.finish()
             self.phase, self.streams, self.hung = Phase.DOWN, False, False
+            self.exited()
 
     def checkpoint(self) -> None:
         self.control_timeline, self.checkpoint_at = self.timeline, len(self.wal)
@@ -334,6 +361,7 @@ class Server:
             self._close(how)
             self.flushed = len(self.wal)
             self.phase, self.streams, self.hung = Phase.DOWN, False, False
+            self.exited()
 
     def start_over(self, how: str) -> None:
         """One of its processes was killed: the postmaster ends the others, and starts its server again as what it was."""
@@ -386,12 +414,10 @@ class Server:
         self.made_of = (self.identifier, former)
         self.control = "shut down"
 
-    def stand_apart(self, timeline: int) -> None:
-        """It is to follow a server of another version; on another timeline, if one is given."""
-        self.apart, self.published = True, False
-        if timeline:
-            self.switches = [*self.switches, (self.timeline, len(self.wal))]
-            self.timeline = self.control_timeline = timeline
+    def begin_timeline(self, timeline: int) -> None:
+        """A stopped server of the former version begins a timeline of its own, before it follows the new one."""
+        self.switches = [*self.switches, (self.timeline, len(self.wal))]
+        self.timeline = self.control_timeline = timeline
 
     def cancel(self, record: int) -> None:
         """A client that waits for standbys no longer: its commit stands, and was never acknowledged by them."""
@@ -424,6 +450,13 @@ class Server:
         self.copy_from(snapshot)
         self.control, self.checkpoint_at, self.slots = snapshot.control, snapshot.checkpoint_at, dict(snapshot.slots)
         self.kept_settings = snapshot.kept_settings
+
+    def put_back_replaced(self) -> None:
+        """The data of a stopped server become what they were before the clone."""
+        if self.replaced is not None:
+            self.put_back(self.replaced)
+            self.incomplete = self.replaced.incomplete
+        self.replaced, self.cloning = None, False
 
     def recover(self, timeline: int) -> None:
         """The recovery of a restored backup, to the end of its own WAL; it leaves a stopped primary."""

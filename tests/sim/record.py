@@ -214,10 +214,11 @@ class NamesSet:
 
 @dataclass(frozen=True, slots=True)
 class RequestSet:
-    """`/failover` holds this revision of a request now, or nothing (0)."""
+    """`/failover` holds this revision of a request now, or nothing (0). It is `due` then, if it is scheduled."""
 
     at: float
     revision: int
+    due: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,8 +316,19 @@ class FailsafeExtended:
     named: frozenset[str]
 
 
+@dataclass(frozen=True, slots=True)
+class Reachable:
+    """From now on these members reach the DCS. `can_serve`: clients must be able to commit soon (see `reachability`)."""
+
+    at: float
+    members: frozenset[str]
+    can_serve: bool
+    ttl: float
+
+
 Event = (
     AgentEvent
+    | Reachable
     | Promised
     | KeyRequested
     | FailsafeSet

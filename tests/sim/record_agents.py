@@ -215,8 +215,43 @@ class StatusTaken:
     ttl: float = 5.0
 
 
+@dataclass(frozen=True, slots=True)
+class UnexpectedError:
+    """A thread of an agent has logged an exception that nobody foresaw, or has died of it."""
+
+    at: float
+    member: str
+    traceback: str
+
+
+@dataclass(frozen=True, slots=True)
+class DataGivenUp:
+    """A rewind or a clone begins to replace a member's data. `listed`: `/sync` names it. `awaited`: in strict mode the new
+    data come from the leader. `overridden`: a person has accepted the loss.
+    """
+
+    at: float
+    member: str
+    listed: bool
+    awaited: bool = False
+    overridden: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class LogDiscarded:
+    """A member's former log is gone for good, with so many acknowledged commits that no running host has."""
+
+    at: float
+    member: str
+    last_copies: int
+    overridden: bool = False
+
+
 AgentEvent = (
     AgentBegan
+    | DataGivenUp
+    | LogDiscarded
+    | UnexpectedError
     | HostLost
     | ShutdownEnded
     | JobEnded

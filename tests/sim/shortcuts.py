@@ -1,20 +1,57 @@
 """Halves the CPU time of a history without changing it. `test_simulator` compares histories with and without."""
 
 import copy
+import dataclasses
 import gc
 import inspect
 import json
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import lru_cache
+from operator import attrgetter
 from unittest.mock import patch
 
+import pgctl.agent.wiring  # noqa: F401 - so that all modules of the agent are loaded below
 from pgctl.dcs import keys
-from pgctl.model import events, settings
+from pgctl.model import events, member, settings, sync
 from pgctl.model.documents import cluster as cluster_documents
 
+
+@lru_cache(100)
+def _layout(kind: type) -> tuple[attrgetter, dict[str, int]] | None:
+    """How to read all fields of a dataclass, and the place of each among its arguments."""
+    fields = dataclasses.fields(kind)
+    if len(fields) < 2 or any(each.kw_only or not each.init for each in fields):
+        return None
+    return attrgetter(*(each.name for each in fields)), {each.name: place for place, each in enumerate(fields)}
+
+
+def _replace(value, /, **changes):
+    """As `dataclasses.replace`, without its loop over all fields."""
+    layout = _layout(type(value))
+    if layout is None:
+        return dataclasses.replace(value, **changes)
+    arguments = list(layout[0](value))
+    for name, changed in changes.items():
+        arguments[layout[1][name]] = changed
+    return type(value)(*arguments)
+
+
+_FASTER = {
+    id(dataclasses.replace): _replace,
+    id(member.slot_name): lru_cache(100)(member.slot_name),
+    id(sync.cut): lru_cache(100)(sync.cut),
+}
 _taken = lru_cache(2000)(lambda text, take=settings._take: take(json.loads(text)))
 _CACHED = (
+    *(
+        (module, name, _FASTER[id(value)])
+        for path, module in tuple(sys.modules.items())
+        if path.startswith(("pgctl.ha.", "pgctl.agent.", "pgctl.model.", "tests.sim.postgres_model"))
+        for name, value in vars(module).items()
+        if id(value) in _FASTER
+    ),
     (events, "read", lru_cache(500)(events.read)),
     (keys, "member_name", lru_cache(200)(keys.member_name)),
     (settings, "_take", lambda document: tuple(map(copy.copy, _taken(json.dumps(document, default=dict))))),

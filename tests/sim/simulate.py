@@ -4,7 +4,6 @@ live, in turn.
 """
 
 import argparse
-import logging
 import multiprocessing
 import sys
 from collections.abc import Iterable, Iterator
@@ -51,7 +50,6 @@ def main() -> int:
     parser.add_argument("--more", action="append", default=[], metavar="ACT", help="draw it as often as all others together")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()
-    logging.disable()  # the story tells what happened
     tasks = list(product(range(options.start, options.start + options.count), options.modes, [tuple(options.more)]))
     began, failed = SystemClock().now(), 0
     tally = Tally()

@@ -3,6 +3,8 @@
 from typing import Any
 
 from pgctl.model.server import Phase
+from tests.sim.modes import Mode
+from tests.sim.record import WritesBegan
 
 FAR = 128
 """Records whose replay takes so long that another member should lead."""
@@ -23,6 +25,20 @@ def of(world: Any) -> tuple[frozenset[str] | None, frozenset[str]]:
         return None, hold  # its data is gone, and with it the knowledge of where on its branch the record was
     have = (name for name in hold if _has(world.servers[name], at, number))
     return frozenset(have), hold
+
+
+def last_copies(world: Any, log: list[int]) -> int:
+    """How many acknowledged commits of a discarded log are on no host that is up. Those that a promotion gave up are left
+    out: the latest primary never had them.
+    """
+    running = (server for server in world.servers.values() if not server.vanished)
+    only_here = set(log).difference(*(each for server in running for each in (server.wal, *server.kept_logs)))
+    latest = next((event for event in reversed(world.record.events) if isinstance(event, WritesBegan)), None)
+    if not only_here or latest is None or Mode.STANDBY in world.record.modes:
+        return 0
+    since = {number for at, number, _ in world.record.acknowledged if at >= latest.at}
+    acknowledged = {number for _, number, _ in world.record.acknowledged}
+    return len(only_here & acknowledged & since.union(latest.log))
 
 
 def fitter(world: Any, holder: str, latest: int, *, asked: bool = False) -> frozenset[str]:

@@ -10,29 +10,50 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from tests.sim import generators, modes
-from tests.sim.generators import LEADER, NAMES, OTHER, SYNCHRONOUS, Act, Plan
-from tests.sim.modes import EMPTIED, FREEZE, OPEN, STALL, Mode
+from tests.sim.generators import FIVE, LEADER, NAMES, OTHER, SYNCHRONOUS, WITNESS, Act, Plan
+from tests.sim.modes import EMPTIED, FREEZE, OPEN, SLOW_CHECKPOINT, SLOW_STORE, STALL, Mode
 
 SETUP_TTL = 9.0
 REPLICATION = (Mode.SYNCHRONOUS, Mode.SYNCHRONOUS, Mode.QUORUM, Mode.QUORUM, Mode.ASYNCHRONOUS)
 CHANCES = {Mode.FAILSAFE: 0.6, Mode.STRICT: 0.3, Mode.LOGICAL: 0.15}
 TAGS = (("nosync", True), ("clonefrom", True), ("sync_priority", 2), ("failover_priority", 2), ("noloadbalance", True))
+AS_SET_UP = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), probes=True)
 
 
 class Story(NamedTuple):
     acts: tuple[Act, ...]
     mode: Mode | None = None
     beside: tuple[Mode, ...] = ()
+    as_set_up: bool = False
+    """It needs the settings of `setup`."""
 
 
 ONLY_STANDBYS_BOOT = (Act(12, "lose host", SYNCHRONOUS, 3), Act(12, "lose host", OTHER, 3), Act(12, "lose host", LEADER, 66))
 """A power cut that the leader's host does not survive."""
+SLOW_AFTER_OUTAGE = Story(
+    (
+        *(Act(0, "lose host", member, 85) for member in (OTHER, SYNCHRONOUS)),
+        Act(0, SLOW_STORE, LEADER, 85, number=30.0),
+        Act(12, "cut store from all", LEADER, 14),
+    ),
+    as_set_up=True,
+)
+"""The only member that is left loses its lease, and the DCS is slow when it returns."""
+LOST_DURING_RESTART = Story(
+    (Act(0, SLOW_CHECKPOINT, LEADER, 65), Act(1, "restart", LEADER), Act(3, "lose host", SYNCHRONOUS, 62)), as_set_up=True
+)
+TWO_SWITCHOVERS = Story((Act(0, "switchover", SYNCHRONOUS), Act(0.05, "switchover", OTHER)), Mode.SYNCHRONOUS)
+CANDIDATE_REBOOTS = Story((Act(0, "scheduled switchover", OTHER, number=60.0), Act(2, "lose host", OTHER, 40)))
 STORIES = (
     Story((Act(0, "cut store from all", LEADER, 40), Act(20, "crash server", LEADER)), beside=(Mode.FAILSAFE,)),
     Story((Act(0, FREEZE, LEADER, 45), Act(0, "cut store", OTHER, 50)), Mode.QUORUM),
     Story((Act(0, OPEN, LEADER, 15), *ONLY_STANDBYS_BOOT), Mode.SYNCHRONOUS),
     Story((Act(0, STALL, SYNCHRONOUS, 14), Act(25, STALL, SYNCHRONOUS, 30)), Mode.SYNCHRONOUS),
     Story((Act(0, "power cut", LEADER, 8), Act(4, EMPTIED, LEADER))),
+    SLOW_AFTER_OUTAGE,
+    LOST_DURING_RESTART,
+    TWO_SWITCHOVERS,
+    CANDIDATE_REBOOTS,
 )
 
 
@@ -47,12 +68,13 @@ def draw(seed: int, more: tuple[str, ...] = ()) -> Plan:
     """One in three has the settings of `setup`, as far as its story lets it. Even seeds tell the stories in turn."""
     rng = random.Random(f"swarm {seed}")
     story = Story(()) if seed % 2 or more else STORIES[seed // 2 % len(STORIES)]
-    found = Plan(SETUP_TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,)) if rng.random() < 1 / 3 else _any(rng)
+    found = AS_SET_UP if rng.random() < 1 / 3 or story.as_set_up else _any(rng)
     mode, beside = story.mode or found.mode, {*found.beside, *story.beside}
     # Without synchronous replication nothing keeps a machine that resumes from acknowledging commits.
     kinds = (
         modes.FAULTS
         + modes.ORDERS
+        + 3 * modes.OF_DELAYS
         + 3 * tuple(each for each in modes.OF_SWARM if each != FREEZE or mode != Mode.ASYNCHRONOUS)
     )
     if story.acts:
@@ -60,8 +82,26 @@ def draw(seed: int, more: tuple[str, ...] = ()) -> Plan:
         acts = [replace(act, at=begin + act.at) for act in story.acts]
     else:
         acts = generators.any_acts(rng, (*rng.sample(kinds, rng.randint(2, 6)), *more), "")
+        acts += generators.overlapping_requests(rng) if rng.random() < 1 / 3 else []
     beside -= {Mode.STRICT} if mode is Mode.ASYNCHRONOUS else set()
-    return replace(found, mode=mode, beside=tuple(sorted(beside)), acts=tuple(sorted(acts, key=lambda act: act.at)))
+    found = replace(found, mode=mode, beside=tuple(sorted(beside)), acts=tuple(sorted(acts, key=lambda act: act.at)))
+    return found if story.acts else _on_hosts(rng, found)
+
+
+def _on_hosts(rng: random.Random, plan: Plan) -> Plan:
+    """One cluster in four has five members, and one in four has two and a witness. The DCS then runs on those hosts."""
+    members = rng.choice((NAMES, NAMES, FIVE, NAMES[:2]))
+    if members == NAMES:
+        return plan
+    acts = []
+    for act in plan.acts:
+        member, other = rng.sample(members, 2)
+        acts.append(replace(act, member=member if act.member in NAMES else act.member, other=other))
+    if members == FIVE:
+        return replace(plan, acts=tuple(acts), members=members, voters=members)
+    acts.append(Act(rng.uniform(5, generators.SPAN), modes.LOSE_WITNESS, OTHER, rng.choice(generators.LASTING)))
+    acts.sort(key=lambda act: act.at)
+    return replace(plan, acts=tuple(acts), members=members, voters=(*members, WITNESS))
 
 
 def draw_with_probes(seed: int, more: tuple[str, ...] = ()) -> Plan:
@@ -73,7 +113,8 @@ def draw_with_probes(seed: int, more: tuple[str, ...] = ()) -> Plan:
     acts = generators.any_acts(rng, (*others, *modes.OF_PROBES, modes.SUSPECT, "cut link", *more), "")
     acts = [replace(act, member=SYNCHRONOUS) if act.member == act.other or rng.random() < 0.3 else act for act in acts]
     beside = (*found.beside, Mode.FAST) if seed % 4 != 3 else found.beside
-    return replace(found, mode=mode, beside=beside, probes=True, acts=tuple(sorted(acts, key=lambda act: act.at)))
+    acts.sort(key=lambda act: act.at)
+    return _on_hosts(rng, replace(found, mode=mode, beside=beside, probes=True, acts=tuple(acts)))
 
 
 def _any(rng: random.Random) -> Plan:

@@ -327,7 +327,7 @@ def test_what_cannot_be_judged_does_not_pass() -> None:
     assert {found[invariant.name] for invariant in checkers.INVARIANTS if invariant.end and invariant.name in found} == {
         Result.UNKNOWN
     }
-    assert set(results(Record()).values()) == {Result.UNKNOWN}
+    assert {name for name, result in results(Record()).items() if result is not Result.UNKNOWN} == {"no unexpected error"}
 
 
 @pytest.mark.parametrize("mode", list(Mode))

@@ -72,7 +72,7 @@ def test_a_leader_whose_lease_was_revoked_takes_its_key_back() -> None:
 @pytest.mark.parametrize("member", [LEADER, *NAMES])
 def test_a_switchover_moves_the_leader_lock_whoever_is_struck(kind: str, member: str) -> None:
     """The member that leads is not its own candidate: the order then names nobody."""
-    holders = [line.split()[-1] for line in story_of(Act(10.0, kind, member)) if "leader key: " in line]
+    holders = [line.split()[-1] for line in story_of(Act(10.0, kind, member, number=5.0)) if "leader key: " in line]
     first, nobody, second = holders
     assert nobody == "nobody" and second != first and member in {LEADER, first, second}
 

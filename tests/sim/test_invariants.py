@@ -10,8 +10,21 @@ from tests.sim import test_checkers as checked
 from tests.sim import test_checkers_agents as agents
 from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.modes import STALL, STRAY, Mode
-from tests.sim.record import ActBegan, DataRemoved, Event, HandedOver, KeySet, Record, SyncSet, WritesBegan, WritesEnded
-from tests.sim.record_agents import SlotChanged, StatusTaken, TimelineTaken
+from tests.sim.record import (
+    ActBegan,
+    DataRemoved,
+    Event,
+    HandedOver,
+    JobStarted,
+    KeySet,
+    Reachable,
+    Record,
+    RequestSet,
+    SyncSet,
+    WritesBegan,
+    WritesEnded,
+)
+from tests.sim.record_agents import DataGivenUp, LogDiscarded, SlotChanged, StatusTaken, TimelineTaken, UnexpectedError
 from tests.sim.test_checkers import A_LEADS, FAILOVER, ended, in_mode, record, results
 
 
@@ -38,6 +51,17 @@ def counterexamples() -> dict[str, list[Record]]:
 
 
 OTHERS = {
+    "clients commit again in time": record(*FAILOVER, Reachable(7, frozenset("b"), True, 9.0)),
+    "no primary stopped for nothing": record(
+        *A_LEADS,
+        JobStarted(5, "a", "Stop", "lead.70", False),
+        WritesEnded(6, "a", "stopped"),
+        WritesBegan(9, "a", "started", ()),
+    ),
+    "a scheduled switchover is kept": record(*A_LEADS, RequestSet(3, 7, due=60), RequestSet(9, 0)),
+    "the last copy of a commit is kept": record(*FAILOVER, LogDiscarded(7, "a", 1)),
+    "a member in /sync keeps its data": in_mode(Mode.SYNCHRONOUS, *FAILOVER, DataGivenUp(7, "a", listed=True)),
+    "no unexpected error": record(*FAILOVER, UnexpectedError(7, "a", "KeyError")),
     "a synchronous standby takes over": in_mode(
         Mode.SYNCHRONOUS, *A_LEADS, SyncSet(2, checked.AB), ActBegan(5, "lose host", "a", 90)
     ),

@@ -1,14 +1,26 @@
-"""The checkers can fail: each guard broken on purpose violates the invariant that it keeps, at a fixed seed.
+"""The checkers can fail: each guard broken on purpose violates the invariant that it keeps, with seed 1.
 
 The same histories with the guards whole break nothing; so it is the guard that is seen.
 """
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
+from pgctl.agent import leadership
+from pgctl.agent.driver import Driver
+from pgctl.agent.fencing.watchdog import Watchdog
+from pgctl.agent.shared.failsafe_promise import SharedPromise
+from pgctl.agent.shared.lease import SharedLease
+from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.ha.replication import foreign_timeline
+from pgctl.ha.retries import Retries
+from pgctl.ha.types.effects import APPLIED, EffectOutcome, HoldLease, RefuseRequest, StartJob, WriteSync
+from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
+from pgctl.model.failsafe import Ping, Promise
+from pgctl.model.server import Phase
 from tests.sim import generators, modes
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
@@ -17,12 +29,18 @@ from tests.sim.node import SOUND, Mutation
 from tests.sim.test_simulator import RARE, STRANDED
 
 
-def frozen_agents(seed: int) -> Plan:
-    return generators.draw(seed, kinds=("freeze agent", "kill agent"))
+def frozen_leader(seed: int) -> Plan:
+    return Plan(5.0, "", (Act(10.0 + seed / 4, "freeze agent", LEADER, 20.0),))
+
+
+def failing_leader(seed: int) -> Plan:
+    """Its server crashes, and does not start again."""
+    acts = (Act(10.0, "fail jobs", LEADER, 45.0), Act(10.1 + seed, "crash server", LEADER))
+    return Plan(30.0, "", acts, primary_start_timeout=4.0)
 
 
 def cut_leaders(seed: int) -> Plan:
-    return generators.draw(seed, kinds=("cut store",))
+    return Plan(5.0, "", (Act(10.0 + seed / 4, "cut store", LEADER, 20.0),))
 
 
 def leases_ended_early(seed: int) -> Plan:
@@ -31,15 +49,10 @@ def leases_ended_early(seed: int) -> Plan:
     return Plan(15.0, "", acts)
 
 
-def stuck_restart(seed: int) -> Plan:
-    """A primary's restart takes longer than its lease lasts, and the fence looks away just then, as it may once."""
-    acts = (
-        Act(10.0, "slow stop", LEADER, 60.0, number=3.5 + seed / 10),
-        Act(10.1, "restart", LEADER),
-        Act(10.2, "cut store", LEADER, 25.0),
-        Act(13.2, "freeze fence", LEADER, 4.9),
-    )
-    return Plan(5.0, "", acts)
+def late_promotion(seed: int) -> Plan:
+    """The candidate has the lock, and stands still before its promotion for longer than the lease lasts."""
+    acts = (Act(9.0, modes.STALL_AT_JOB, "a", 45.0), Act(10.0, "switchover", "a"), Act(13.0, "cut store", "a", 45.0))
+    return Plan(30.0, "", acts, first="b")
 
 
 def forgotten_promise(seed: int) -> Plan:
@@ -117,7 +130,8 @@ def diverged_primary(seed: int) -> Plan:
 def with_fast_failover(*acts: Act) -> Plan:
     """With seed 1 b leads, and c is synchronous. The link between the two is cut, so that each suspects the other."""
     cut = Act(10.0, "cut link", "b", 20.0, "c")
-    return Plan(15.0, "", (cut, *acts), Mode.SYNCHRONOUS, after=3.0, beside=(Mode.FAST,), probes=True)
+    tags = (("c", "sync_priority", 2),)
+    return Plan(15.0, "", (cut, *acts), Mode.SYNCHRONOUS, after=3.0, beside=(Mode.FAST,), tags=tags, probes=True)
 
 
 def late_candidate(seed: int) -> Plan:
@@ -136,66 +150,146 @@ def late_leader(seed: int) -> Plan:
     )
 
 
+# --- the agent's code, broken on purpose --------------------------------------------------------------------------------
+
+
+def ignores_lease(monkeypatch):
+    monkeypatch.setattr(leadership, "may_write", lambda services, settings: True)
+
+
+def takes_any_answer_for_the_lock(monkeypatch):
+    def take(services, request, settings, budget, take=leadership.take):
+        if take(services, request, settings, budget).outcome is not EffectOutcome.APPLIED:
+            services.lease.hold(services.clock.now() + settings.ttl, settings.margin)
+        return APPLIED
+
+    monkeypatch.setattr(leadership, "take", take)
+
+
+def releases_only_in_its_mind(monkeypatch):
+    monkeypatch.setattr(leadership, "release", lambda services, request, budget: services.lease.give_up() or APPLIED)
+
+
+def renews_only_in_its_mind(monkeypatch):
+    def renew(self, ttl, renew=LeaseRenewer.renew):
+        if renew(self, ttl).outcome is EffectOutcome.UNKNOWN:
+            self._move_fence(self._lease.extend(self._lease.token(), self._clock.now() + ttl, self._clock.now()))
+        return APPLIED
+
+    monkeypatch.setattr(LeaseRenewer, "renew", renew)
+
+
+def performing(monkeypatch, change):
+    """The driver performs `change(driver, request)` in the place of each request."""
+    perform = Driver.perform
+    monkeypatch.setattr(Driver, "perform", lambda self, request: perform(self, change(self, request)))
+
+
+def starts_no_stop(monkeypatch):
+    def change(driver, request):
+        return RefuseRequest("") if isinstance(request, StartJob) and isinstance(request.job, Stop) else request
+
+    performing(monkeypatch, change)
+
+
+def compares_nothing(monkeypatch, phase):
+    """A member whose server is in that phase acquires the lock and writes `/sync` whatever its revision."""
+
+    def change(driver, request):
+        if driver._services.published_state.last_view.server.phase is not phase:
+            return request
+        if isinstance(request, WriteSync):
+            return replace(request, revision=None)
+        return replace(request, guard={}) if isinstance(request, HoldLease) else request
+
+    performing(monkeypatch, change)
+
+
+def rebuilds_on_failure(monkeypatch):
+    def change(driver, request):
+        failures = driver._services.published_state.last_view.recall(Retries).start_failures
+        if failures and isinstance(request, StartJob) and isinstance(request.job, StartStandby):
+            return StartJob(Rebuild(rule="down.60", source=request.job.conf.upstream, conf=request.job.conf))
+        return request
+
+    performing(monkeypatch, change)
+
+
+def believes_longer(monkeypatch):
+    extend = SharedLease.extend
+    monkeypatch.setattr(SharedLease, "extend", lambda self, token, until, *more: extend(self, token, until + 10, *more))
+
+
+def reclaims_at_once(monkeypatch):
+    """A leader by promises does not know when its lease in the DCS ends."""
+    read = SharedLease.read
+    monkeypatch.setattr(SharedLease, "read", lambda self: replace(read(self), session=None))
+
+
+NO_PROMISE = Promise(0, Ping("", "", ""))
+
+
+def forgets_promises(monkeypatch):
+    """A new agent takes it that no promise stands, also after a boot."""
+    monkeypatch.setattr(SharedPromise, "load", lambda self, now: setattr(self, "_promise", NO_PROMISE))
+
+
+def silence_ends_promises(monkeypatch):
+    def read(self):
+        leader = self._promise and self._promise.ping and self._record._node.peers.get(self._promise.ping.name)
+        if leader and not leader.host_up:
+            self._promise = NO_PROMISE
+        return self._promise
+
+    monkeypatch.setattr(SharedPromise, "read", read)
+
+
+def silence_agrees(monkeypatch):
+    ask = leadership.ask_members
+    monkeypatch.setattr(leadership, "ask_members", lambda *given: replace(ask(*given), refused=()))
+
+
+def ignores_watchdog(monkeypatch):
+    monkeypatch.setattr(Watchdog, "required", False)
+
+
+def closes_watchdog_first(monkeypatch):
+    def change(driver, request):
+        if isinstance(request, StartJob) and isinstance(request.job, Stop):
+            driver._services.watchdog.close()
+        return request
+
+    performing(monkeypatch, change)
+
+
 MUTATIONS = [
-    pytest.param(
-        Mutation(candidate_compares_nothing=True), late_candidate, "synchronous commits kept", id="deposing upon any /sync"
-    ),
+    (ignores_lease, late_promotion, "one writable server"),
+    (takes_any_answer_for_the_lock, leases_ended_early, "only the key's holder is promoted"),
+    (releases_only_in_its_mind, failing_leader, "key released when start fails"),
+    (renews_only_in_its_mind, cut_leaders, "lease never believed too long"),
+    (starts_no_stop, planned, "requests come to an end"),
+    (partial(compares_nothing, phase=Phase.STANDBY), late_candidate, "synchronous commits kept"),
     # `/sync` then names only a member of the former timeline, which must not lead.
-    pytest.param(Mutation(leader_compares_nothing=True), late_leader, "one leader in the end", id="replacing any /sync"),
-    pytest.param(
-        Mutation(silence_ends_promises=True),
-        lost_after_promises,
-        "failsafe promises kept",
-        id="not waiting for a silent leader",
-    ),
-    pytest.param(
-        Mutation(boot_ends_promises=True), rebooted_after_promises, "failsafe promises kept", id="not waiting after a boot"
-    ),
-    pytest.param(Mutation(rewinds_nothing=True), diverged_primary, "rewound once", id="a rewind that changes nothing"),
-    pytest.param(Mutation(rebuilds_on_failure=True), failing_starts, "no data removed in vain", id="rebuilding on a guess"),
-    pytest.param(
-        Mutation(sets_nothing_aside=True), lost_hosts, "what nobody else has is kept", id="removing what nobody else has"
-    ),
-    pytest.param(Mutation(no_fence=True), frozen_agents, "one writable server", id="without a fence"),
-    pytest.param(Mutation(ignores_lease=True), stuck_restart, "one writable server", id="without asking for the lease"),
-    pytest.param(
-        Mutation(believes_longer=10.0), cut_leaders, "lease never believed too long", id="believing a longer lease"
-    ),
-    pytest.param(
-        Mutation(believes_longer=10.0),
-        leases_ended_early,
-        "key never held beside a believer",
-        id="believing longer than a lock delay",
-    ),
-    pytest.param(Mutation(forgets_promises=True), forgotten_promise, "failsafe promises kept", id="forgetting a promise"),
-    pytest.param(
-        Mutation(silence_agrees=True), silent_members, "failsafe by every member's promise", id="taking silence for consent"
-    ),
-    pytest.param(
-        Mutation(silence_agrees=True), silent_members, "one writable server", id="taking silence for consent, again"
-    ),
-    pytest.param(
-        Mutation(reclaims_at_once=True),
-        silent_store,
-        "no healthy leader stopped",
-        id="leading on a lease that is nearly out",
-    ),
-    pytest.param(Mutation(never_resets=True), frozen_machines, "one writable server", id="without a reset"),
-    pytest.param(
-        Mutation(ignores_watchdog=True), broken_devices, "required watchdog runs", id="without asking for the watchdog"
-    ),
-    pytest.param(Mutation(reports_ahead=True), standbys_that_lag, "slot never ahead of replay", id="moving a slot too far"),
-    pytest.param(
-        Mutation(closes_watchdog_first=True), planned, "watchdog closed only when safe", id="closing the watchdog first"
-    ),
+    (partial(compares_nothing, phase=Phase.PRIMARY), late_leader, "one leader in the end"),
+    (silence_ends_promises, lost_after_promises, "failsafe promises kept"),
+    (forgets_promises, rebooted_after_promises, "failsafe promises kept"),
+    (forgets_promises, forgotten_promise, "failsafe promises kept"),
+    (rebuilds_on_failure, failing_starts, "no data removed in vain"),
+    (believes_longer, cut_leaders, "lease never believed too long"),
+    (believes_longer, leases_ended_early, "key never held beside a believer"),
+    (silence_agrees, silent_members, "failsafe by every member's promise"),
+    (silence_agrees, silent_members, "one writable server"),
+    (reclaims_at_once, silent_store, "no healthy leader stopped"),
+    (ignores_watchdog, broken_devices, "required watchdog runs"),
+    (closes_watchdog_first, planned, "watchdog closed only when safe"),
+    (Mutation(rewinds_nothing=True), diverged_primary, "rewound once"),
+    (Mutation(sets_nothing_aside=True), lost_hosts, "what nobody else has is kept"),
+    (Mutation(no_fence=True), frozen_leader, "one writable server"),
+    (Mutation(never_resets=True), frozen_machines, "one writable server"),
+    (Mutation(reports_ahead=True), standbys_that_lag, "slot never ahead of replay"),
 ]
-PLANS = list(dict.fromkeys(each.values[1] for each in MUTATIONS))
+PLANS = list(dict.fromkeys(plan for _, plan, _ in MUTATIONS))
 SEEDS = 12
-
-
-def seed_of(plan: Callable[[int], Plan]) -> int:
-    """The seed at which its mutants are caught."""
-    return 9 if plan is stuck_restart else 1
 
 
 def violated(plan: Callable[[int], Plan], seed: int, mutation: Mutation = SOUND) -> set[str]:
@@ -204,14 +298,32 @@ def violated(plan: Callable[[int], Plan], seed: int, mutation: Mutation = SOUND)
 
 @pytest.mark.sim
 @pytest.mark.parametrize(("mutation", "plan", "invariant"), MUTATIONS)
-def test_a_broken_guard_is_found(mutation: Mutation, plan: Callable[[int], Plan], invariant: str) -> None:
-    assert invariant in violated(plan, seed_of(plan), mutation)
+def test_a_broken_guard_is_found(monkeypatch, mutation, plan: Callable[[int], Plan], invariant: str) -> None:
+    if not isinstance(mutation, Mutation):
+        mutation(monkeypatch)
+        mutation = SOUND
+    assert invariant in violated(plan, 1, mutation)
+
+
+@pytest.mark.sim
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [(leadership, "may_write"), (leadership, "take"), (leadership, "release"), (LeaseRenewer, "renew"), (Driver, "perform")],
+)
+def test_a_function_of_the_agent_that_raises_is_found(monkeypatch, owner, name: str) -> None:
+    def broken(*_):
+        raise NotImplementedError(name)
+
+    monkeypatch.setattr(owner, name, broken)
+    outcome = run(1, Plan(5.0, "", (Act(1.0, "switchover", LEADER),), after=3.0))
+    (found,) = (finding for finding in outcome.violations if finding.invariant == "no unexpected error")
+    assert f"NotImplementedError: {name}" in found.seen[0]
 
 
 @pytest.mark.sim
 @pytest.mark.parametrize("plan", PLANS)
 def test_the_same_history_breaks_nothing_with_sound_guards(plan: Callable[[int], Plan]) -> None:
-    assert not violated(plan, seed_of(plan))
+    assert not violated(plan, 1)
 
 
 @pytest.mark.sim

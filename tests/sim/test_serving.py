@@ -11,9 +11,9 @@ from tests.sim.modes import Mode
 pytestmark = pytest.mark.sim
 
 
-def kills(*acts: Act, mode: Mode = Mode.ASYNCHRONOUS) -> list[str]:
+def kills(*acts: Act, mode: Mode = Mode.ASYNCHRONOUS, after: float = 10.0) -> list[str]:
     """The rules that killed a server, in order. No invariant is violated."""
-    outcome = run(1, Plan(15.0, "", acts, mode))
+    outcome = run(1, Plan(15.0, "", acts, mode, after=after))
     assert not outcome.violations
     return re.findall(r"lead\.2[57]", "\n".join(outcome.story))
 
@@ -34,4 +34,5 @@ def test_nothing_moves_while_all_disks_hang() -> None:
 
 
 def test_trouble_that_follows_the_primary_causes_two_failovers() -> None:
-    assert kills(*(Act(at, "hang disk", LEADER, 45.0) for at in (10.0, 70.0, 130.0, 190.0))) == ["lead.25"] * 2
+    acts = (Act(at, "hang disk", LEADER, 55.0) for at in (10.0, 70.0, 130.0))
+    assert kills(*acts, after=90.0) == ["lead.25"] * 2

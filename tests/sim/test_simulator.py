@@ -92,6 +92,14 @@ def test_no_seed_breaks_an_invariant(start: int) -> None:
 
 
 @pytest.mark.sim
+def test_a_stalled_standby_is_replaced_in_time_with_a_long_lease() -> None:
+    """The copy of the loop that the simulator once ran took too long for it."""
+    acts = (Act(19.377, STALL, SYNCHRONOUS, 14), Act(44.377, STALL, SYNCHRONOUS, 30))
+    outcome = run(770000006, Plan(30.0, "", acts, Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,)))
+    assert not outcome.violations, shorter(outcome)
+
+
+@pytest.mark.sim
 def test_callbacks_hear_that_a_standby_leader_gives_up_in_its_second_cycle() -> None:
     acts = (Act(5.0, "pause", "a", 20.0), Act(10.0, "kill agent", LEADER, 0.3), Act(10.5, "promote cluster", "a", 5.0))
     outcome = run(1, Plan(5.0, "", acts, Mode.STANDBY))
@@ -156,7 +164,7 @@ def test_a_late_renewal_leaves_a_newer_lease_as_long_as_it_is() -> None:
         Act(61.55692977963581, "late requests", LEADER, 17.264714849265353),
         Act(85.55973616543449, "pause", LEADER, 7.377041415167529),
     )
-    outcome = run(9984254, Plan(5.0, "c", acts, Mode.QUORUM, count=1))
+    outcome = run(9984254, Plan(5.0, "c", acts, Mode.QUORUM, count=1, first="a"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -213,7 +221,7 @@ def test_an_outage_of_the_dcs_beside_a_long_job_stops_no_primary() -> None:
 @pytest.mark.sim
 def test_a_standby_takes_over_while_another_member_follows_with_a_new_major_version() -> None:
     acts = (Act(11.934, "upgrade live", "leader", 2.412, "b", 15.0), Act(18.74, "lose host", "leader", 38.716))
-    outcome = run(32026, Plan(30.0, "", acts, mode=Mode.UPGRADE, primary_start_timeout=0.0, after=45.0))
+    outcome = run(32026, Plan(30.0, "", acts, mode=Mode.UPGRADE, primary_start_timeout=0.0, after=45.0, first="a"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -221,7 +229,7 @@ def test_a_standby_takes_over_while_another_member_follows_with_a_new_major_vers
 def test_a_standby_that_failed_to_start_many_times_is_back_soon_after_the_fault() -> None:
     """The pause changes the settings, which brings one more attempt forward, and doubles the wait again."""
     acts = (Act(43.055, "full disk", LEADER, 44.734), Act(86.683, "pause", "c", 0.376))
-    outcome = run(32079, Plan(5.0, "", acts, mode=Mode.PAUSE))
+    outcome = run(32079, Plan(5.0, "", acts, mode=Mode.PAUSE, first="c"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -233,7 +241,7 @@ def test_a_candidate_that_waits_out_a_lock_delay_is_not_passed_over() -> None:
         Act(21.337, "end lease", "b", 1.522),
         Act(22.227, "elect store", LEADER, 6.502),
     )
-    outcome = run(33174, Plan(15.0, "", acts))
+    outcome = run(33174, Plan(15.0, "", acts, first="c"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -256,7 +264,7 @@ def test_a_promotion_that_skips_the_claimed_number_is_not_foreign(mode, count) -
         Act(89.327, "switchover", "c", 4.4, other="b", number=30.0),
         Act(90.0, "end lease", "c", 1.79, other="c", number=30.0),
     )
-    outcome = run(50136, Plan(30.0, "", acts, mode=mode, count=count))
+    outcome = run(50136, Plan(30.0, "", acts, mode=mode, count=count, first="b"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -280,7 +288,7 @@ def test_a_foreign_timeline_is_recognized_after_a_power_cut_in_a_cluster_without
         Act(11.3, "power cut", "c", 8.0),
         Act(11.4, "cut store", "b", 40.0),
     )
-    outcome = run(20117, Plan(5.0, "", acts, primary_start_timeout=0.0))
+    outcome = run(20117, Plan(5.0, "", acts, primary_start_timeout=0.0, first="a"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -291,7 +299,7 @@ def test_a_standby_cluster_is_promoted_on_a_timeline_of_its_remote_that_the_dcs_
         Act(56.94, "promote cluster", "c", 1.6),
         Act(58.73, "remote replaced", "c", 0.4),
     )
-    outcome = run(59147, Plan(15.0, "", acts, Mode.STANDBY))
+    outcome = run(59147, Plan(15.0, "", acts, Mode.STANDBY, first="a"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -307,7 +315,7 @@ def test_a_switchover_in_a_pause_does_not_wait_for_its_end(mode: Mode) -> None:
 def test_a_request_that_is_replaced_during_the_handover_loses_nothing() -> None:
     """The lock is released for c, and the new request names b, which was restarting."""
     acts = (Act(49.3327, "restart", "b"), Act(49.5229, "switchover", LEADER, 42.719), Act(49.8565, "switchover", "b"))
-    outcome = run(55772, Plan(15.0, "", acts, primary_start_timeout=0.0))
+    outcome = run(55772, Plan(15.0, "", acts, primary_start_timeout=0.0, first="a"))
     assert not outcome.violations, shorter(outcome)
 
 
@@ -329,7 +337,7 @@ def test_a_primary_whose_watchdog_failed_in_a_pause_stops_after_it() -> None:
         Act(68.405, "kill guards", LEADER, 2.696),
         Act(68.499, "watchdog fails", "a", 19.773),
     )
-    outcome = run(54959, Plan(30.0, "", acts, mode=Mode.WATCHED))
+    outcome = run(54959, Plan(30.0, "", acts, mode=Mode.WATCHED, first="a"))
     assert not outcome.violations, shorter(outcome)
 
 

@@ -75,7 +75,7 @@ def only_remembered_evidence(monkeypatch):
     [
         (unread_is_empty, 0, "voters and names overlap"),
         (voters_go_on_confirming, 2, "synchronous commits kept"),
-        (half_a_record_counts, 14, "a synchronous standby takes over"),
+        (half_a_record_counts, 22, "a synchronous standby takes over"),
         (only_remembered_evidence, 6, "a stalled standby is replaced"),
     ],
 )

@@ -7,6 +7,9 @@ import heapq
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
+
+from greenlet import getcurrent
 
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.primitives.units import Instant, Seconds, Wall
@@ -41,10 +44,15 @@ class World:
     story: list[str] = field(default_factory=list)
     record: Record = field(default_factory=Record)
     servers: dict[str, Server] = field(default_factory=dict)
+    nodes: dict[str, Any] = field(default_factory=dict)
+    """The hosts of the members, by name."""
     cut_links: set[frozenset[str]] = field(default_factory=set)
     cut_ways: set[tuple[str, str]] = field(default_factory=set)
     foreign_timelines: set[int] = field(default_factory=set)
     """Those that the archive holds, and no member has opened."""
+    voters: tuple[str, ...] = ()
+    """The hosts on which the DCS runs; empty if it has hosts of its own."""
+    witness_lost: bool = False
     effects_left: int = 0
     """After so many effects more, whoever does the last of them dies; 0: nobody does."""
 
@@ -52,9 +60,13 @@ class World:
         self.random = random.Random(self.seed)
         self.shared_store = SharedStore(self.clock)
         self.replication = Replication(self)
-        self._heap: list[tuple[float, int, Callable[[], None]]] = []
+        self._heap: list[tuple[float, int, Callable[[], None], bool]] = []
         self._count = 0
         self._expiry = 0.0
+        self.main = getcurrent()
+        """The greenlet in which events happen. A simulated thread returns to it when it waits."""
+        self.processes: list[Any] = []
+        self.over = False
 
     @property
     def now(self) -> float:
@@ -69,19 +81,37 @@ class World:
 
     def at(self, delay: float, call: Callable[[], None]) -> None:
         self._count += 1
-        heapq.heappush(self._heap, (self.clock.time + max(0.0, delay), self._count, call))
+        heapq.heappush(self._heap, (self.clock.time + max(0.0, delay), self._count, call, True))
+
+    def in_thread(self, delay: float, call: Callable[[], None]) -> None:
+        """As `at`, for the many events that mostly touch no server. One that does must call `catch_up` first."""
+        self._count += 1
+        heapq.heappush(self._heap, (self.clock.time + delay, self._count, call, False))
+
+    def catch_up(self) -> None:
+        """Lets clients and replication do what has fallen due."""
+        if self.clock.time >= self.replication.due:
+            self.replication.advance(self.clock.time)
 
     def run(self, until: float) -> None:
         """Runs events in order up to `until`; what clients and replication did between two of them comes first."""
         heap, clock, background = self._heap, self.clock, self.replication
         while heap and heap[0][0] <= until:
-            at, _, call = heapq.heappop(heap)
-            if at >= background.due:
+            at, _, call, touches_servers = heapq.heappop(heap)
+            if touches_servers and at >= background.due:
                 background.advance(at)
             clock.time = at
             call()
         background.advance(until)
         clock.time = until
+
+    def end(self) -> None:
+        """Ends all processes. What their threads do as they unwind is no part of the history."""
+        self.over = True
+        self.story = []
+        self.record = Record()
+        for process in self.processes:
+            process.discard()
 
     def tell(self, line: str) -> None:
         self.story.append(f"{self.now:9.3f}  {line}")
@@ -100,6 +130,17 @@ class World:
 
     def linked(self, one: str, other: str) -> bool:
         return not self.cut_links or frozenset((one, other)) not in self.cut_links
+
+    def host_runs(self, name: str) -> bool:
+        node = self.nodes.get(name)
+        return not self.witness_lost if node is None else node.host_up and not node.server.frozen
+
+    def dcs_server_answers(self, member: str, server: str) -> bool:
+        """Whether that member reaches the server of the DCS, and that server a majority."""
+        if not self.voters:
+            return True
+        heard = [name for name in self.voters if self.host_runs(name) and self.linked(server, name)]
+        return server in heard and self.linked(member, server) and 2 * len(heard) > len(self.voters)
 
     # --- the store's own time ---
 

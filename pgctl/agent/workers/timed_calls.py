@@ -28,7 +28,7 @@ class TimedCalls:
     `wait` waits for an event, with a timeout in seconds.
     """
 
-    def __init__(self, wait: Callable[[threading.Event, float], bool] = threading.Event.wait) -> None:
+    def __init__(self, wait: Callable[[threading.Event, float], bool] = lambda event, seconds: event.wait(seconds)) -> None:
         self._wait = wait
         self._late: dict[str, tuple[Call[object], object]] = {}
         """Lane → work that continues after its caller stopped waiting, and its `same`."""

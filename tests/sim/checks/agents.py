@@ -2,7 +2,7 @@
 
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.record import JobStarted, Record
-from tests.sim.record_agents import AgentBegan, DecidedAgain, JobEnded, RolePublished, WritesWithoutKey
+from tests.sim.record_agents import AgentBegan, DecidedAgain, JobEnded, RolePublished, UnexpectedError, WritesWithoutKey
 
 
 def stops_without_key(record: Record) -> Seen:
@@ -46,7 +46,17 @@ def decides_by_view(record: Record) -> Seen:
             yield HELD if event.same else f"at {event.at:.3f} {event.member} decides otherwise than by {event.rule}"
 
 
+def nothing_unexpected(record: Record) -> Seen:
+    """No thread of an agent meets an exception that its code does not foresee."""
+    for event in record.events:
+        if isinstance(event, UnexpectedError):
+            yield f"{event.member}: {event.traceback}"
+        elif isinstance(event, AgentBegan):
+            yield HELD
+
+
 INVARIANTS = (
+    Invariant("no unexpected error", nothing_unexpected),
     Invariant("primary without the key stops", stops_without_key),
     Invariant("one job at a time", one_job_at_a_time),
     Invariant("published role is true", says_what_is),

@@ -16,7 +16,7 @@ from tests.sim.record import (
     Record,
     WritesBegan,
 )
-from tests.sim.record_agents import ForeignData, JobEnded, Rewound, StatusWritten
+from tests.sim.record_agents import DataGivenUp, ForeignData, JobEnded, LogDiscarded, Rewound, StatusWritten
 
 EXCUSED_FOR = 60.0
 """Seconds before a handover and after its successor's promotion in which a fault excuses what was lost."""
@@ -69,6 +69,25 @@ def unique_kept(record: Record) -> Seen:
             yield (
                 f"at {event.at:.3f} {event.member} removes {event.lost} records that nobody else has" if event.lost else HELD
             )
+
+
+def last_copy_kept(record: Record) -> Seen:
+    """No data are removed or rewound that hold the only copy of an acknowledged commit, unless a person overrode that."""
+    for event in record.events:
+        if isinstance(event, LogDiscarded) and not event.overridden:
+            wrong = f"at {event.at:.3f} {event.member} discards the only copy of {event.last_copies} commits"
+            yield wrong if event.last_copies else HELD
+
+
+def listed_keep_data(record: Record) -> Seen:
+    """A member that `/sync` lists does not give up its data, unless a person overrode that.
+
+    A strict leader never releases its last standby. That one may be cloned from the leader itself, while commits wait.
+    """
+    for event in record.events:
+        if isinstance(event, DataGivenUp) and not event.overridden:
+            wrong = f"at {event.at:.3f} {event.member} gives up its data, and /sync lists it"
+            yield wrong if event.listed and not event.awaited else HELD
 
 
 def one_cluster(record: Record) -> Seen:
@@ -226,6 +245,8 @@ INVARIANTS = (
     Invariant("data removed only by rule or order", removed_by_rule),
     Invariant("no data removed in vain", removed_with_reason),
     Invariant("what nobody else has is kept", unique_kept),
+    Invariant("the last copy of a commit is kept", last_copy_kept),
+    Invariant("a member in /sync keeps its data", listed_keep_data, modes=SYNCHRONOUS),
     Invariant("one system identifier", one_cluster, end=True, stranded=True),
     Invariant("another cluster's data untouched", foreign_data_untouched),
     Invariant("pg_rewind only when it is safe", rewound_in_order),

@@ -1,8 +1,11 @@
-"""Invariants of liveness: what must come about some time after the last fault."""
+"""Invariants of liveness: what must come about in time, while faults last and after the last one."""
 
-from tests.sim.checks.invariant import HELD, SYNCHRONOUS, Invariant, Seen
+from bisect import bisect_left, bisect_right
+from itertools import pairwise
+
+from tests.sim.checks.invariant import HELD, PRIMARIES, SYNCHRONOUS, Invariant, Seen
 from tests.sim.modes import Mode
-from tests.sim.record import Record
+from tests.sim.record import ActBegan, Reachable, Record
 
 
 def one_leader(record: Record) -> Seen:
@@ -69,6 +72,26 @@ def in_time(record: Record) -> Seen:
     yield HELD
 
 
+def commits_resume(record: Record) -> Seen:
+    """Whenever a quorum of the DCS and a member with every commit reach each other, clients commit within two leases and
+    30 s. No agent is restarted for that. The time counts from the last fault or order, and `reachability` has the terms.
+    """
+    assert record.end is not None
+    commits = sorted(at for at, _, _ in record.acknowledged)
+    changes = [event for event in record.events if isinstance(event, Reachable | ActBegan)]
+    state = None
+    for change, following in pairwise([*changes, record.end]):
+        state = change if isinstance(change, Reachable) else state
+        if state is None or not state.can_serve:
+            continue
+        between = commits[bisect_left(commits, change.at) : bisect_right(commits, following.at)]
+        for since, until in pairwise([change.at, *between, following.at]):
+            if until - since > 2 * state.ttl + 30:
+                yield f"no commit from {since:.3f} to {until:.3f}, although {', '.join(sorted(state.members))} can serve"
+        if between:
+            yield HELD
+
+
 ON_THE_WAY = 3
 INVARIANTS = (
     Invariant("one leader in the end", one_leader, end=True),
@@ -77,6 +100,7 @@ INVARIANTS = (
     Invariant("no commit waits in the end", commits_return, end=True, modes=SYNCHRONOUS),
     Invariant("/sync is full in the end", sync_is_full, end=True, modes=SYNCHRONOUS),
     Invariant("healthy again in time", in_time, end=True),
+    Invariant("clients commit again in time", commits_resume, end=True, modes=PRIMARIES, stranded=True),
 )
 SETTLED = (INVARIANTS[0], INVARIANTS[1], INVARIANTS[2])
 

@@ -3,8 +3,8 @@
 from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen, watched
 from tests.sim.modes import EMPTIED, GO_BACK, UPGRADE_LIVE, Mode
-from tests.sim.record import ActBegan, FailsafeSet, Record, RequestSet, WritesBegan, WritesEnded
-from tests.sim.record_agents import HostLost
+from tests.sim.record import ActBegan, FailsafeSet, JobStarted, Record, RequestSet, WritesBegan, WritesEnded
+from tests.sim.record_agents import AgentBegan, HostLost, JobEnded
 
 
 def not_stopped_in_vain(record: Record) -> Seen:
@@ -18,12 +18,17 @@ def not_stopped_in_vain(record: Record) -> Seen:
     named: frozenset[str] = frozenset()
     requested, recovering = False, set[str]()
     recovered: dict[str, float] = {}
+    restarting: set[str] = set()
     for event, now in watched(record):
         match event:
             case ActBegan():
                 acts.append(event)
                 if now.holder in now.writable and not _reasons(record, acts, now.holder or "", event.at, named):
                     yield HELD
+            case JobStarted(member=member, job="Restart") if any(act.kind == "restart" for act in acts):
+                restarting.add(member)  # its checkpoint may take minutes
+            case JobEnded(member=member) | AgentBegan(member=member):
+                restarting.discard(member)
             case FailsafeSet():
                 named = event.named
             case RequestSet():
@@ -36,7 +41,8 @@ def not_stopped_in_vain(record: Record) -> Seen:
                     recovered[member] = at
             case WritesEnded(at=at, member=member, how="stopped" | "fence" as how) if now.holder == member:
                 too_late = member in recovered and at - recovered[member] < LOOK
-                if not requested and not too_late and not _reasons(record, acts, member, at, named):
+                ordered = requested or member in restarting
+                if not ordered and not too_late and not _reasons(record, acts, member, at, named):
                     yield f"at {at:.3f} the server of the leader {member} was stopped ({how}), and nothing was wrong with it"
             case _:
                 pass

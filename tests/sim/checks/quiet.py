@@ -7,11 +7,11 @@ LINGERS = 35.0
 """Seconds after its end in which a fault may still be felt: a lease, and what was put off meanwhile."""
 HARMLESS = frozenset({"jump clock", "drift clock", "cancel commits", "foreign timeline"})
 PAINLESS = frozenset({"slow replay", "promotion hangs", "incomplete copies", "slow steps", "foreign timeline",
-                      "odd setting", "old fence record", "open transaction"})  # fmt: skip
+                      "odd setting", "old fence record", "open transaction", "slow store", "slow checkpoint"})  # fmt: skip
 """Acts that leave every server and agent at work: no reason to stop a leader, or to take one that is less fit."""
 FAR = frozenset({"power cut", "incomplete copies", "odd setting",
                  "cut store from all", "elect store", "cut link", "cut way", "cut short", "ttl", "pause", "gone member",
-                 "end lease", "empty store"})  # fmt: skip
+                 "end lease", "empty store", "slow store"})  # fmt: skip
 """Acts that touch others than the member they name."""
 
 

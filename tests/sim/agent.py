@@ -1,0 +1,115 @@
+"""One life of an agent on a simulated host: the real `wiring.Agent`, on a platform that the simulator provides."""
+
+from dataclasses import replace
+from typing import Any
+
+from pgctl.agent import wiring
+from pgctl.agent.services import Platform
+from pgctl.agent.workers.job_kinds.table import TABLE
+from pgctl.config.sections import (
+    AgentSection,
+    BootstrapSection,
+    Configuration,
+    CtlSection,
+    PostgresSection,
+    RestSection,
+    StoreSection,
+)
+from pgctl.ha.types.view import View
+from pgctl.model.failsafe import Promise
+from pgctl.model.settings import Settings
+from tests.sim import network
+from tests.sim.dcs_model import MemberStore
+from tests.sim.fence_model import HostFence
+from tests.sim.local_server import LocalServer
+from tests.sim.observe import Observer
+from tests.sim.record import Promised
+from tests.sim.scheduler import Process
+from tests.sim.watchdog_model import HostWatchdog
+
+LOOP, RENEWAL = "loop", "lease renewal"
+"""The names of two of the agent's threads."""
+
+
+class PromiseFile:
+    """The file in the run directory. It counts for nothing after a boot."""
+
+    def __init__(self, node: Any) -> None:
+        self._node = node
+        self._kept: Promise | None = None
+
+    def load(self) -> Promise | None:
+        return self._kept
+
+    def save(self, promise: Promise) -> None:
+        node = self._node
+        self._kept = promise
+        if promise.ping.name:
+            node.world.note(Promised(node.world.now, node.name, node.clock.true(promise.until), promise.ping.name))
+
+
+def configuration(node: Any) -> Configuration:
+    return Configuration(
+        AgentSection(node.name, "sim", tags=node.tags),
+        StoreSection("etcd3"),
+        RestSection("localhost", connect_address=f"{node.name}:8008"),
+        CtlSection(),
+        PostgresSection("", connect_address=f"{node.name}:5432"),
+        BootstrapSection(node.bootstrap),
+    )
+
+
+class Agent:
+    """`real` is the agent that users run, and `process` has its threads."""
+
+    def __init__(self, node: Any) -> None:
+        self.node = node
+        self.process = Process(node.world, node.name)
+        self.observer = Observer(self)
+        self.store = MemberStore(node, self.observer)
+        server = LocalServer(node, self.observer)
+        platform = Platform(
+            node.clock,
+            self.store,
+            server,
+            network.client(node.world, node.name, node.clock),
+            HostFence(node),
+            HostWatchdog(node),
+            node.promise_file,
+            self._rest_server,
+            server.serves,
+            node.server.kept_settings,
+        )
+        jobs = {kind: self.observer.watching(run) for kind, run in {**TABLE, **wiring.FEATURES.jobs}.items()}
+        extensions = replace(wiring.FEATURES, jobs=jobs, cleanups=(LocalServer.settle_upgrade,), periodic=())
+        self.real = wiring.Agent(configuration(node), None, {}, platform=platform, extensions=extensions)
+        self.services = self.real.services
+        self.observer.attach()
+
+    def _rest_server(self, *arguments: Any, **options: Any) -> network.RestServer:
+        self.rest = network.RestServer(*arguments, **options)
+        return self.rest
+
+    def start(self) -> None:
+        self.process.spawn(LOOP, self._run)
+
+    def _run(self) -> None:
+        try:
+            self.services.fence.start()
+            reason = self.real.live()
+            self.node.world.tell(f"{self.node.name}: the agent ends {reason}")
+        finally:
+            self.process.alive = False
+
+    @property
+    def settings(self) -> Settings:
+        return self.real.driver.settings
+
+    @property
+    def shown(self) -> View:
+        return self.services.published_state.last_view
+
+    @property
+    def failing_until(self) -> float:
+        """Until when one of its threads stands still."""
+        return max(0.0, self.process.frozen_until, *self.process.held_until.values())

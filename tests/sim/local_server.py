@@ -1,0 +1,449 @@
+"""The simulated PostgreSQL server, behind the interface of `pgctl.postgresql.server.Server`.
+
+Each method blocks the agent's thread for as long as the real one might. What a postmaster was told to do, it does whether or
+not the agent lives. tests/contract runs the same jobs on this class and on the real one.
+"""
+
+from collections.abc import Callable
+from copy import copy
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any, Self
+
+from pgctl.model.server import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
+from pgctl.model.server_config import LogicalPlan, LogicalResult, Replacement, ServerConfig, SlotPlan, StopMode, Upstream
+from pgctl.model.serving import Cause
+from pgctl.model.timeline import TimelineHistory
+from pgctl.postgresql.process import serving
+from pgctl.postgresql.process.holdups import Ended
+from pgctl.postgresql.server import transitions
+from pgctl.postgresql.server.transitions import Operation
+from pgctl.primitives.errors import NotBegun, ServerError, StillStarting
+from pgctl.primitives.units import Instant
+from tests.sim import logical_model
+from tests.sim.postgres_model import Server, records
+from tests.sim.record_agents import Rewound, SlotChanged
+from tests.sim.scheduler import Event, sleep
+
+LOOK = 0.05
+"""Seconds between two looks at a server that an operation waits for."""
+RELOAD = 0.2
+"""The most seconds until a server has read its configuration, after it was told to."""
+REPLAY = 0.01
+"""Seconds to replay a record."""
+UP = (Phase.PRIMARY, Phase.STANDBY)
+
+
+def nothing(*_: object, **__: object) -> None:
+    pass
+
+
+class LocalServer:
+    """It is its own `Instance` too. `observer` hears of what cannot be undone."""
+
+    poolers = ()
+
+    def __init__(self, node: Any, observer: Any) -> None:
+        self.node = node
+        self.world = node.world
+        self.cancelled: Callable[[], bool] = lambda: False
+        self.instance = self.wal_dir = self.data_dir = self
+        self._observer = observer
+        self._answer = ServerState(Phase.DOWN)
+        self._exit: Event | None = None
+
+    def for_job(self, progress: object, cancelled: Callable[[], bool]) -> Self:
+        own = copy(self)
+        own.cancelled = cancelled
+        return own
+
+    def configured(self) -> Self:
+        return self
+
+    set_dynamic_section = end_orphans = wait_for_callback = close = insist = failed_start = staticmethod(nothing)
+    check_restart = keep_data = own_wal = staticmethod(nothing)
+
+    # --- time and chance ------------------------------------------------------------------------------------------------
+
+    @property
+    def model(self) -> Server:
+        """The server, with all that clients and replication have done by now."""
+        self.world.catch_up()
+        return self.node.server
+
+    def after(self, seconds: float) -> Instant:
+        return Instant(self.node.clock.now() + seconds)
+
+    def work(self, least: float, most: float) -> None:
+        """Takes so many seconds."""
+        sleep(self.world.random.uniform(least, most))
+
+    def _step(self, budget: float = float("inf")) -> None:
+        """Takes the time of a query, or of writing a small file."""
+        sleep(self.world.random.uniform(0.0005, 0.01) + min(self.node.slow_steps, budget))
+
+    def _seldom(self, least: float, most: float, longest: float) -> float:
+        """Mostly few seconds, and one time in ten up to `longest`."""
+        random = self.world.random
+        return random.uniform(least, longest if random.random() < 0.1 else most)
+
+    def need_disk_space(self) -> None:
+        if self.node.fail_jobs:
+            self.work(0.05, 0.5)
+            raise ServerError("No space left on device")
+
+    def require(self, operation: Operation) -> None:
+        transitions.require(operation, self.model.phase)
+
+    def new_identifier(self) -> str:
+        return str(7_000_000_000_000_000_000 + self.world.random.randrange(10**9))
+
+    # --- readings -------------------------------------------------------------------------------------------------------
+
+    def probe(self, budget: float) -> ServerState:
+        self._step(budget)
+        server = self.model
+        state = server.look(self.world.replication.senders(server))
+        self._exit = self.node.postmaster_exit if state.running else None
+        if not server.refuses_login or state.phase not in UP:
+            self._answer = state
+            return state
+        # Files and processes still show the positions. What only a session tells is old, or unknown after a new start.
+        old = self._answer
+        if (old.postmaster, old.phase) != (state.postmaster, state.phase):
+            old = ServerState(state.phase)
+        return replace(
+            state,
+            senders=old.senders,
+            sync_names=old.sync_names,
+            checkpointer_idle=old.checkpointer_idle,
+            problem=UNANSWERED,
+        )
+
+    def postmaster_fd(self) -> Event | None:
+        return self._exit
+
+    def is_running(self) -> bool:
+        return self.node.server.running
+
+    def serves(self, postmaster: Postmaster) -> bool:
+        return self.node.server.phase in UP and self.node.server.born == postmaster.started
+
+    def positions(self, budget: float) -> Positions:
+        if (positions := self.model.positions()) is None:
+            sleep(budget if self.node.server.still else 0.0)
+            raise ServerError("the server does not answer")
+        return positions
+
+    def timeline_history(self, timeline: int) -> TimelineHistory | None:
+        return self.node.server.history() if timeline == self.node.server.timeline else None
+
+    def upstream_history(self, upstream: Upstream, budget: float, *, replayed: object = None) -> TimelineHistory:
+        self._step(budget)
+        other = self._reached(upstream)
+        if other is None or other.phase not in UP or other.identifier != self.node.server.identifier:
+            raise ServerError("the upstream does not answer, or is of another cluster")
+        return other.history()
+
+    def missing_wal(self, leader: Upstream, lsn: int, budget: float) -> str:
+        self._step(budget)
+        return "000000010000000000000002" if self.node.server.incomplete else ""
+
+    def activity(self, budget: float) -> str:
+        self._step(budget)
+        return ""
+
+    def _reached(self, upstream: Upstream | None) -> Server | None:
+        """That server, if it answers this host."""
+        other = self.world.servers.get(upstream.name if upstream else "")
+        return other if other is not None and other.serves and self.world.linked(self.node.name, other.name) else None
+
+    # --- small changes --------------------------------------------------------------------------------------------------
+
+    def write_conf(self, conf: ServerConfig, *, reload: bool) -> bool:
+        self._step()
+        server = self.model
+        before = server.upstream
+        server.configure(conf)
+        if server.upstream != before:
+            self.world.replication.reserve(server, conf.upstream)
+        if reload:
+            self.reload()
+        return True
+
+    def reload(self) -> None:
+        self.world.at(self.world.random.uniform(0.001, RELOAD), self.node.server.reload)
+
+    def change_slots(self, plan: SlotPlan) -> None:
+        self._step()
+        server = self.model
+        before = set(server.slots)
+        server.change_slots(plan)
+        for name in sorted(before - set(server.slots)):
+            self.world.note(SlotChanged(self.world.now, server.name, name, False))
+
+    def maintain_logical_slots(self, plan: LogicalPlan, stopped: object) -> tuple[LogicalResult, tuple[str, ...]]:
+        if plan.create or plan.advance:
+            self.work(0.02, 2.0)
+            logical_model.maintain(self.model, plan, records, hears_leader=self._reached(plan.leader) is not None)
+        return LogicalResult(), ()
+
+    def nudge_standbys(self, budget: float) -> None:
+        self._step(budget)
+
+    def run_callback(self, action: str, role: str) -> None:
+        self._observer.told = "" if action == "on_stop" else role
+
+    def end_replay_blockers(self) -> tuple[str, ...]:
+        return ()
+
+    def settle_upgrade(self) -> None:
+        """What a new agent does with the data that an interrupted upgrade has prepared."""
+        self.node.server.prepared = ""
+
+    # --- stopping -------------------------------------------------------------------------------------------------------
+
+    def kill_at_once(self, postmaster: Postmaster) -> None:
+        if self.model.born == postmaster.started:
+            self.node.crash_server("killed")
+
+    def checkpoint(self, *, deadline: Instant) -> bool:
+        self.work(0.01, 0.2)
+        while self.node.slow_checkpoints and self.is_running() and not self.cancelled():
+            if self.node.clock.now() >= deadline:
+                return False
+            sleep(5 * LOOK)
+        return True
+
+    def end_transactions(self, patience: float) -> Ended:
+        return Ended()
+
+    def watch_shutdown(self, *_: object, **__: object) -> Callable[[], tuple[str, ...]]:
+        return tuple
+
+    watch_last_wal = watch_shutdown
+
+    def stop(
+        self,
+        mode: StopMode,
+        *,
+        deadline: Instant | None,
+        before_signal: Callable[[], None] = nothing,
+        on_safe: Callable[[ControlData], None] = nothing,
+        on_closed: Callable[[], None] = nothing,
+        meanwhile: Callable[[], None] = nothing,
+        drain: bool = False,
+    ) -> ControlData | None:
+        before_signal()
+        server, exited = self.model, self.node.postmaster_exit
+        if not server.running:
+            return server.look().control
+        if mode is not StopMode.IMMEDIATE:
+            self.node.stop_server()
+        while mode is not StopMode.IMMEDIATE and not exited.is_set():
+            if server.phase not in UP:
+                on_closed()
+                on_closed = nothing
+            if server.shut_down:
+                on_safe(server.look().control)
+                on_safe = nothing
+            if self.cancelled():
+                raise ServerError("the stop was cancelled")
+            if deadline is not None and self.node.clock.now() >= deadline:
+                break
+            exited.wait(LOOK)
+        self.world.catch_up()
+        self.node.crash_server("stopped")
+        on_closed()
+        return server.look().control
+
+    # --- starting and promoting -----------------------------------------------------------------------------------------
+
+    def start(self, conf: ServerConfig, *, deadline: Instant, archive_first: bool = False) -> None:
+        self.require(Operation.START)
+        self.need_disk_space()
+        server = self.model
+        server.configure(conf)
+        server.apart = self._observer.follows_other_version() or server.apart
+        if conf.standby:
+            self.world.replication.reserve(server, conf.upstream)
+        elif not server.apart:
+            self._observer.passed_point_of_no_return(promotes=False)
+        self.work(0.0, 0.005)
+        self.require(Operation.START)
+        self.node.postmaster_began = self.node.clock.now()
+        server.start(standby=conf.standby)
+        number = server.starts
+        recovers_for = server.recovers_for or self._seldom(0.1, 0.8, 15.0)
+        self.world.at(recovers_for, lambda: server.come_up() if server.starts == number else None)
+        self.await_start(deadline=deadline)
+
+    def await_start(self, *, deadline: Instant) -> None:
+        server = self.node.server
+        while server.phase is Phase.STARTING:
+            if self.cancelled() or self.node.clock.now() >= deadline:
+                raise StillStarting("the server is still starting")
+            sleep(LOOK)
+        if server.phase not in UP:
+            raise ServerError("the server did not come up")
+
+    def promote(
+        self, *, timeline: int, lsn: object, deadline: Instant, point_of_no_return: Callable[[], bool], held_up: object
+    ) -> int:
+        self.require(Operation.PROMOTE)
+        self.need_disk_space()
+        self.work(0.0, 0.2)
+        if not point_of_no_return():
+            raise ServerError("the promotion was refused at the last moment")
+        self._observer.passed_point_of_no_return(promotes=True)
+        self.work(0.0, 0.005)
+        server = self.model
+        number = server.promoted_in = server.starts
+        self.world.at(self._seldom(0.05, 0.3, 8.0) + server.unreplayed * REPLAY, lambda: self._promoted(number, timeline))
+        while server.phase is Phase.STANDBY and server.starts == number and self.node.clock.now() < deadline:
+            sleep(LOOK)
+        if server.phase is not Phase.PRIMARY:
+            raise ServerError("the server was not promoted")
+        return server.timeline
+
+    def _promoted(self, number: int, timeline: int) -> None:
+        server = self.node.server
+        if server.promotion_hangs and server.starts == number:
+            self.world.at(1.0, lambda: self._promoted(number, timeline))
+        elif server.starts == number and server.phase is Phase.STANDBY:
+            timeline = max(server.timeline + 1, timeline)
+            while timeline in self.world.foreign_timelines:
+                timeline += 1
+            server.promote(timeline)
+            self.world.at(self._seldom(0.1, 1.0, 8.0), lambda: self._first_checkpoint(number))
+
+    def _first_checkpoint(self, number: int) -> None:
+        """From then on pg_control carries the new timeline."""
+        server = self.node.server
+        if server.starts == number and server.writable:
+            server.checkpoint()
+
+    # --- making and replacing the data ----------------------------------------------------------------------------------
+
+    def bootstrap(self, section: object, conf: ServerConfig, *, on_state: object) -> None:
+        self.require(Operation.BOOTSTRAP)
+        self.need_disk_space()
+        self.work(0.5, 2.0)
+        self.need_disk_space()  # for the operator's script
+        if self.cancelled():
+            raise ServerError("the bootstrap was cancelled")
+        self.model.configure(conf)
+        self.model.initdb(self.new_identifier())
+
+    def recover_backup(self, conf: ServerConfig, timeline: int) -> None:
+        self.need_disk_space()
+        self.work(0.5, 3.0)
+        self.require(Operation.START)
+        self.model.recover(timeline)
+
+    def check_source(self, source: Upstream | None, conf: ServerConfig, identifier: str = "") -> None:
+        origin = self._reached(source)
+        if origin is None:
+            raise NotBegun("the source does not answer")
+        if (identifier or self.node.server.identifier) not in (None, origin.identifier):
+            raise NotBegun("the source has the data of another cluster")
+
+    def check_set_aside(self, *, required: bool) -> bool:
+        return True
+
+    def set_data_aside(self, reason: str, *, required: bool, former: bool = False) -> str:
+        self.require(Operation.REMOVE)
+        self._take_out_of_service(None)
+        return "a directory beside it"
+
+    def _take_out_of_service(self, replacing: Replacement | None) -> None:
+        """Empties the data directory. Its data are kept for the time of a clone, or else for good."""
+        server = self.model
+        if replacing is not None:
+            if server.incomplete:
+                server.put_back_replaced()
+            self.remove_replaced_data()
+            server.replaced, server.replaced_end, server.cloning = server.snapshot(), replacing.wal_end, True
+            server.replaced.incomplete = server.incomplete
+        elif not self.node.mutation.sets_nothing_aside:
+            server.set_aside.append(server.wal)
+        self._observer.removes_data()
+        server.empty()
+
+    def clone(self, source: Upstream | None, conf: ServerConfig, *, replacing: Replacement | None = None) -> None:
+        """The copy has the data of the source as they are at its end. The disk has room for both."""
+        self.require(Operation.CLONE if replacing is None else Operation.REMOVE)
+        if replacing is not None and self.model.phase is not Phase.EMPTY:
+            self._take_out_of_service(replacing)
+        try:
+            self.need_disk_space()
+            self.work(0.75, 3.0)
+            self.require(Operation.CLONE)
+            self._copy(self._reached(source))
+        except ServerError:
+            self.recover_interrupted_clone()
+            raise
+        self.model.cloning = False
+
+    def recover_interrupted_clone(self) -> None:
+        if self.model.cloning:
+            self.model.put_back_replaced()
+
+    def put_back_replaced_data(self) -> None:
+        self.require(Operation.REMOVE)
+        self.model.put_back_replaced()
+
+    def remove_replaced_data(self) -> None:
+        server = self.model
+        replaced, server.replaced = server.replaced, None
+        if replaced is not None:
+            self._observer.discarded(replaced.wal)
+
+    def rewind(self, source: Upstream, conf: ServerConfig, *, before: Callable[[], None]) -> None:
+        self.need_disk_space()
+        self.check_source(source, conf)
+        if not self._reached(source).writable:
+            raise NotBegun("the source is no primary")
+        before()
+        self._observer.gives_up_data()
+        self.stop(StopMode.FAST, deadline=self.after(60.0))
+        self.require(Operation.REWIND)
+        self.work(0.5, 2.0)
+        server, origin = self.model, self._reached(source)
+        if origin is None or not origin.writable:
+            raise ServerError("the source does not answer")
+        origin.checkpoint()  # as `postgresql.operations.rewind` has it do
+        world = self.world
+        world.note(Rewound(world.now, server.name, origin.name, not server.running, origin.writable, origin.checkpointed))
+        self.require(Operation.REWIND)
+        before_rewind = server.wal
+        if not self.node.mutation.rewinds_nothing:
+            self._copy(origin)
+        self._observer.discarded(before_rewind)
+
+    def _copy(self, origin: Server | None) -> None:
+        if origin is None or self.cancelled():
+            raise ServerError("the source does not answer, or the copy was cancelled")
+        self.model.copy_from(origin)
+        self.model.incomplete = self.node.copies_incomplete
+
+
+# --- what the agent's `Prober` does to a server -------------------------------------------------------------------------
+
+
+def _write(directory: LocalServer) -> None:
+    while directory.node.server.disk_hangs:
+        sleep(0.5)
+
+
+def _log_in(instance: LocalServer, *_: object) -> serving.LoginProbe:
+    server, until = instance.node.server, instance.after(serving.LOGIN_WITHIN)
+    while server.running and (server.postmaster_hangs or server.still):
+        if instance.node.clock.now() >= until:
+            return serving.LoginProbe(Cause.POSTMASTER)
+        sleep(0.5)
+    return serving.LoginProbe()
+
+
+SERVING = SimpleNamespace(write=_write, log_in=_log_in, LOGIN_WITHIN=serving.LOGIN_WITHIN)
+POSTMASTERS = SimpleNamespace(is_alive=lambda postmaster: True)

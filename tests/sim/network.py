@@ -1,0 +1,148 @@
+"""The network between the simulated hosts: requests to the REST API, and the handshakes that probe a host's kernel.
+
+Both ends of a request are the agent's own code, `MemberClient` and `RequestHandler`. Only HTTP and the sockets are left out.
+"""
+
+import errno
+from collections.abc import Mapping
+from dataclasses import replace
+from email.utils import formatdate
+from typing import Any
+from urllib.parse import urlsplit
+
+from greenlet import getcurrent
+
+from pgctl.agent.api.access import Requester
+from pgctl.agent.api.handler import ApiOptions, RequestHandler
+from pgctl.agent.api.validation.request import Refused, Routes
+from pgctl.agent.api.waits import Steps
+from pgctl.agent.shared.command_queue import Reply
+from pgctl.agent.shared.services import SharedServices
+from pgctl.config.sections import CtlSection, RestSection
+from pgctl.primitives.errors import NoReply, NotSent
+from pgctl.primitives.net import Response
+from pgctl.rest.client import MemberClient
+from tests.sim import scheduler
+from tests.sim.scheduler import Event
+
+ONE_WAY = (0.001, 0.02)
+"""Seconds that a message takes."""
+OPERATOR = "operator"
+"""The name of the operator's host, which no fault cuts off."""
+
+
+class RestServer:
+    """Takes the place of the agent's `RestServer`. Each request is served by a thread of its own."""
+
+    def __init__(self, section: RestSection, services: SharedServices, *, routes: Routes) -> None:
+        self.handler = RequestHandler(ApiOptions.of(section), services, routes)
+        self.listens = False
+
+    def start(self) -> None:
+        self.handler.start()
+        self.listens = True
+
+    def stop(self) -> None:
+        self.handler.stop()
+        self.listens = False
+
+    def serve(self, method: str, target: str, body: bytes | None, sender: str) -> Response:
+        """Resumes the handler whenever its wait is over."""
+        clock = self.handler.clock
+        steps = self._answer(method, target, body, Requester(sender))
+        try:
+            wait = next(steps)
+            while True:
+                over = Event()
+                wait.begin(over.set)
+                wait = next(steps) if over.wait(wait.until - clock.now()) else steps.throw(TimeoutError())
+        except StopIteration as end:
+            reply = end.value
+        except Refused as refused:
+            reply = refused.reply
+        headers = {name.lower(): value for name, value in reply.headers.items()}
+        return Response(reply.status, {"date": formatdate(clock.wall(), usegmt=True), **headers}, reply.body.encode())
+
+    def _answer(self, method: str, target: str, body: bytes | None, requester: Requester) -> Steps[Reply]:
+        request = self.handler.parse(method, target)
+        refusal = yield from self.handler.refusal(request, requester)
+        return refusal or (yield from self.handler.answer(replace(request, body=body) if body else request, requester))
+
+
+class Http:
+    """Takes the place of `net.Http` on the host `sender`. What was sent arrives, whether or not its sender still waits."""
+
+    def __init__(self, world: Any, sender: str) -> None:
+        self._world = world
+        self._sender = sender
+
+    def request(
+        self, method: str, url: str, *, timeout: float, body: bytes | None, headers: Mapping[str, str], limit: int
+    ) -> Response:
+        world = self._world
+        parts = urlsplit(url)
+        own, other = world.nodes.get(self._sender), world.nodes.get(parts.hostname)
+        if other is None or not other.answers_probes(self._sender):
+            scheduler.sleep(timeout)
+            raise NotSent("could not connect in time")
+        if not other.listens:
+            scheduler.sleep(world.random.uniform(*ONE_WAY))
+            raise NotSent("the connection was refused") from ConnectionRefusedError()
+        agent, responses, answered = other.agent, [], Event()
+
+        def serve() -> None:
+            scheduler.sleep(way)
+            if not world.reaches(self._sender, other.name):
+                return
+            response = agent.rest.serve(method, f"{parts.path}?{parts.query}", body, self._sender)
+            lost = own is not None and own.lose_replies and method != "GET" and world.random.random() < own.lose_replies
+            if not lost and world.reaches(other.name, self._sender):
+                responses.append(response)
+                world.in_thread(world.random.uniform(*ONE_WAY), answered.set)
+
+        way = world.random.uniform(*ONE_WAY) + (own.lateness() if own is not None and method != "GET" else 0.0)
+        agent.process.spawn("rest", serve)
+        if not answered.wait(timeout):
+            raise NoReply("no answer in time")
+        return responses[0]
+
+
+def client(world: Any, sender: str, clock: Any) -> MemberClient:
+    """The real client, on the simulated network."""
+    member_client = MemberClient(CtlSection(), clock=clock)
+    member_client._http = Http(world, sender)
+    return member_client
+
+
+class ProbeSocket:
+    """A handshake is answered at once or never: a round trip is short beside the time between two probes."""
+
+    def __init__(self, address: tuple[str, int]) -> None:
+        pass
+
+    def fileno(self) -> int:
+        return id(self)
+
+    def connect_ex(self, address: tuple[str, int]) -> int:
+        process = getcurrent().process
+        nodes = process.world.nodes
+        other = nodes.get(address[0])
+        answered = other is not None and other.answers_probes(process.name) and not nodes[process.name].suspects
+        return 0 if answered else errno.EINPROGRESS
+
+    def close(self) -> None:
+        pass
+
+
+class Poll:
+    """`select.poll` for sockets that are never ready."""
+
+    def register(self, file: object, events: int) -> None:
+        pass
+
+    def unregister(self, file: object) -> None:
+        pass
+
+    def poll(self, milliseconds: float) -> tuple[()]:
+        getcurrent().wait(milliseconds / 1000)
+        return ()

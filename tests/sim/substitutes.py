@@ -1,0 +1,101 @@
+"""Puts the simulated operating system below the agent's code, for as long as a history is played.
+
+Most of the world reaches the agent as its `Platform` (see `agent`). The rest is listed here: threads, chance, signals, the
+sockets that probe other hosts, the probe of the server and the steps of an upgrade. No code that decides is replaced.
+"""
+
+import logging
+import sys
+import threading
+import traceback
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+from greenlet import getcurrent
+
+from pgctl.agent import wiring
+from pgctl.agent.fencing import guard, record, signals
+from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.agent.workers import host_watch, prober
+from pgctl.dcs import retry
+from pgctl.primitives import threads
+from pgctl.upgrade.agent import jobs as upgrade_jobs
+from tests.sim import fence_model, local_server, network, scheduler, upgrade_model
+from tests.sim.record_agents import UnexpectedError
+from tests.sim.world import World
+
+THREADING = SimpleNamespace(
+    Thread=scheduler.Thread,
+    Event=scheduler.Event,
+    Lock=scheduler.Lock,
+    Condition=scheduler.Condition,
+    current_thread=getcurrent,
+)
+
+
+def _of_threads() -> Iterator[tuple[Any, str, object]]:
+    yield threads, "threading", THREADING
+    yield threads, "_Helper", scheduler.Helper
+    yield threads, "_own", SimpleNamespace(helpers=SimpleNamespace(idle=scheduler.Helper))
+    for module in [module for name, module in sys.modules.items() if name.startswith("pgctl.agent.")]:
+        for name, value in vars(module).items():
+            if value is threading:
+                yield module, name, THREADING
+            elif value is Wakeup:
+                yield module, name, scheduler.Event
+            elif isinstance(value, type) and threading.Thread in value.__bases__ and value.__module__ == module.__name__:
+                yield from ((value, method, getattr(scheduler.Thread, method)) for method in ("start", "join", "is_alive"))
+
+
+SUBSTITUTES = (
+    *_of_threads(),
+    *(
+        (module, function.__name__, function)
+        for module in (guard, record, signals)
+        for function in (*fence_model.SIGNALS, fence_model.now_ns)
+        if hasattr(module, function.__name__)
+    ),
+    (wiring, "machine", SimpleNamespace(memory=lambda: 0)),
+    (host_watch, "_half_open", network.ProbeSocket),
+    (host_watch, "select", SimpleNamespace(poll=network.Poll, POLLOUT=0)),
+    (host_watch, "resolver", SimpleNamespace(addresses=lambda name: (name,))),
+    (prober, "serving", local_server.SERVING),
+    (prober, "postmasters", local_server.POSTMASTERS),
+    (upgrade_jobs, "data_upgrade", upgrade_model.DataUpgrade),
+    (upgrade_jobs, "live_upgrade", upgrade_model.LiveUpgrade),
+)
+
+
+class Log(logging.Handler):
+    """Tells the agents' warnings in the story. The agent survives an unexpected error, and only logs its traceback."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__()
+        self._world = world
+
+    def emit(self, record: logging.LogRecord) -> None:
+        world = self._world
+        member = getcurrent().process.name
+        if not hasattr(record, "cycle"):
+            world.tell(f"{member}: {record.levelname} {record.getMessage()}")
+        if record.exc_info:
+            world.note(UnexpectedError(world.now, member, "".join(traceback.format_exception(record.exc_info[1]))))
+
+
+@contextmanager
+def in_place(world: World) -> Iterator[None]:
+    """Agents may run in `world` meanwhile. All its processes end afterwards."""
+    logger = logging.getLogger("pgctl")
+    with ExitStack() as stack:
+        for owner, name, substitute in SUBSTITUTES:
+            stack.enter_context(patch.object(owner, name, substitute))
+        stack.enter_context(patch.object(retry, "attempts", partial(retry.attempts, chance=world.random.random)))
+        stack.enter_context(patch.multiple(logger, handlers=[Log(world)], propagate=False))
+        stack.callback(logger.setLevel, logger.level)
+        logger.setLevel(logging.WARNING)
+        stack.callback(world.end)
+        yield
