@@ -32,7 +32,7 @@ FIRST = 0
 # make mutate: RULES="lead down.60", and how many seeds the simulator plays against each mutant
 RULES =
 
-# make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: files of scripts/hosts-test
+# make release-check: PARTS="deb hosts"; by default those that have not passed. make hosts-test: the files of tests/hosts, such as slow-clone
 PARTS =
 
 .PHONY: help demo demo-stop test check release-check docs docs-site simulate chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean

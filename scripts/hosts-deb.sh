@@ -1,27 +1,27 @@
 #!/bin/sh
 # hosts-deb.sh [COMMIT]: makes the package of this tree, or of COMMIT, for the Debian of hosts.sh, and prints its path.
 #
-# That of a commit is kept in the cache. For another Debian than this machine's (SUITE) it is made in a throwaway copy of the
-# hosts' own, with this machine's network and certificates; that needs root.
+# It is kept in the cache, that of a tree for a day. For another Debian than this machine's (SUITE) it is made in a throwaway
+# copy of the hosts' own, with this machine's network and certificates; that needs root.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
 own=$(. /etc/os-release && echo "$VERSION_CODENAME")
-suite=${SUITE:-$own} out=dist
-if [ $# = 0 ]; then
-    [ "$suite" != "$own" ] || exec scripts/deb.sh
-else
-    out=$(cache_directory)/packages/$1-$suite
-    ! ls "$out"/*.deb 2>/dev/null || exit 0
-fi
+suite=${SUITE:-$own} packages=$(cache_directory)/packages
+tree=tree-$(fingerprint pgctl completion docs monitoring systemd scripts setup.cfg pyproject.toml LICENSE README.md)
+out=$packages/${1:-$tree}-$suite
+mkdir -p "$out" && touch "$out"
+exec 9<"$out" && flock 9 # another run may be making the same one
+! ls "$out"/*.deb 2>/dev/null || exit 0
+find "$packages" -maxdepth 1 -name 'tree-*' -mtime +0 -exec rm -rf {} +
 
 place=$(mktemp -d)
 trap 'rm -rf "$place"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 source=$place/over/source
-mkdir -p "$source" "$place/over/etc" "$place/work" "$place/root" "$out"
+mkdir -p "$source" "$place/over/etc" "$place/work" "$place/root"
 if [ $# = 0 ]; then
     scripts/source.sh "$source"
     cp -R scripts "$source"
@@ -41,5 +41,5 @@ else
         chroot "$2/root" env -i HOME=/root PATH=/usr/sbin:/usr/bin PIP_CERT=/trusted.crt /source/scripts/deb.sh' sh "$base" "$place" >&2
 fi
 name=$(ls "$source/dist")
-mv "$source/dist/$name" "$out"
+mv "$source/dist/$name" "$out/partial" && mv "$out/partial" "$out/$name"
 echo "$out/$name"

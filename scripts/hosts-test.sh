@@ -1,24 +1,28 @@
 #!/bin/sh
-# hosts-test.sh [PACKAGE.deb] [PART...]: tries PACKAGE, or this tree's, on three bare Debians. Needs root; see hosts.sh, also for SUITE.
+# hosts-test.sh [PACKAGE.deb] [PART...]: tries PACKAGE, or this tree's, on bare Debians. Needs root; see hosts.sh, also for SUITE.
 #
-# A part is a file of scripts/hosts-test, without .sh; by default all run. Each gets new hosts, and the functions of lib.sh there.
-# It runs over IPv4 and then over IPv6, or as IP=4 or IP=6 says. KEEP=1 leaves the hosts of a failed part running.
+# A part is a file of tests/hosts: slow-clone is test_slow_clone.py. By default all run, and `--list` prints their names.
+# All parts run over IPv4, and three of them also over IPv6; IP=4, IP=6 or IP="4 6" chooses for all. KEEP=1 ends the run at the first
+# failure, and leaves its hosts running. PYTEST_ARGS goes to pytest.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-package=
-case ${1:-} in *.deb) package=$1 && shift ;; esac
-all=$(find scripts/hosts-test -name '*.sh' ! -name lib.sh -exec basename {} .sh \; | sort | xargs)
-for part; do
-    case " $all " in *" $part "*) ;; *) fail "there is no part \"$part\"" "The parts are: $all." ;; esac
-done
-package=${package:-$(scripts/hosts-deb.sh)}
+all=$(basename -s .py tests/hosts/test_*.py | sed 's/^test_//; s/_/-/g' | xargs)
+case ${1:-} in
+--list) exec echo "$all" ;;
+*.deb) export PGCTL_PACKAGE="$1" && shift ;;
+esac
+files=
 for part in ${*:-$all}; do
-    for ip in ${IP:-4 6}; do
-        say "hosts-test: $part, over IPv$ip"
-        package=$package ip=$ip sh -euc '. scripts/lib.sh; . scripts/hosts-test/lib.sh; . "$1"' sh "scripts/hosts-test/$part.sh" ||
-            fail "the part $part failed over IPv$ip" "To run it alone, and keep its hosts: IP=$ip KEEP=1 $0 $package $part"
-    done
+    case " $all " in *" $part "*) ;; *) fail "there is no part \"$part\"" "The parts are: $all." ;; esac
+    files="$files tests/hosts/test_$(echo "$part" | tr - _).py"
 done
-say "all of this works"
+[ "$(id -u)" = 0 ] || fail "only root can make the hosts" "Run it by sudo."
+need_postgresql # for its clients
+found=$(scripts/env.sh)
+eval "$found"
+# The parts take minutes and some print measurements, so their output is shown as it comes.
+eval "set -- ${PYTEST_ARGS:-}"
+exec "$PGCTL_VENV/bin/python" -m pytest -ra --durations=0 --durations-min=1 --capture=no --show-capture=no --tb=short \
+    --log-cli-level=INFO --log-cli-format='%(asctime)s %(message)s' $files "$@"

@@ -1,21 +1,26 @@
 #!/bin/sh
-# hosts.sh: three bare Debians on a network of their own, each with its own systemd, for `make hosts-test` or to try things on.
+# hosts.sh: up to six bare Debians on two networks of their own, each with its own systemd, for tests/hosts or to try things on.
 #
-#   hosts.sh boot [N]        db1, db2 and db3, or one of them, at 10.24.5.N and fd00:24:5::N, with PostgreSQL and etcd as packaged
+#   hosts.sh boot [N...]     boots db1, db2 and db3, or the hosts that are named, with PostgreSQL and etcd as packaged
 #   hosts.sh on N COMMAND    runs a shell command as root on host N; without one, a shell
-#   hosts.sh beside COMMAND  runs one where an application would be: in their network, and on none of them
+#   hosts.sh beside COMMAND  runs one where an application would be: in their networks, and on none of them
 #   hosts.sh serve COMMAND   starts a program of this machine there, such as an S3 server, which runs until `stop`
 #   hosts.sh cut N, mend N   pulls its network cable, and puts it back
-#   hosts.sh crash N         its power goes; `power N` boots it again
+#   hosts.sh split, unite    separates the two networks, and connects them again
+#   hosts.sh crash N         its power goes; `power N` boots it again, or for the first time
 #   hosts.sh wipe N          the same, and its disk is a new one
+#   hosts.sh save DIR        as `stop`, but their disks are kept in DIR
+#   hosts.sh restore DIR     as `boot`, with copies of those disks
 #   hosts.sh root            prints where their Debian is, and makes it if need be
+#   hosts.sh name            prints their name: their disks are in /var/tmp/NAME, and `beside` is the namespace NAME-switch
 #   hosts.sh stop            all of them go, with their disks
 #
+# Hosts 1 to 3 are at 10.24.5.N and fd00:24:5::N, and hosts 4 to 6 at 10.24.6.N and fd00:24:6::N. A router at 254 connects the two.
 # Needs root, network namespaces, overlay mounts and cgroup v2. Nothing outside can be reached from these hosts, nor they from
 # there. What they share, a Debian, is made once, in some minutes, and kept in the cache; STATE=DIR names another place for it.
-# HOSTS=NAME gives another three, apart from these. All three mount the same /srv, which outlives a wipe.
+# Each checkout has hosts of its own, and HOSTS=NAME gives further ones. All of a set mount the same /srv, which outlives a wipe.
 # SUITE=trixie, given to every command, makes them of another Debian than this machine's.
-# NET=192.0.2 boots them in that network instead, without IPv6.
+# ONE_NETWORK=1 boots all six in the first network. NET=192.0.2 gives that one other addresses, and no host has IPv6 then.
 # IN_MEMORY=1 boots them with disks in memory, so that they notice nothing of what fills or slows this machine's.
 set -eu
 cd "$(dirname "$0")/.."
@@ -24,8 +29,8 @@ cd "$(dirname "$0")/.."
 [ "$(id -u)" = 0 ] || fail "only root can start a systemd" "Run it by sudo."
 suite=${SUITE:-$(. /etc/os-release && echo "$VERSION_CODENAME")}
 state=${STATE:-$(cache_directory)}
-tag=pgctl-${HOSTS:-host}
-base=$state/hosts-$suite disks=/var/tmp/${tag}s
+tag=pgctl-hosts-${HOSTS:-$(pwd -P | cksum | cut -d ' ' -f 1)}
+base=$state/hosts-$suite disks=/var/tmp/$tag
 groups=$(findmnt -n -o TARGET -t cgroup2 | head -n 1)
 
 make_base() (
@@ -41,22 +46,44 @@ make_base() (
     touch "$base/complete"
 )
 
+# network NUMBER PREFIX OTHER_NUMBER OTHER_PREFIX N...: a bridge with these hosts, and their routes to the other network.
 network() {
-    net=${NET:-10.24.5}
-    ip netns add $tag-switch
-    ip -n $tag-switch link add br0 type bridge
-    ip -n $tag-switch link set br0 up
-    ip -n $tag-switch link set lo up
-    ip -n $tag-switch address add $net.254/24 dev br0
-    ip -n $tag-switch address add fd00:24:5::254/64 dev br0 nodad
-    for n in 1 2 3; do
+    bridge=br$1 four=$2 six=fd00:24:$(($1 + 5)): other_four=$4 other_six=fd00:24:$(($3 + 5)):
+    shift 4
+    ip -n $tag-switch link add $bridge up type bridge
+    ip -n $tag-switch address add $four.254/24 dev $bridge
+    ip -n $tag-switch address add $six:254/64 dev $bridge nodad
+    for n; do
         ip netns add $tag-$n
         ip link add eth0 netns $tag-$n type veth peer name port$n netns $tag-switch
-        ip -n $tag-switch link set port$n master br0 up
+        ip -n $tag-switch link set port$n master $bridge up
         ip -n $tag-$n link set lo up
         ip -n $tag-$n link set eth0 up
-        ip -n $tag-$n address add $net.$n/24 dev eth0
-        [ -n "${NET:-}" ] || ip -n $tag-$n address add fd00:24:5::$n/64 dev eth0 nodad
+        ip -n $tag-$n address add $four.$n/24 dev eth0
+        ip -n $tag-$n route add $other_four.0/24 via $four.254
+        [ -z "${NET:-}" ] || continue
+        ip -n $tag-$n address add $six:$n/64 dev eth0 nodad
+        ip -n $tag-$n route add $other_six:/64 via $six:254
+    done
+}
+
+# The place for the disks, and the networks.
+prepare() {
+    make_base
+    mkdir "$disks" || fail "there are hosts already" "Run: $0 stop"
+    [ -z "${IN_MEMORY:-}" ] || mount -t tmpfs -o size=1T,mode=755 tmpfs "$disks"
+    ip netns add $tag-switch
+    ip -n $tag-switch link set lo up
+    nsenter --net=/run/netns/$tag-switch sh -ec 'cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding'
+    if [ -n "${ONE_NETWORK:-}" ]; then first="1 2 3 4 5 6" second=; else first="1 2 3" second="4 5 6"; fi
+    network 0 "${NET:-10.24.5}" 1 10.24.6 $first
+    network 1 10.24.6 0 "${NET:-10.24.5}" $second
+}
+
+# barrier add|delete: packets that the router would pass on are lost without a word. Its own addresses still answer.
+barrier() {
+    for bridge in br0 br1; do
+        for family in -4 -6; do ip $family -n $tag-switch rule "$1" iif $bridge blackhole; done
     done
 }
 
@@ -129,14 +156,43 @@ crash() { # N: without power it does not even refuse connections
     done
 }
 
+at_once() { # FUNCTION N...
+    action=$1 started= status=0
+    shift
+    for n; do
+        $action "$n" &
+        started="$started $!"
+    done
+    for each in $started; do wait "$each" || status=$?; done
+    return $status
+}
+
+stop() {
+    at_once crash 1 2 3 4 5 6 services
+    for n in 1 2 3 4 5 6 switch; do ip netns delete $tag-$n 2>/dev/null || true; done
+    ! mountpoint -q "$disks" || umount --lazy "$disks"
+    rm -rf $disks
+}
+
 case ${1:-} in
 boot)
-    [ ! -e $disks ] || fail "there are hosts already" "Run: $0 stop"
-    make_base
-    [ -z "${IN_MEMORY:-}" ] || { mkdir "$disks" && mount -t tmpfs -o size=1T,mode=755 tmpfs "$disks"; }
-    network
-    for n in ${2:-1 2 3}; do power "$n"; done
+    shift
+    prepare
+    at_once power ${*:-1 2 3}
     ;;
+save)
+    [ ! -e "$2" ] || fail "\"$2\" exists already" "Name a new directory."
+    at_once crash 1 2 3 4 5 6
+    mkdir -p "$2" && mv "$disks/shared" "$disks"/[1-6] "$2"
+    stop
+    ;;
+restore)
+    [ -d "$2/shared" ] || fail "there are no saved hosts in $2" "Save some: $0 save $2"
+    prepare
+    cp -a --sparse=always "$2"/* "$disks"
+    at_once power $(cd "$disks" && echo [1-6])
+    ;;
+name) echo "$tag" ;;
 root) make_base && echo "$base/root" ;;
 on) shift && on "$@" ;;
 beside) shift && exec nsenter --net=/run/netns/$tag-switch --root="$base/root" --wd="$base/root" -- sh -c "$*" ;;
@@ -147,14 +203,11 @@ serve)
     ;;
 cut) ip -n $tag-switch link set "port$2" down ;;
 mend) ip -n $tag-switch link set "port$2" up ;;
+split) barrier add ;;
+unite) barrier delete ;;
 crash) crash "$2" ;;
 power) power "$2" ;;
 wipe) crash "$2" && rm -rf "${disks:?}/$2" && power "$2" ;;
-stop)
-    for n in 1 2 3 services; do crash $n; done
-    for n in 1 2 3 switch; do ip netns delete $tag-$n 2>/dev/null || true; done
-    ! mountpoint -q "$disks" || umount --lazy "$disks"
-    rm -rf $disks
-    ;;
+stop) stop ;;
 *) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//p;}' "$0" && exit 2 ;;
 esac

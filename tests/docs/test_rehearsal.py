@@ -1,4 +1,4 @@
-"""The rehearsal (scripts/hosts-test/rehearsal.sh) can read every command that the manual has for a host."""
+"""The rehearsal (tests/hosts/test_rehearsal.py) can read every command that the manual has for a host."""
 
 import pytest
 

@@ -9,7 +9,7 @@ from itertools import pairwise
 import psycopg2
 from psycopg2.extensions import make_dsn
 
-from tests.rehearsal.hosts import Failed, wait_for
+from tests.hosts.shell import Failed, wait_for
 
 _ROWS_A_SESSION = 10
 """It connects again and again, so that a wrong certificate or password shows."""

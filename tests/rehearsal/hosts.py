@@ -11,10 +11,10 @@ import subprocess
 import termios
 import time
 
+from tests.hosts.shell import PATIENCE, Failed
 from tests.rehearsal.pages import ROOT
 
 _SCRIPT = str(ROOT / "scripts/hosts.sh")
-_PATIENCE = 600
 _COLUMNS = 100
 
 # What a provider's image has: names, a CA that signs for S3 and the webhook, an archive for apt, and sudo.
@@ -28,25 +28,6 @@ apt-get -qq update && apt-get -qq install sudo && cp /srv/pgctl_*.deb .
 """
 
 
-class Failed(Exception):
-    """The manual, or the cluster, has not kept its word."""
-
-
-def wait_for(what, condition, within=180):
-    """Returns what `condition` returns, once that is true. A Failed that it raises is the reason if it never is."""
-    deadline = time.monotonic() + within
-    while True:
-        try:
-            if found := condition():
-                return found
-            reason = ""
-        except Failed as error:
-            reason = f": {error}"
-        if time.monotonic() > deadline:
-            raise Failed(f"waited {within} s for {what}{reason}")
-        time.sleep(0.5)
-
-
 def control(verb, host):
     """`crash`, `power` or `wipe`."""
     subprocess.run([_SCRIPT, verb, host[-1]], check=True)
@@ -55,7 +36,7 @@ def control(verb, host):
 def attempt(host, command):
     """Without a terminal, as from cron. Returns the status and all output."""
     pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    done = subprocess.run([_SCRIPT, "on", host[-1], command], **pipes, text=True, timeout=_PATIENCE, check=False)
+    done = subprocess.run([_SCRIPT, "on", host[-1], command], **pipes, text=True, timeout=PATIENCE, check=False)
     return done.returncode, done.stdout
 
 
@@ -88,7 +69,7 @@ def type_in(host, command, answers):
     words = ["setsid", "--ctty", "--wait", _SCRIPT, "on", host[-1], line]
     process = subprocess.Popen(words, stdin=inner, stdout=inner, stderr=inner, env=os.environ | {"TERM": "dumb"})
     os.close(inner)
-    screen, answered, deadline = b"", 0, time.monotonic() + _PATIENCE
+    screen, answered, deadline = b"", 0, time.monotonic() + PATIENCE
     try:
         while (chunk := _read(outer)) != b"":
             screen += chunk or b""
@@ -98,10 +79,10 @@ def type_in(host, command, answers):
                 os.write(outer, f"{answer}\n".encode())
                 answered = len(screen)
             if time.monotonic() > deadline:
-                raise Failed(f"{host}# {command}\n{_text(screen)}\n... has not ended after {_PATIENCE} s")
+                raise Failed(f"{host}# {command}\n{_text(screen)}\n... has not ended after {PATIENCE} s")
     finally:
         os.close(outer)  # hangs up
-    return process.wait(_PATIENCE), _text(screen)
+    return process.wait(PATIENCE), _text(screen)
 
 
 def _read(terminal):

@@ -9,8 +9,8 @@ from functools import partial
 from subprocess import check_call
 from typing import NamedTuple
 
+from tests.hosts.shell import Failed, wait_for
 from tests.rehearsal import hosts, pages
-from tests.rehearsal.hosts import Failed, wait_for
 from tests.rehearsal.pages import HOSTS, Section
 
 MAKING = ("install", "applications", "production", "backups", "address", "alerts")

@@ -1,4 +1,4 @@
-"""Plays the manual on the hosts that scripts/hosts-test/rehearsal.sh has booted, and prints what the clients saw."""
+"""Plays the manual on the hosts that tests/hosts/test_rehearsal.py has booted, and prints what the clients saw."""
 
 import argparse
 import sys
@@ -8,8 +8,8 @@ from pathlib import Path
 
 from tabulate import tabulate
 
+from tests.hosts.shell import Failed
 from tests.rehearsal import hosts, pages, procedures
-from tests.rehearsal.hosts import Failed
 from tests.rehearsal.procedures import Procedure
 from tests.rehearsal.stage import Outcome, Stage
 

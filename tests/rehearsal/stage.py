@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
+from tests.hosts.shell import Failed, wait_for
 from tests.rehearsal import hosts
 from tests.rehearsal.clients import Writer
-from tests.rehearsal.hosts import Failed, wait_for
 from tests.rehearsal.pages import HOSTS, TARGET
 
 _WEBHOOK = "https://hooks.example.org/prod"

@@ -1,0 +1,59 @@
+"""The manual, as printed, on a cluster with backups, one address, a pooler and alerts. tests/rehearsal plays it.
+
+PLAY="reboot pitr"   only these procedures, after those that make the cluster
+KEEP=1               the hosts stay, also after a success, and the next run continues on them
+RECORD=1             the commands' output is written into the pages
+MANUAL=DIRECTORY     the pages of another checkout, such as that of the package
+"""
+
+import os
+import shutil
+import sys
+
+import pytest
+
+from tests.hosts.machines import script
+
+_S3 = "192.0.2.200"
+_WEBHOOK = "192.0.2.201"
+_NAMES = f"""\
+192.0.2.1 db1
+192.0.2.2 db2
+192.0.2.3 db3
+{_S3} s3.example.org
+{_WEBHOOK} hooks.example.org
+"""
+
+
+@pytest.mark.only_ipv4("the manual's addresses are those of IPv4")
+def test_the_manual_works_as_printed(hosts):
+    hosts.keep = bool(os.environ.get("KEEP"))
+    outside = hosts.directory / "outside"
+    if outside.exists():
+        hosts.take_over(3)
+    else:
+        boot_with_services(hosts, outside)
+    shutil.copy(hosts.package, hosts.shared / "pgctl_0.deb")
+    options = f"{'--record' if os.environ.get('RECORD') else ''} {os.environ.get('PLAY', '')}"
+    # Each of its commands and waits has a deadline.
+    assert hosts.spawn(f"{sys.executable} -u -m tests.rehearsal.rehearse {outside} {options}").wait() == 0
+
+
+def boot_with_services(hosts, outside):
+    """Boots the manual's hosts, beside an archive for apt, an S3 server and a webhook."""
+    rclone = script('need_s3 >&2; echo "$(cache_directory)/rclone"')
+    hosts.boot_bare(NET="192.0.2", IN_MEMORY="1")
+    script(f'archive=$(tests/rehearsal/archive.sh); cp -a "$archive" {hosts.shared}')
+    (hosts.shared / "names").write_text(_NAMES)
+    (outside / "objects/bucket").mkdir(parents=True)
+    certificate = hosts.shared / "example.crt"
+    key = outside / "key"
+    hosts.client.run(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=example.org "
+        f"-addext subjectAltName=DNS:s3.example.org,DNS:hooks.example.org -keyout {key} -out {certificate}"
+    )
+    for address in (_S3, _WEBHOOK):
+        hosts.client.run(f"ip address add {address}/24 dev br0")
+    s3_options = ("--config=", "--addr", f"{_S3}:443", "--cert", certificate, "--key", key, "--auth-key", "KEY,SECRET")
+    hosts.control("serve", rclone, "serve", "s3", *s3_options, outside / "objects")
+    hosts.control("serve", "python3", "tests/rehearsal/webhook.py", _WEBHOOK, certificate, key, outside / "alerts")
