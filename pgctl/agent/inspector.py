@@ -1,11 +1,12 @@
-"""Inspects the server's catalogs and probes the proxies, in a thread of its own, and publishes what it finds."""
+"""Inspects the server and probes the proxies, in a thread of its own, and publishes what it finds."""
 
-import socket
+import threading
 from contextlib import suppress
 
+from pgctl.agent.inspection import examiner
+from pgctl.agent.inspection.examiner import Examiner
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.system import updates
-from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import View
 from pgctl.model import hazards, health
 from pgctl.model import inspection as inspections
@@ -18,13 +19,14 @@ from pgctl.postgresql.sql import connection, inspection
 from pgctl.primitives import net
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
 
 EVERY = 3.0
 _UNASKED, _ASKED = 30.0, 0.5
 """Seconds for which a reading of the catalogs is good, and one of a primary's for a request. A restart ends that."""
-_SCAN_EVERY, _SCAN_WITHIN = 60.0, Seconds(10.0)
-"""Seconds between two visits to all databases, and for one."""
-_COMPARE_EVERY = 15.0
+_TRIALS_GOOD_FOR = 1.0
+"""Seconds for which trials are not repeated for a request, so that no client can flood the servers with sessions."""
+_COMPARE_EVERY, _COMPARE_PROXIES_EVERY = 60.0, 15.0
 """Seconds between two requests for the leader's findings, while nothing changes here and no hazard is known."""
 _WITHIN = Seconds(2.0)
 _GSSENC_REQUEST = bytes.fromhex("0000000804d21630")
@@ -34,40 +36,59 @@ _GSSENC_REQUEST = bytes.fromhex("0000000804d21630")
 class Inspector:
     def __init__(self, services: SharedServices) -> None:
         self._services = services
+        self._examiner = Examiner(services)
+        self._examining = threading.Lock()
+        self._repeated_at = -_TRIALS_GOOD_FOR
         self._catalogs = Inspection()
         self._read: tuple[Postmaster | None, float] = None, 0.0
-        self._databases: dict[str, Inspection] = {}
-        self._scanned: tuple[Postmaster | None, float] = None, 0.0
         self._hazard = ""
         self._compared: tuple[object, float] = None, 0.0
         self._probed = ProxyProbe()
         self._proxy: ProxyProbe | None = None
+        self._held_address = (False, False)
+        """Whether this host had the virtual address at the last two polls. While it moves, two hosts may seem to."""
         services.published_state.renew_inspection = self._renew
+        services.published_state.repeat_trials = self._repeat_trials
 
     def poll(self) -> None:
         published = self._services.published_state
+        cluster = published.read().cluster
         self._read_catalogs(published.last_view, _UNASKED)
-        self._scan(published.last_view)
-        self._proxy = self._probe(published.read().cluster)
-        before, self._hazard = self._hazard, self._compare(published.read().cluster)
+        self._proxy = self._probe(cluster)
+        self._held_address = self._held_address[1], _holds_address(cluster)
+        with self._examining:
+            self._examine(requested=False)
+
+    def _repeat_trials(self) -> None:
+        """Runs in a thread of the REST API, so that `pgctl status` and a switchover know what works now."""
+        with self._examining:
+            if self._services.clock.now() - self._repeated_at >= _TRIALS_GOOD_FOR:
+                self._examine(requested=True)
+                self._repeated_at = self._services.clock.now()
+
+    def _examine(self, *, requested: bool) -> None:
+        published = self._services.published_state
+        cluster = published.read().cluster
+        self._examiner.examine(published.last_view, cluster, everything=requested)
+        before, self._hazard = self._hazard, self._compare(cluster, requested=requested)
         self._publish()
         if self._hazard != before:
             self._services.wakeup.set()
 
     def _findings(self) -> Inspection:
-        each_database = tuple(self._databases.values())
-        collations = {
-            name: version for each in (*each_database, self._catalogs) for name, version in each.collations.items()
-        }
-        unlogged = tuple(name for each in each_database for name in each.unlogged_tables)[:3]
-        return self._catalogs._replace(collations=collations, unlogged_tables=unlogged, proxy=self._proxy)
+        examined, catalogs = self._examiner.findings(), self._catalogs
+        collations = {**examined.collations, **catalogs.collations}
+        return examined._replace(subscriptions=catalogs.subscriptions, collations=collations, proxy=self._proxy)
 
     def _publish(self) -> None:
         published = self._services.published_state
         postmaster = published.last_view.server.postmaster
-        replaced = postmaster is not None and updates.is_replaced(postmaster.pid)
-        installed = updates.installed_version()
-        published.inspection = self._findings()._replace(hazard=self._hazard, installed=installed, new_binaries=replaced)
+        published.inspection = self._findings()._replace(
+            hazard=self._hazard,
+            installed=updates.installed_version(),
+            new_binaries=postmaster is not None and updates.is_replaced(postmaster.pid),
+            holds_address=all(self._held_address) and _holds_address(published.last_view.last_read),
+        )
 
     def _renew(self) -> None:
         """Runs in a thread of the REST API, so that `pgctl status` shows a subscription as it is now."""
@@ -77,8 +98,13 @@ class Inspector:
         self._publish()
 
     def _read_catalogs(self, view: View, good_for: float) -> None:
-        """Keeps the last findings while the server cannot be asked, or should not be: a failure is no good news."""
-        if not self._due(view, self._read, good_for):
+        """Keeps the last findings while the server cannot be asked, or should not be: a failure is no good news.
+
+        An error that lasts, such as that of a missing locale, is reported by the trial of its database.
+        """
+        postmaster, read_at = self._read
+        is_due = postmaster != view.server.postmaster or self._services.clock.now() - read_at >= good_for
+        if not is_due or not examiner.is_askable(view):
             return
         instance = self._services.server.configured()
         deadline = instance.after(2 * _WITHIN)
@@ -86,45 +112,27 @@ class Inspector:
             self._catalogs = inspection.read(conn, deadline)
         self._read = view.server.postmaster, self._services.clock.now()
 
-    def _scan(self, view: View) -> None:
-        """A database that cannot be asked keeps its last findings too."""
-        if not self._due(view, self._scanned, _SCAN_EVERY):
-            return
-        instance, names = self._services.server.configured(), tuple(self._databases)
-        deadline = instance.after(_SCAN_WITHIN)
-        with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_WITHIN) as conn:
-            names = inspection.databases(conn, deadline)
-        found = {name: self._databases.get(name, Inspection()) for name in names}
-        for name in names:
-            with (
-                suppress(ServerError),
-                connection.local(instance, "inspection", deadline, database=name, timeout=_WITHIN) as conn,
-            ):
-                found[name] = inspection.read_database(conn, deadline)
-        self._databases, self._scanned = found, (view.server.postmaster, self._services.clock.now())
+    def _compare(self, cluster: Cluster | None, *, requested: bool) -> str:
+        """This member's hazard. The last one stays while no leader answers: that is when an election needs it.
 
-    def _due(self, view: View, last: tuple[Postmaster | None, float], good_for: float) -> bool:
-        server, (postmaster, at) = view.server, last
-        due = postmaster != server.postmaster or self._services.clock.now() - at >= good_for
-        owned = view.running is not None and view.running.owns is not Owns.NOTHING
-        return due and not owned and server.phase in (Phase.PRIMARY, Phase.STANDBY) and not any(server.probe)
-
-    def _compare(self, cluster: Cluster | None) -> str:
-        """This member's hazard. The last one stays while no leader answers: that is when an election needs it."""
-        services, own, leader = self._services, self._findings(), cluster.leader_member if cluster else None
+        For a request the leader repeats its trials too, so that both outcomes are of the same moment.
+        """
+        services, leader = self._services, cluster.leader_member if cluster else None
         if cluster is None or leader is None or not leader.api_url:
             return self._hazard
-        if leader.name == services.name or not (own.collations or cluster.settings.proxy):
+        if leader.name == services.name:
             return ""
+        own = inspections.to_mapping(self._findings())
         (last, at), now = self._compared, services.clock.now()
-        if last == (leader.name, own) and now - at < _COMPARE_EVERY and not self._hazard:
+        good_for = _COMPARE_PROXIES_EVERY if cluster.settings.proxy else _COMPARE_EVERY
+        if last == (leader.name, own) and now - at < good_for and not self._hazard and not requested:
             return ""
-        (answer,) = services.client.status([(leader.name, leader.api_url)], budget=_WITHIN)
+        path = schema.with_trials(_WITHIN / 2) if requested else None
+        (answer,) = services.client.status([(leader.name, leader.api_url)], budget=_WITHIN, path=path)
         if not answer.reachable:
             return self._hazard
         self._compared = (leader.name, own), now
-        me = PeerStatus(services.name, True, body={"pgctl": inspections.to_mapping(own)})
-        return hazards.find(cluster, me, answer) or ""
+        return hazards.find(cluster, PeerStatus(services.name, True, body={"pgctl": own}), answer) or ""
 
     def _probe(self, cluster: Cluster | None) -> ProxyProbe | None:
         """A failure counts from its second time under one primary, so that a switchover or a reload is none."""
@@ -147,13 +155,10 @@ def probe(
     def dead(port: int) -> tuple[str, ...]:
         return tuple(each for each in proxy.entries if not net.responds(each, port, _GSSENC_REQUEST, _WITHIN))
 
-    unreached = tuple(name for name, at in proxy.hosts.items() if not _accepts(at, member_port))
+    unreached = tuple(name for name, at in proxy.hosts.items() if not net.accepts(at, member_port, _WITHIN))
     return ProxyProbe(leader, dead(write_port), unreached, dead(pooler_port) if proxy.pooler else ())
 
 
-def _accepts(host: str, port: int) -> bool:
-    try:
-        socket.create_connection((host, port), _WITHIN).close()
-    except OSError:
-        return False
-    return True
+def _holds_address(cluster: Cluster | None) -> bool:
+    proxy = cluster.settings.proxy if cluster else None
+    return proxy is not None and bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)

@@ -286,8 +286,8 @@ def _of_harm(election: Election, member: PeerStatus) -> Iterator[Blocker]:
     if request is None or not request.switchover or not _is_led(election, member):
         return
     if member.hazard and not request.allow_hazard:
-        text = f"{hazards.describe(member.hazard)}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`"
-        yield Blocker(Reason.HAZARD, text)
+        hazard = hazards.of_promotion(election.cluster, member, election.leader)
+        yield Blocker(Reason.HAZARD, f"{hazard}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`")
     if member.unready_slots and not request.allow_slot_loss:
         names = ", ".join(member.unready_slots)
         text = f"has logical slots that are not ready ({names}): let their consumers catch up, or use --allow-slot-loss"

@@ -5,7 +5,7 @@ Each standby compares itself with the leader and publishes its hazard, so that a
 
 from enum import StrEnum
 
-from pgctl.model import inspection
+from pgctl.model import inspection, trials
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 
@@ -15,11 +15,17 @@ class Hazard(StrEnum):
 
     PROXY = "proxy"
     COLLATION = "collation"
+    DATABASE = "database"
+    LIBRARY = "library"
+    REPLICATION = "replication-login"
 
 
 _TEXTS: dict[str, str] = {
     Hazard.PROXY: "is reached by no proxy, so clients could not write",
     Hazard.COLLATION: "may sort text differently, so indexes on text could be corrupted",
+    Hazard.DATABASE: "cannot use a database that the primary can",
+    Hazard.LIBRARY: "lacks a library that the primary has",
+    Hazard.REPLICATION: "accepts no replication connection, so no standby could follow it",
 }
 
 
@@ -32,6 +38,10 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
     """The first hazard that the two answers show."""
     if no_proxy_reaches(cluster, member, leader):
         return Hazard.PROXY
+    if failures := trials.unlike_primary(member, leader):
+        return Hazard(failures[0].trial)
+    if trials.refused_replication(member, leader):
+        return Hazard.REPLICATION
     return Hazard.COLLATION if other_collation(member, leader) else None
 
 
@@ -56,6 +66,10 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
     hazard = find(cluster, member, leader) or member.hazard
     if hazard == Hazard.COLLATION and (differs := other_collation(member, leader)):
         return f"{differs}, so indexes on text could be corrupted"
+    failures = (*trials.unlike_primary(member, leader), trials.refused_replication(member, leader))
+    if failure := next((each for each in failures if each is not None and each.trial == hazard), None):
+        target = "" if hazard == Hazard.REPLICATION else f"{failure.target}: "
+        return f"{describe(hazard)} ({target}{failure.message})"
     return describe(hazard) if hazard else None
 
 

@@ -6,7 +6,10 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
+from pgctl.model import trials
+from pgctl.model.diagnosis import Diagnosis, Page
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.trials import Failure
 from pgctl.model.values import json_values
 
 
@@ -43,6 +46,14 @@ class Inspection(NamedTuple):
     """Some of them. A promotion empties them."""
     hazard: str = ""
     """The `hazards.Hazard` that it found when it last compared itself with a leader."""
+    failures: tuple[Failure, ...] | None = None
+    """The trials that have failed. It is None before the first ones."""
+    damaged_pages: tuple[Page, ...] = ()
+    """Those of `diagnosis`, which are in every status so that the other members can look for a sound copy."""
+    holds_address: bool = False
+    """The virtual address is on an interface of its host."""
+    diagnosis: Diagnosis = Diagnosis()
+    """What only the detailed status has. `to_mapping` and `of` leave it out."""
 
     def sorts_unlike(self, other: "Inspection") -> tuple[str, ...]:
         """The locales of which both know a version, and not the same."""
@@ -51,7 +62,7 @@ class Inspection(NamedTuple):
 
 def to_mapping(found: Inspection) -> dict[str, object]:
     """The fields of a member's status; empty ones are left out."""
-    fields = {
+    fields: dict[str, object] = {
         "async_subscriptions": [each._asdict() for each in found.subscriptions],
         "collations": dict(found.collations),
         "proxy": found.proxy and found.proxy._asdict(),
@@ -59,8 +70,13 @@ def to_mapping(found: Inspection) -> dict[str, object]:
         "new_binaries": found.new_binaries,
         "unlogged_tables": list(found.unlogged_tables),
         "hazard": found.hazard,
+        "damaged_pages": [page._asdict() for page in found.damaged_pages],
+        "holds_address": found.holds_address,
     }
-    return {name: value for name, value in fields.items() if value}
+    published = {name: value for name, value in fields.items() if value}
+    if found.failures is not None:
+        published["failed_trials"] = [failure._asdict() for failure in found.failures]
+    return published
 
 
 def of(answer: PeerStatus) -> Inspection:
@@ -76,4 +92,7 @@ def of(answer: PeerStatus) -> Inspection:
         json_values.flag(own.get("new_binaries")),
         json_values.texts(own.get("unlogged_tables")),
         answer.hazard,
+        trials.of(answer),
+        tuple(json_values.record(Page, row) for row in json_values.rows(own.get("damaged_pages"))),
+        json_values.flag(own.get("holds_address")),
     )

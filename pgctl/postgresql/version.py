@@ -17,6 +17,7 @@ NO_TRIGGER_FILE = 16  # promote_trigger_file is gone
 RESERVED_CONNECTIONS = 16  # role pg_use_reserved_connections
 LOG_STANDBY_SNAPSHOT = 16
 SSLNEGOTIATION = 17
+LIBDIR_IS_SEARCHED = 18  # a function's "$libdir/name" is looked up in dynamic_library_path
 DECODING_ON_DEMAND = 19  # a logical slot raises effective_wal_level by itself
 
 

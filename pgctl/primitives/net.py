@@ -322,6 +322,25 @@ def responds(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
         return False
 
 
+def accepts(host: str, port: int, patience: Seconds) -> bool:
+    """Returns whether a TCP connection can be made. Nothing is sent."""
+    try:
+        socket.create_connection((host, port), patience).close()
+    except (OSError, UnicodeError):
+        return False
+    return True
+
+
+def is_own_address(address: str) -> bool:
+    """Returns whether an IP address is on an interface of this host, for it is then its own source. Nothing is sent."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.connect((address, 1))
+            return bool(probe.getsockname()[0] == address)
+    except OSError:
+        return False
+
+
 def basic(username: str, password: str) -> Mapping[str, str]:
     """The header of basic authentication; none without a user name."""
     token = base64.b64encode(f"{username}:{password}".encode()).decode()

@@ -74,6 +74,11 @@ BODY_LIMIT: Final = 1024 * 1024
 """Bytes of a request's body; more is answered 413."""
 
 
+def with_trials(wait: float) -> str:
+    """Returns the path of a detailed status for which the member first repeats its trials, and waits so long for them."""
+    return f"{DETAILED}&trials={wait:g}"
+
+
 def endpoint(api_url: str, path: str) -> str:
     """`api_url` with its path replaced."""
     parts = urlsplit(api_url)

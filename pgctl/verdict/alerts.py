@@ -203,5 +203,5 @@ def _text(verdict: Verdict, me: str, failover: str = "") -> str:
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
     lines += [f"{label}: {text}" for label, text in verdict.lines if label == judge.COMMITS]
     for finding in verdict.needs_person[:_MOST_FINDINGS]:
-        lines += [f"{finding.severity}: {finding.problem}", f"  do: {finding.remedy}"]
+        lines += finding.summary
     return escape_lines("\n".join((*lines, f"As seen by {me}.")))

@@ -10,10 +10,11 @@ from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model.cluster import Cluster
+from pgctl.model.trials import Trial
 from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
 from pgctl.rest import certificates
-from pgctl.verdict import cluster, members, parameters, promotion, proxies, serving
+from pgctl.verdict import cluster, members, parameters, promotion, proxies, serving, soundness, trials
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 
@@ -27,6 +28,16 @@ class Finding(NamedTuple):
     evidence: str
     risk: str
     remedy: str
+    cause: str = ""
+
+    @property
+    def cause_lines(self) -> list[str]:
+        return self.cause.split("\n") if self.cause else []
+
+    @property
+    def summary(self) -> tuple[str, ...]:
+        """The lines that `status` and an alert show: the problem, what PostgreSQL has said, and what to do."""
+        return f"{self.severity}: {self.problem}", *(f"  {line}" for line in self.cause_lines), f"  do: {self.remedy}"
 
 
 class Impact(StrEnum):
@@ -129,6 +140,10 @@ CHECKS = (
     Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.unreached, _RISK),
     Check("proxy", _ERROR, _NO_SERVER, proxies.entries, _RISK),
+    Check("virtual-address", _ERROR, "Clients' connections break whenever the network picks another of these hosts.",
+          soundness.virtual_address, _RISK),
+    Check("crash", _ERROR, "Each crash ends all sessions.", soundness.crashes, _RISK),
+    Check("checksum", _ERROR, "Queries, backups and clones that read these pages fail.", soundness.checksums, _RISK),
     Check("wraparound", _WARNING, "At the limit all writes fail, and no failover helps.", serving.wraparound, _RISK),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
           stored(cluster.candidate), _RISK),
@@ -141,10 +156,21 @@ CHECKS = (
     Check("vote", _WARNING, _NO_QUORUM, _etcd_quorum, _RISK),
     Check("disk", _WARNING, "A server whose disk is full stops.", members.disks, _RISK),
     Check("disk-filling", _WARNING, "A server whose disk is full stops.", serving.filling_disks, _RISK),
+    Check("disk", _WARNING, "What the server writes there fails.", soundness.volumes, _RISK),
+    Check("limit", _WARNING, "A standby may be shut out, and a clone would fail.", soundness.limits, _RISK),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.", stored(cluster.slots), _RISK),
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.", members.archiving, _RISK),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.", stored(cluster.paused), _RISK),
     Check("unfit", _WARNING, "It does not take over if the leader fails.", stored(cluster.ineligible), _RISK),
+    Check("database", _WARNING, "Applications cannot use it there.", trials.databases, _RISK),
+    Check("library", _WARNING, "Every statement that needs it fails there.", trials.libraries, _RISK),
+    Check("replication-login", _ERROR, "After a change of primary or a restart, a standby would not stream.",
+          partial(trials.logins, trial=Trial.REPLICATION), _RISK),
+    Check("rewind-login", _WARNING, "After a failover the former primary could not become a standby.",
+          partial(trials.logins, trial=Trial.REWIND), _RISK),
+    Check("data-file", _WARNING, "After a failover the former primary may not come back, and no standby can be added.",
+          soundness.obstacles, _RISK),
+    Check("hand-edit", _WARNING, "The change is lost at the next reload, restart or failover.", soundness.edits, _RISK),
     Check("collation", _WARNING, "Once it is promoted, indexes on text miss rows and admit duplicates.",
           promotion.collations, _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=True), _RISK),
@@ -171,10 +197,21 @@ def merged(added: Iterable[Check]) -> list[Check]:
 
 def finding(fact: Fact, check: str, severity: Severity, risk: str) -> Finding:
     """Combines a fact with its check. The fact's own severity takes precedence."""
-    return Finding(check, fact.severity or severity, fact.member, fact.problem, fact.evidence, risk, fact.remedy)
+    return Finding(check, fact.severity or severity, fact.member, fact.problem, fact.evidence, risk, fact.remedy, fact.cause)
+
+
+def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Finding]]:
+    """Runs the checks, and leaves out what only follows from another finding.
+
+    Errors come first, and otherwise the order is that of the table.
+    """
+    facts = [(check, fact) for check in checks for fact in check.find(reading)]
+    present = {(check.id, member) for check, fact in facts for member in (fact.member, "")}
+    causes = ((check, fact) for check, fact in facts if present.isdisjoint(fact.follows))
+    findings = ((check.impact, finding(fact, check.id, check.severity, check.risk)) for check, fact in causes)
+    return sorted(findings, key=lambda pair: pair[1].severity is not Severity.ERROR)
 
 
 def run(checks: Iterable[Check], reading: Reading) -> tuple[Finding, ...]:
-    """Runs the checks. Errors come first, and otherwise the order is that of the table."""
-    found = [finding(fact, check.id, check.severity, check.risk) for check in checks for fact in check.find(reading)]
-    return tuple(sorted(found, key=lambda finding: finding.severity is not Severity.ERROR))
+    """Returns the findings of `evaluate`."""
+    return tuple(each for _, each in evaluate(checks, reading))

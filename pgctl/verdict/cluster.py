@@ -1,13 +1,26 @@
 """Checks of the cluster's state in the DCS. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 
-from pgctl.model import agent_advice, election, forecast, health, inspection, restarts, settings, upgrade_status
+from pgctl.model import (
+    agent_advice,
+    election,
+    forecast,
+    health,
+    inspection,
+    quotes,
+    restarts,
+    settings,
+    trials,
+    upgrade_status,
+)
 from pgctl.model.cluster import Cluster
 from pgctl.model.election import Reason
 from pgctl.model.failover_request import FailoverRequest
-from pgctl.model.member import Role, State, slot_name
+from pgctl.model.member import Member, Role, State, slot_name
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.quotes import Quote, Subject
+from pgctl.model.trials import Trial
 from pgctl.primitives.units import show_bytes, show_seconds
 from pgctl.verdict.reading import MUCH_WAL, Fact, Reading, Severity
 
@@ -20,9 +33,44 @@ def alarms(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
 def leader(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the leader's problems, as `list --check` does."""
     name = cluster.leader_name or ""
-    for problem in health.problems_by_member(cluster).get(name, ()):
+    for problem in _problems(cluster, reading).get(name, ()):
         remedy = _fix(cluster, reading, name) if name else _without_leader(cluster, reading)
-        yield Fact(problem, _seen(cluster, reading, name), remedy, name)
+        yield Fact(problem, _seen(cluster, reading, name), remedy, name, cause=_cause(cluster, reading, name))
+
+
+def _job_failure(cluster: Cluster, reading: Reading, name: str) -> Quote | None:
+    """Returns why the member's last job has failed, if its server is out of service and it reports that as a problem."""
+    member = cluster.member(name)
+    if member is None or member.state == State.RUNNING:
+        return None
+    reported = {quotes.of_failure(problem).message for problem in member.problems}
+    return next((quote for quote in quotes.of(reading.by_name.get(name), Subject.JOB) if quote.message in reported), None)
+
+
+def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]:
+    """Returns each member's problems, without the failure of a job that is quoted as their cause."""
+
+    def shortened(member: Member) -> Member:
+        job = _job_failure(cluster, reading, member.name)
+        others = (each for each in member.problems if job is None or quotes.of_failure(each).message != job.message)
+        return member._replace(problems=tuple(others))
+
+    return health.problems_by_member(cluster._replace(members=tuple(map(shortened, cluster.members))))
+
+
+def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
+    """Returns what PostgreSQL has said of a member that does not serve or stream. Its log is preferred, for the hints."""
+    member, answer = cluster.member(name), reading.by_name.get(name)
+    if member is None or health.is_streaming(member) or health.is_leading(member):
+        return ""
+    logged = quotes.of(answer, Subject.SERVER, Subject.CRASH)
+    job = _job_failure(cluster, reading, name)
+    if job is not None and not any(quote.message.partition(": ")[2] in job.message for quote in logged):
+        logged = (job, *logged)
+    tried = (
+        each for each in trials.of(answer) or () if (each.trial, each.target) == (Trial.REPLICATION, cluster.leader_name)
+    )
+    return quotes.show(logged, reading.now) or next((failure.message for failure in tried), "")
 
 
 def _without_leader(cluster: Cluster, reading: Reading) -> str:
@@ -56,19 +104,19 @@ def _fix(cluster: Cluster, reading: Reading, name: str) -> str:
         return f"{agent_advice.find_cause(cluster, name)}{'' if name == cluster.leader_name else lost}"
     if member.failed_start is not None:
         return restarts.remedy(cluster, member.failed_start)
-    if restarts.has_failed(member) and name != cluster.leader_name:  # a clone would get the same settings and binaries
-        again = reading.command("reinit", name)
-        cause = f"{logs} and the server's log say why it does not start"
-        return f"{cause}. Take back a setting that they name; only for damaged data: `{again}`"
-    if name == cluster.leader_name or (member.problems and health.is_streaming(member)):
-        return f"{logs} and the server's log have the details"
-    if member.state == State.RUNNING and not any(map(_serves, reading.statuses.values())):
+    if (job := _job_failure(cluster, reading, name)) is not None and job.hint:
+        return job.hint
+    is_waiting = member.state == State.RUNNING and not health.is_streaming(member) and name != cluster.leader_name
+    if is_waiting and not any(map(_serves, reading.statuses.values())):
         return "nothing here: it follows the next leader by itself"
-    if not health.is_streaming(member) and name in reading.by_name and inspection.of(reading.by_name[name]).new_binaries:
+    if is_waiting and name in reading.by_name and inspection.of(reading.by_name[name]).new_binaries:
         return f"an update has replaced the binaries that its server runs: `{reading.command('restart', name)}`"
+    if _cause(cluster, reading, name):
+        return f"fix what the message names; {name} keeps trying by itself"
+    if name == cluster.leader_name or member.problems:
+        return f"{logs} and the server's log have the details"
     if not health.is_streaming(member):
-        again = reading.command("reinit", name)
-        return f"{logs} and the server's log say why. If it cannot catch up: `{again}`"
+        return f"its agent knows no message of the server about it; {logs} and the server's log have the details"
     sending = reading.command("query", "-r", "leader", "-c", _SENDING)
     return f"check its network (write_lag) and its disk (flush_lag): `{sending}`"
 
@@ -82,9 +130,15 @@ _SENDING = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replicati
 
 def standbys(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the other members' problems, as `list --check` does."""
-    for name, problems in health.problems_by_member(cluster).items():
+    has_upstream = reading.listening or any(_serves(each) and not each.probe_failure for each in reading.statuses.values())
+    of_leader = (("leader", ""), *((check, reading.last_leader) for check in ("agent", "probe")))
+    for name, problems in _problems(cluster, reading).items():
+        member = cluster.member(name)
+        is_sound = member is not None and member.state == State.RUNNING and not member.problems
+        only_waits = is_sound and not has_upstream and not health.is_streaming(member)
         for problem in problems if name not in ("", cluster.leader_name) else ():
-            yield Fact(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
+            fact = Fact(problem, _seen(cluster, reading, name), _fix(cluster, reading, name), name)
+            yield fact._replace(cause=_cause(cluster, reading, name), follows=of_leader if only_waits else ())
 
 
 def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
@@ -118,6 +172,7 @@ def candidate(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
         "it is the only member" if alone else evidence or "no other member reports to the DCS",
         agent_advice.start(cluster) if alone else reading.command("explain", "-v"),
         severity=Severity.WARNING if alone else None,
+        follows=(("standby", ""),),
     )
 
 

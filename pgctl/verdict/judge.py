@@ -87,7 +87,8 @@ def judge(reading: Reading) -> Verdict:
     """The verdict on the cluster, as far as it was read."""
     added = extensions()
     table = checks.merged(check for each in added for check in each.checks)
-    problems, risks, advice = (checks.run([row for row in table if row.impact is impact], reading) for impact in Impact)
+    findings = checks.evaluate(table, reading)
+    problems, risks, advice = (tuple(each for impact, each in findings if impact is wanted) for wanted in Impact)
     of_features = (line for each in added for line in each.lines(reading))
     lines = (*_commits(reading), *of_features, *_fast_failover(reading), *_dcs(reading))
     found = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)

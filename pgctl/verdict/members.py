@@ -4,9 +4,10 @@ from collections.abc import Callable, Iterator
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-from pgctl.model import agent_advice, health
+from pgctl.model import agent_advice, health, quotes
 from pgctl.model.member import Role, State
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.quotes import Subject
 from pgctl.model.upgrade import UpgradePlan
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_seconds, show_version
@@ -150,11 +151,14 @@ def archiving(reading: Reading) -> Iterator[Fact]:
     for answer in reading.answers:
         if failure := json_values.text(own_fields(answer).get("archive_failure")):
             shown = reading.command("query", "-m", answer.name, "-c", "SHOW archive_command")
+            cause = quotes.show(quotes.of(answer, Subject.ARCHIVE), reading.now)
+            where = "" if cause else "; the server's log has its output"
             yield Fact(
                 f"{answer.name} does not archive its WAL",
                 f"the archiver's last attempt failed, on {failure}",
-                f"fix archive_command, and archiving resumes; the server's log has its output. To show it: {shown}",
+                f"fix what makes archive_command fail, and archiving resumes{where}. To show it: {shown}",
                 answer.name,
+                cause=cause,
             )
 
 

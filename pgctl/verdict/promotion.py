@@ -28,7 +28,7 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Fact]:
 
 def sole_copy(reading: Reading) -> str | None:
     """Returns the primary's name if synchronous mode is on, and it acknowledges commits that no standby has confirmed."""
-    cluster, leader = reading.known, reading.by_name.get(reading.last_leader)
+    cluster, leader = reading.cluster, reading.by_name.get(reading.last_leader)
     if cluster is None or leader is None or not leader.primary or not cluster.settings.synchronous:
         return None
     senders = json_values.rows(leader.body.get("replication"))

@@ -36,6 +36,10 @@ class Fact(NamedTuple):
     member: str = ""
     severity: Severity | None = None
     """The severity, if it is not that of the check."""
+    cause: str = ""
+    """What PostgreSQL or one of its programs has said about it. It may have several lines."""
+    follows: tuple[tuple[str, str], ...] = ()
+    """The findings that would explain it, each as a check and a member, or "" for any. It is not listed beside one."""
 
 
 class Certificate(NamedTuple):

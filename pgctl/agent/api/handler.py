@@ -50,6 +50,7 @@ _LONGEST = Seconds(60.0)
 """Time for a request to get through a lane."""
 _PATIENCE = Seconds(1.0)
 _CATALOGS_WITHIN = 0.25
+_TRIALS_WITHIN = 3.0
 _POSITIONS_WITHIN = Seconds(0.5)
 """Less than another member waits for the answer: a slow server must not make its agent seem gone."""
 BECOMING_PRIMARY = 0.5
@@ -105,7 +106,8 @@ class RequestHandler:
         self._asked_at = Instant(0)
         """When the server was last asked for its positions."""
         self._handing_on = Turns(_HANDED_ON_AT_ONCE)
-        self._lanes = {name: Lane(name) for name in ("checks", "promises", "documents", "positions", "members", "catalogs")}
+        lanes = ("checks", "promises", "documents", "positions", "members", "catalogs", "trials")
+        self._lanes = {name: Lane(name) for name in lanes}
         self._lanes["handed on"] = Lane("handed on", _HANDED_ON_AT_ONCE)
 
     def start(self) -> None:
@@ -148,6 +150,9 @@ class RequestHandler:
                 return (yield from self._in("handed on", partial(self._hand_on, request, requester, name), _HANDED_ON + 1))
             finally:
                 self._handing_on.release()
+        if request.trials_within:
+            with suppress(Refused):  # the answer then has the last outcomes
+                yield from self._in("trials", self._published_state.repeat_trials, request.trials_within)
         if (good_for := self._positions_good_for(request)) is not None:
             request = yield from self._with_positions(request, good_for)
         if request.detailed:
@@ -163,6 +168,9 @@ class RequestHandler:
             lane = "promises" if request.is_ping else "checks" if request.changes else "documents"
             found = yield from self._in(lane, partial(self._route, request))
         if isinstance(found, AcceptedCommand):
+            if request.endpoint == schema.SWITCHOVER and request.method == "POST":
+                with suppress(Refused):
+                    yield from self._in("members", partial(self._try_candidates, found.body or {}), _TRIALS_WITHIN + 2)
             return (yield from self._enqueue(request, requester, found))
         if request.asks_for_primary:
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
@@ -190,6 +198,17 @@ class RequestHandler:
         cluster = self._published_state.read().cluster
         heard = NO_ANSWERS if cluster is None else self._members.hear(cluster, self._me)
         return replace(request, heard=heard, may=self._may(requester))
+
+    def _try_candidates(self, switchover: Mapping[str, object]) -> None:
+        """Has the candidates of an immediate switchover repeat their trials, so that their hazards are current."""
+        cluster = self._published_state.read().cluster
+        if cluster is None or switchover.get("allow_hazard") or switchover.get("scheduled_at"):
+            return
+        standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
+        urls = [
+            (str(each.name), each.api_url or "") for each in standbys if switchover.get("candidate") in (None, each.name)
+        ]
+        self._services.client.status(urls, budget=Seconds(_TRIALS_WITHIN + 1), path=schema.with_trials(_TRIALS_WITHIN))
 
     def _may(self, requester: Requester) -> str:
         """`operate`, `read`, or `log in` where an account is all that is missing."""

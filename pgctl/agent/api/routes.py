@@ -33,6 +33,7 @@ from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import documents, schema
 
 _ABSOLUTE = re.compile(r"\Ahttps?://[^/?]*", re.IGNORECASE)
+_LONGEST_TRIALS = 10.0
 UNSUPPORTED = Reply(501, "Server does not support this operation")
 
 
@@ -97,6 +98,12 @@ class HttpRequest:
     def detailed(self) -> bool:
         """Whether another member asks for current positions, and for the details that an overview shows."""
         return self.endpoint == schema.STATUS and parse_bool(self.query.get("detail")) is True
+
+    @cached_property
+    def trials_within(self) -> float:
+        """Seconds for which a detailed status waits for new trials; 0 if it wants none."""
+        wait = json_values.seconds(json_values.load(self.query.get("trials", ""))) if self.detailed else None
+        return min(wait or 0.0, _LONGEST_TRIALS)
 
     @cached_property
     def asks_for_primary(self) -> bool:

@@ -14,7 +14,7 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import Decision, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events, holdups, inspection
+from pgctl.model import diagnosis, events, holdups, inspection
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.documents import member as member_document
@@ -137,6 +137,7 @@ def _detail(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
             [round(each.age), each.size, None if each.seconds is None else round(each.seconds)] for each in snapshot.lag(now)
         ]
     }
+    found |= diagnosis.to_mapping(snapshot.inspection.diagnosis)
     if snapshot.alerts is not None:
         found["alerts"] = snapshot.alerts
     if snapshot.view.host.memory:

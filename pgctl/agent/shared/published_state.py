@@ -96,6 +96,8 @@ class PublishedState:
         self.inspection = Inspection()
         self.renew_inspection: Callable[[], None] = lambda: None
         """Queries the server for `inspection`, unless that has just been done."""
+        self.repeat_trials: Callable[[], None] = lambda: None
+        """Tries again what a change of primary needs, and renews `inspection`, unless that has just been done."""
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""

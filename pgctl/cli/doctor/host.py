@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from functools import partial
 
-from pgctl.cli.doctor import refusals
-from pgctl.model.values import sql_names
+from pgctl.verdict import refusals
 from pgctl.verdict.reading import Fact, LocalAgent, LoginProblem, Reading, Severity
 
 SOON = timedelta(days=30)
@@ -50,7 +49,7 @@ def _ending(what: str, place: str, ends: datetime, host: LocalAgent, reading: Re
 
 def logins(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
     for login in host.logins:
-        yield _login(login, host, reading, f"on the leader, in psql: \\password {sql_names.quoted(login.role)}")
+        yield _login(login, host, reading, refusals.renewal(login.role))
 
 
 def pooler_logins(host: LocalAgent, reading: Reading) -> Iterator[Fact]:
@@ -63,5 +62,11 @@ def _login(login: LoginProblem, host: LocalAgent, reading: Reading, to_renew: st
     if login.by_previous:
         problem = f"{login.server} accepts only the previous password of {login.role}"
         return Fact(problem, place, to_renew, host.name, Severity.WARNING)
-    remedy = refusals.of_login(login, host, reading, to_renew)
-    return Fact(f"{login.server} does not let {login.role} in", f"{login.refusal}; {place}", remedy, host.name)
+    purpose = login.place.rpartition(".")[2]
+    remedy = refusals.fix(
+        refusals.Refusal(login.role, login.refusal, purpose == "replication"), host.name, reading, to_renew
+    )
+    follows = ((f"{purpose}-login", ""),) if purpose in ("replication", "rewind") else ()  # the agent's own trials
+    return Fact(
+        f"{login.server} does not let {login.role} in", f"{login.refusal}; {place}", remedy, host.name, follows=follows
+    )

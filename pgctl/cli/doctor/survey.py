@@ -18,19 +18,22 @@ _KNOCK = Seconds(0.5)
 """Time for a server to accept a connection."""
 
 
-def read(context: CommandContext, scope: str) -> Reading:
-    """Reads the cluster as far as possible. Raises ConfigError, NoSuchCluster."""
+def read(context: CommandContext, scope: str, *, trials: bool = True) -> Reading:
+    """Reads the cluster as far as possible. With `trials` the members repeat theirs. Raises ConfigError, NoSuchCluster."""
     try:
-        return with_answers(context, context.with_alarms(context.read_cluster(scope)))
+        return with_answers(context, context.with_alarms(context.read_cluster(scope)), trials=trials)
     except StoreUnreachable as error:
         return without_store.reading(context, scope, error)
 
 
-def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0) -> Reading:
+def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0, *, trials: bool = False) -> Reading:
     """Completes a reading of the DCS with what the members answer `within` so many seconds."""
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
     api_urls = [(str(member.name), member.api_url or "") for member in health.with_silent(cluster)]
-    answers = context.client.status(api_urls, budget=context.budget(within), path=schema.DETAILED)
+    budget = context.budget(within)
+    answers = context.client.status(
+        api_urls, budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
+    )
     leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.body}
     hidden = leader is not None and bool(answered) and leader.name not in answered
     listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)

@@ -6,10 +6,11 @@ from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
-from pgctl.model import holdups
+from pgctl.model import holdups, quotes
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
+from pgctl.model.quotes import Subject
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode
@@ -36,6 +37,7 @@ SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutc
 NO_ADDRESS = "the address of its API is not known: look at pgctl-agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
 _POLL_INTERVAL = 1.0
+_TRIALS_TIMEOUT = 6.0
 LONGEST = 7 * 86400.0
 """Seconds to wait for a clone or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
 _NO_PROGRESS_TIMEOUT = 90.0
@@ -80,6 +82,23 @@ def ask_cluster(context: CommandContext, cluster: Cluster, path: str | None = No
     """Asks each member that has an API for its status, and returns the answers by name."""
     members = [member for member in cluster.members if member.api_url]
     return {status.name: status for status in ask_status(context, members, path)}
+
+
+def try_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
+    """Does what `ask_cluster` does, after each member has tried again what a change of primary needs."""
+    budget = context.budget(_TRIALS_TIMEOUT)
+    urls = [(str(member.name), member.api_url) for member in cluster.members if member.api_url]
+    answers = context.client.status(urls, budget=budget, path=schema.with_trials(budget * 2 / 3))
+    return {status.name: status for status in answers}
+
+
+def causes(context: CommandContext, members: Sequence[Member]) -> str:
+    """Returns what the servers of these members last said of why they do not start or stream, to end a sentence."""
+    said = (
+        (status.name, quotes.of(status, Subject.JOB, Subject.SERVER))
+        for status in ask_status(context, members, schema.DETAILED)
+    )
+    return "".join(f"; {name} says: {each[-1].message}" for name, each in said if each)
 
 
 def explain(context: CommandContext, *members: Member) -> list[Mapping[str, object]]:

@@ -300,7 +300,9 @@ def _follow(context: CommandContext, cluster: Cluster, request: FailoverRequest,
             return SwitchoverResult(ExitCode.FAILED, "failed", _why_closed(cluster, following, sent), now.leader_name)
         if context.clock.now() >= deadline:
             if promoted:
-                return _promoted(request.candidate, now, seconds, f"; not yet streaming: {missing}")
+                late = [member for member in now.members if member.name in monitor.standbys(cluster, now)[1]]
+                remark = f"; not yet streaming: {missing}{member_operations.causes(context, late)}"
+                return _promoted(request.candidate, now, seconds, remark)
             detail = f"waited in vain for {missing}; it may still happen"
             return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, now.leader_name)
         if requested and context.clock.now() - sent.sent_at > _EXPLAIN_WAIT_AFTER:

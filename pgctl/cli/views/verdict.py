@@ -72,8 +72,8 @@ def render(reading: Reading, verdict: Verdict) -> CommandOutput:
 
 
 def fixes(findings: Iterable[Finding]) -> list[str]:
-    """Each condition, and below it what fixes it."""
-    return [line for each in findings for line in (f"{each.severity}: {each.problem}", f"  do: {each.remedy}")]
+    """Each condition, and below it its cause and what fixes it."""
+    return [line for each in findings for line in each.summary]
 
 
 def _lag(line: MemberLine) -> str:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pgctl.model.server_config import ServerConfig
 from pgctl.postgresql import conninfo, files, version
 from pgctl.postgresql import options as pg_options
-from pgctl.postgresql.config import dcs_copies, own_file, parameters, paths, recovery_target, settings_copy
+from pgctl.postgresql.config import dcs_copies, edits, own_file, parameters, paths, recovery_target, settings_copy
 from pgctl.postgresql.config import text as config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
@@ -85,6 +85,7 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
     wanted = parameters.wanted(instance, conf, major)
     wanted["hba_file"] = str(paths.lines(instance, "hba"))
     wanted["ident_file"] = str(paths.lines(instance, "ident"))
+    wanted |= parameters.readable_log(own_file.values(paths.main(instance).parent / paths.included(instance)) | wanted)
     if conf.closed or conf.read_only:
         wanted |= {"default_transaction_read_only": "on"} | ({"synchronous_commit": "on"} if conf.read_only else {})
     if conf.discard_log or not conf.archive:
@@ -113,7 +114,7 @@ def _restore_command(instance: Instance, recovery: Mapping[str, str]) -> str:
 def _main(instance: Instance, wanted: Mapping[str, str], own: str | None) -> bool:
     path = paths.main(instance)
     text = config_text.main_file(paths.included(instance), own, wanted)
-    return files.write_if_changed(path, text)
+    return edits.write(path, text)
 
 
 def keep_own_file(instance: Instance) -> None:
@@ -129,13 +130,15 @@ def _lines(instance: Instance, conf: ServerConfig, kind: str) -> bool:
     path = paths.lines(instance, kind)
     wanted = pg_options.for_role(instance.options, f"pg_{kind}", parameters.role_of(conf))
     if paths.is_operators(instance, kind):
+        edits.forget(path)
         return False
     if wanted and kind == "hba" and conf.closed:
         section = instance.section
         roles = (section.superuser.username, section.replication.username, section.rewind.username)
         wanted = config_text.hba_for_roles(wanted, tuple(dict.fromkeys(filter(None, roles))))
     if wanted:
-        return files.write_if_changed(path, config_text.lines_file(wanted))
+        return edits.write(path, config_text.lines_file(wanted))
+    edits.forget(path)
     if kind == "ident" and not path.exists():
         files.write(path, "")
     return False
@@ -157,7 +160,7 @@ def restore_hba(instance: Instance) -> bool:
     last, text = files.read_text(path.with_name(_LAST_HBA)), files.read_text(path) or ""
     if last is None or not text.startswith(config_text.HEAD):
         return False
-    return files.write_if_changed(path, last)
+    return edits.write(path, last)
 
 
 def _auto_conf(instance: Instance, conf: ServerConfig) -> bool:

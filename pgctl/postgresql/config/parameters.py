@@ -11,6 +11,7 @@ from pgctl.model.server_config import ServerConfig
 from pgctl.model.values import managed_parameters
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
+from pgctl.primitives.units import parse_bool
 
 RECOVERY = (
     "primary_conninfo", "primary_slot_name", "restore_command", "archive_cleanup_command", "recovery_end_command",
@@ -70,6 +71,19 @@ def wanted(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]
     if conf.confirm_slots:
         result.setdefault("synchronized_standby_slots", ",".join(conf.confirm_slots))
     return result
+
+
+def readable_log(configured: Mapping[str, str]) -> dict[str, str]:
+    """Adds stderr to a log_destination that has no file, such as syslog alone, so that the agent can quote the server.
+
+    It is not added if the logging collector would then begin new files without end, for they could fill the disk.
+    """
+    destinations = [word.strip(' "').lower() for word in configured.get("log_destination", "stderr").split(",")]
+    collects = parse_bool(configured.get("logging_collector"))
+    piles_up = "%" in configured.get("log_filename", "%") and not parse_bool(configured.get("log_truncate_on_rotation"))
+    if {"stderr", "csvlog", "jsonlog"} & {*destinations} or (collects and piles_up):
+        return {}
+    return {"log_destination": ",".join(filter(None, (*destinations, "stderr")))}
 
 
 def _of_role(options: Options, role: str) -> dict[str, object]:

@@ -54,14 +54,15 @@ def missing_libraries(options: Options, search: Iterable[str], library_dir: str)
     for parameter in PRELOADED:
         value = str(options.parameters.get(parameter) or "")
         names = [name.strip().strip('"') for name in value.split(",") if name.strip()]
-        absent = [name for name in names if not _installed(name, search, library_dir)]
+        absent = [name for name in names if not is_installed(name, search, library_dir)]
         if absent:
             why = f"{' and '.join(absent)} {'is' if len(absent) == 1 else 'are'} not installed on this host"
             found.append(RejectedParameter(parameter, value, why, ",".join(name for name in names if name not in absent)))
     return tuple(found)
 
 
-def _installed(name: str, search: Iterable[str], library_dir: str) -> bool:
+def is_installed(name: str, search: Iterable[str], library_dir: str) -> bool:
+    """Returns whether the server would find this library. `search` is dynamic_library_path."""
     directories = [""] if "/" in name else [f"{directory}/" for directory in search]
     paths = [f"{directory}{name}".replace("$libdir", library_dir) for directory in directories]
     return any(Path(path + suffix).is_file() for path in paths for suffix in ("", ".so"))

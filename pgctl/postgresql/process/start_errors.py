@@ -100,7 +100,9 @@ def explain(text: str, *, port: int, data_dir: str, failure: str = "could not st
         if re.search(failure_cause.pattern, text):
             message = failure_cause.message.format(port=port, data_dir=data_dir)
             return ServerError(f"{failure}: {message}", detail=messages, hint=failure_cause.hint)
-    hint = "Read the server log." if messages else "The server wrote nothing at its start: read the system log of this host."
+    hint = "Fix what the server's message names."
+    if not messages:
+        hint = "The server wrote nothing at its start: read the system log of this host."
     return Unexplained(failure, detail=messages, hint=hint)
 
 

@@ -3,6 +3,7 @@
 No cycle does that: DROP SUBSCRIPTION locks pg_subscription for as long as it waits for the publisher.
 """
 
+from pgctl.model.diagnosis import ChecksumFailures, Limit
 from pgctl.model.inspection import Inspection, Subscription
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant
@@ -25,13 +26,39 @@ SELECT DISTINCT datcollate::text, (
     WHERE collprovider = 'c' AND lower(replace(collcollate, '-', '')) = lower(replace(datcollate, '-', '')) LIMIT 1
 ) FROM pg_database"""
 
-_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate ORDER BY oid LIMIT 50"
+_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY oid"
+"""The limit -2 marks a database whose removal was interrupted."""
 _INDEXED_COLLATIONS = """
 SELECT collname, pg_collation_actual_version(oid) FROM pg_collation
 WHERE collprovider IN ('c', 'i') AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index) ORDER BY oid LIMIT 20"""
 _UNLOGGED = """
 SELECT format('%I.%I.%I', current_database(), nspname, relname) FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relpersistence = 'u' AND relkind = 'r' AND NOT starts_with(nspname, 'pgctl') ORDER BY 1 LIMIT 3"""
+
+_CHECKSUM_FAILURES = """
+SELECT coalesce(datname, ''), checksum_failures FROM pg_stat_database
+WHERE checksum_failures > 0 AND checksum_last_failure > now() - interval '7 days' ORDER BY 1 LIMIT 5"""
+_LIMITS = """
+SELECT 'max_wal_senders', count(*), current_setting('max_wal_senders')::bigint, ''
+FROM pg_stat_replication WHERE application_name <> 'pgctl replication'
+UNION ALL SELECT 'max_replication_slots', count(*), current_setting('max_replication_slots')::bigint, ''
+FROM pg_replication_slots
+UNION ALL (
+    SELECT 'max_slot_wal_keep_size', most - safe_wal_size, most, slot_name::text
+    FROM pg_replication_slots, pg_size_bytes(current_setting('max_slot_wal_keep_size')) AS most
+    WHERE slot_type = 'physical' AND most > 0 AND safe_wal_size < most ORDER BY safe_wal_size LIMIT 1
+)"""
+"""The agents' own replication connections last only a moment."""
+
+
+def checksum_failures(conn: Connection, deadline: Instant) -> tuple[ChecksumFailures, ...]:
+    """Returns the databases in which a page has failed its checksum within the last week. Raises ServerError."""
+    return tuple(ChecksumFailures(*row) for row in conn.rows(_CHECKSUM_FAILURES, None, deadline))
+
+
+def limits(conn: Connection, deadline: Instant) -> tuple[Limit, ...]:
+    """Returns how much is in use of each limit that a standby depends on. Raises ServerError."""
+    return tuple(Limit(*row) for row in conn.rows(_LIMITS, None, deadline))
 
 
 def databases(conn: Connection, deadline: Instant) -> tuple[str, ...]:

@@ -246,9 +246,11 @@ def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
     if sum(len(databases.fixes(reading, each)) for each in reading.databases) >= _FEW_STATEMENTS:
         command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
         lines.append(f"A script for psql that fixes what it can, to read before you run it: {command}")
+    columns = [name for name in Finding._fields if name != "cause"]  # no server has said anything about these
+    rows = tuple((*(str(getattr(each.finding, name)) for name in columns), str(each.way)) for each in found)
     return CommandOutput(
         tuple(lines),
-        Table((*Finding._fields, "way"), tuple(tuple(map(str, (*each.finding, each.way))) for each in found)),
+        Table((*columns, "way"), rows),
         [each.as_mapping() for each in found],
         code=ExitCode.FAILED if any(each.stops for each in found) else ExitCode.DONE,
     )

@@ -3,9 +3,11 @@
 from dataclasses import replace
 
 from pgctl.agent.inspector import Inspector
+from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
 from pgctl.model.inspection import Inspection
 from pgctl.model.server import Phase, ServerState
+from pgctl.postgresql.server import Server
 from tests.unit.agent import site, snapshots
 from tests.unit.agent.fakes import FakeClock, rest_services
 
@@ -16,13 +18,17 @@ class Standby(Inspector):
     def __init__(self):
         self.services = rest_services(replace(snapshots.host(), name="b"), FakeClock())
         self.services.name = "b"
+        section = PostgresSection("/nonexistent")
+        self.services.server = Server(section, "prod", self.services.clock, name="b", environment={})
         super().__init__(self.services)
         self._catalogs = Inspection(collations={"de_DE": "2.41"})
 
-    def hazard(self, leader, version=None):
+    def hazard(self, leader, version=None, **own):
         """After a poll in which that leader answers with that version, or not at all."""
         cluster, published = site.cluster("a", "b", "c", leader=leader), self.services.published_state
-        answers = {leader: site.answer(cluster.member(leader), cluster, collations={"de_DE": version})} if version else {}
+        answers = (
+            {leader: site.answer(cluster.member(leader), cluster, collations={"de_DE": version}, **own)} if version else {}
+        )
         self.services.client.answers = answers
         view = replace(published.last_view, cluster=cluster, server=ServerState(Phase.DOWN))
         published.set_decision(view, Decision("follow.90", "", "", (), view.memory, view.now))
@@ -46,3 +52,17 @@ def test_the_leader_is_not_asked_in_every_poll():
     standby = Standby()
     assert standby.hazard("a", "2.41") == standby.hazard("a", "2.41") == ""
     assert standby.services.client.asked == 1
+
+
+def test_a_standby_that_the_leader_could_not_follow_has_a_hazard():
+    refused = {"trial": "replication-login", "message": "FATAL: no pg_hba.conf entry"}
+    assert Standby().hazard("a", "2.41", failed_trials=[{**refused, "target": "b"}]) == "replication-login"
+    assert Standby().hazard("a", "2.41", failed_trials=[{**refused, "target": "c"}]) == ""
+
+
+def test_requests_cannot_flood_the_servers_with_trials():
+    standby = Standby()
+    standby.hazard("a", "2.41")
+    for _ in range(5):
+        standby.services.published_state.repeat_trials()
+    assert standby.services.client.asked == 2

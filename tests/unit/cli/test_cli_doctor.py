@@ -66,7 +66,7 @@ def test_what_list_check_reports_is_an_error(prod: FakeCluster) -> None:
     rows = found(prod)
     problems = [line.partition(": prod: ")[2] for line in prod.run("list", "--check").stderr.splitlines()]
     assert {rows["standby b"]["problem"], rows["standby gone"]["problem"]} == set(problems)
-    assert "`pgctl reinit prod b`" in rows["standby b"]["remedy"]
+    assert "reinit" not in rows["standby b"]["remedy"]
     assert "its slot is kept for 30min" in rows["standby gone"]["evidence"]
 
 
@@ -149,7 +149,8 @@ def test_a_cluster_of_one_is_warned_of(cluster: FakeCluster) -> None:
     cluster.member("a", "primary")
     assert found(cluster)["successor"]["severity"] == "warning"
     cluster.put("status", {"optime": OPTIME, "retain_slots": ["a", "gone"]})
-    assert found(cluster)["successor"]["severity"] == "error"
+    rows = found(cluster)
+    assert rows["standby gone"]["severity"] == "error" and "successor" not in rows
 
 
 def test_a_standby_that_is_not_synchronous_now_may_be_fit(prod: FakeCluster) -> None:
@@ -225,7 +226,7 @@ def test_clocks_apart() -> None:
 @pytest.mark.parametrize(
     ("refusal", "remedy"),
     [
-        ('FATAL:  password authentication failed for user "rep"', "correct the password there, then: pgctl reload prod a"),
+        ('FATAL:  password authentication failed for user "rep"', "the configuration file of a, then: pgctl reload prod a"),
         (
             'FATAL:  no pg_hba.conf entry for replication connection from host "10.0.0.5", user "rep", no encryption',
             "with the line `host replication rep 10.0.0.5/32 scram-sha-256`: in its configuration file",

@@ -52,7 +52,7 @@ def failed_over():
 def test_trouble_and_its_end_are_reported_once_each():
     members = Members()
     assert members.live(600, STOPPED) == [("a", "degraded")]
-    assert "c is stopped" in members.texts[0] and "pgctl reinit prod c" in members.texts[0]
+    assert "c is stopped" in members.texts[0] and "journalctl -u pgctl-agent" in members.texts[0]
     assert members.live(600, healthy()) == [("a", "healthy")]
 
 

@@ -155,9 +155,11 @@ def test_a_standby_without_the_dcs_that_has_asked_nobody_does_not_say_down(promi
     assert (verdict.level, "failsafe" in checks(verdict.risks)) == (level, promised)
 
 
-def test_a_lost_primary_comes_before_the_standbys_that_miss_it():
+def test_a_lost_primary_is_the_only_fault_of_the_standbys_that_miss_it():
     cluster = site.changed(site.changed(healthy(), "b", replication_state=None), "c", replication_state=None)
-    assert checks(judge.judge(read(cluster, lost="a")).needs_person) == ["agent a", "standby b", "standby c"]
+    assert checks(judge.judge(read(cluster, lost="a")).needs_person) == ["agent a"]
+    still_serving = judge.judge(read(cluster, lost="a", listening=True))
+    assert checks(still_serving.needs_person) == ["standby b", "standby c", "agent a"]
 
 
 def test_lag_is_counted_from_the_leaders_answer():
@@ -243,13 +245,6 @@ def test_unlogged_tables_are_no_trouble_but_not_lossless():
     assert (verdict.level, verdict.failover.lossless) == (Level.HEALTHY, False) and "unlogged" in checks(verdict.advice)
     told = forecast.of_switchover(reading.cluster, FailoverRequest("a"), reading.statuses)
     assert told.loss == "the rows of unlogged tables (shop.public.carts), and no WAL"
-
-
-def test_a_standby_that_does_not_start_is_not_simply_cloned():
-    cluster = healthy()
-    failed = tuple(each._replace(state="start failed") if each.name == "b" else each for each in cluster.members)
-    (finding,) = judge.judge(read(cluster._replace(members=failed))).problems
-    assert "Take back a setting" in finding.remedy and "only for damaged data" in finding.remedy
 
 
 def test_two_writable_servers_are_a_problem():

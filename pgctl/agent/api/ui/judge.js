@@ -60,10 +60,10 @@ const subjects = () => Object.entries(known.overview.verdict.lines)
 function findings() {
   if (known.failures) return []
   const {name, verdict, scheduled_switchover: planned, own} = known.overview
-  const found = verdict.findings.map(({impact, severity, problem, evidence, remedy}) => ({
+  const found = verdict.findings.map(({impact, severity, problem, evidence, remedy, cause}) => ({
     level: impact === "advice" ? "note" : severity === "error" ? "bad" : "warn",
     text: problem.replace(/^(the|no|changed|there) /, word => word[0].toUpperCase() + word.slice(1)),
-    facts: [evidence && `Seen: ${evidence}`], remedy,
+    facts: [evidence && `Seen: ${evidence}`], remedy, cause,
   }))
   if (own.cycle_age_s > 20 && !own.cut) {
     const facts = [`Its last cycle ended ${span(own.cycle_age_s)} ago.`]

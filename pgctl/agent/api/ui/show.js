@@ -64,12 +64,13 @@ function findingList(found) {
 /** A paragraph in which what stands in backquotes is a command. */
 const prose = text => make("p", {}, text.split("`").map((part, place) => place % 2 ? make("code", {}, part) : part))
 
-function details({facts = [], command, on, remedy = ""}) {
+function details({facts = [], command, on, remedy = "", cause = ""}) {
   if (remedy.startsWith("pgctl ")) [command, remedy] = [remedy, ""]
   const fix = remedy && prose(`To do: ${remedy}`)
   const place = on && make("span", {}, `on ${on}:`)
   const typed = command && make("div", {class: "command"}, place, make("code", {tabindex: "0"}, command))
-  return [...facts.filter(Boolean).map(prose), fix, typed]
+  const quoted = cause.split("\n").filter(Boolean).map(line => make("p", {}, make("samp", {}, line)))
+  return [...quoted, ...facts.filter(Boolean).map(prose), fix, typed]
 }
 
 /** However long it is ago. */

@@ -34,7 +34,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError
     shell_complete=choices.members,
 )
 @click.option("--allow-slot-loss", is_flag=True, help="Also to a member on which logical slots are not ready.")
-@click.option("--allow-hazard", is_flag=True, help="Also to a member that no proxy reaches, or that sorts text differently.")
+@click.option("--allow-hazard", is_flag=True, help="Also to a member with a hazard, such as a missing locale or library.")
 @options.scheduled
 @options.dry_run
 @options.no_wait
@@ -88,12 +88,15 @@ def _request(
     force: bool,
 ) -> ExitCode:
     """Checks, says what will happen, and asks; `operations.switchover` does the rest."""
-    statuses = member_operations.ask_cluster(context, cluster)
+    is_planned = request.switchover and not request.allow_hazard
+    statuses = (
+        member_operations.try_cluster(context, cluster) if is_planned else member_operations.ask_cluster(context, cluster)
+    )
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, own_words=context.own_words
     )
     dangers = failover_checks.dangers(cluster, request, statuses)
-    if dangers and context.own_words and request.switchover and not request.allow_hazard:
+    if dangers and context.own_words and is_planned:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)
     context.warn(*cautions(cluster, request), *dangers)

@@ -34,7 +34,7 @@ def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitC
 
 
 def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
-    """Returns four lines for each finding and the totals, or for programs a list of findings."""
+    """Returns a few lines for each finding and the totals, or for programs a list of findings."""
     lines = [line for finding in found for line in lines_of(finding)]
     errors = sum(finding.severity is Severity.ERROR for finding in found)
     verdict = judge.judge(reading)
@@ -50,6 +50,7 @@ def lines_of(finding: Finding) -> tuple[str, ...]:
     """A finding as text."""
     return (
         f"{finding.severity}: {finding.problem}",
+        *(f"  {'said:' if place == 0 else '':<5} {line}" for place, line in enumerate(finding.cause_lines)),
         f"  seen: {finding.evidence}",
         f"  risk: {finding.risk}",
         f"  do:   {finding.remedy}",

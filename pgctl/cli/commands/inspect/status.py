@@ -28,11 +28,11 @@ def status(context: CommandContext, cluster: str | None, nagios: bool, interval:
         raise UsageError("--nagios and --watch exclude each other")
     if nagios:
         return _as_plugin(context, cluster)
-    return watch.repeat(context, lambda: _show(context, cluster), interval)
+    return watch.repeat(context, lambda: _show(context, cluster, once=interval is None), interval)
 
 
-def _show(context: CommandContext, cluster: str | None) -> tuple[ExitCode, Cluster | None]:
-    reading = survey.read(context, context.scope(cluster))
+def _show(context: CommandContext, cluster: str | None, *, once: bool) -> tuple[ExitCode, Cluster | None]:
+    reading = survey.read(context, context.scope(cluster), trials=once)
     return context.print_output(verdict_view.render(reading, judge.judge(reading))), reading.cluster
 
 

@@ -1,0 +1,136 @@
+"""Runs the trials and the checks of soundness: each when it is due, or all at once for somebody who asks."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from pgctl.agent.inspection.log_watch import LogWatch
+from pgctl.agent.inspection.soundness import Soundness
+from pgctl.agent.inspection.trial_runner import TrialRunner
+from pgctl.agent.shared.services import SharedServices
+from pgctl.ha.replication import upstream as upstreams
+from pgctl.ha.types.jobs import Owns
+from pgctl.ha.types.view import View
+from pgctl.model import inspection as inspections
+from pgctl.model.cluster import Cluster
+from pgctl.model.inspection import Inspection
+from pgctl.model.member import Member, State
+from pgctl.model.quotes import Quote
+from pgctl.model.server import Phase
+from pgctl.model.trials import Failure
+from pgctl.postgresql.sql import connection, inspection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Seconds
+
+_OWN_EVERY = 60.0
+"""Seconds between two visits to the databases, and between two checks of the files."""
+_LOGINS_EVERY = 300.0
+"""Seconds between two rounds of logins to the other members. Each costs both sides a TLS handshake and a password's hash."""
+_REFUSED_EVERY, _UNREACHED_EVERY = 60.0, 15.0
+"""The same while a login is refused, which the other server logs each time, and while a server is not reached."""
+_DATABASES_WITHIN, _QUERY_WITHIN, _MEMBERS_WITHIN = Seconds(10.0), Seconds(2.0), Seconds(1.0)
+
+
+def is_askable(view: View) -> bool:
+    """Returns whether the server runs, and neither a job nor a failing probe speaks against another session."""
+    owned = view.running is not None and view.running.owns is not Owns.NOTHING
+    return not owned and view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and not any(view.server.probe)
+
+
+class _Schedule:
+    """Says when something is due: after some time, or as soon as its circumstances have changed."""
+
+    def __init__(self) -> None:
+        self._circumstances: object = None
+        self._due_at = 0.0
+
+    def is_due(self, circumstances: object, now: float) -> bool:
+        return circumstances != self._circumstances or now >= self._due_at
+
+    def done(self, circumstances: object, due_at: float) -> None:
+        self._circumstances = circumstances
+        self._due_at = due_at
+
+
+class Examiner:
+    """One thread at a time may call `examine`. Any thread may call `findings`."""
+
+    def __init__(self, services: SharedServices) -> None:
+        self._services = services
+        self._log = LogWatch(services.server)
+        self._trials = TrialRunner()
+        self._soundness = Soundness()
+        self._quotes: tuple[Quote, ...] = ()
+        self._has_tried = False
+        self._own_schedule = _Schedule()
+        self._login_schedule = _Schedule()
+
+    def findings(self) -> Inspection:
+        """Returns what the last examinations have found."""
+        databases = tuple(self._trials.databases.values())
+        diagnosis = self._soundness.diagnosis
+        return Inspection(
+            collations={name: version for each in databases for name, version in each.collations.items()},
+            unlogged_tables=tuple(name for each in databases for name in each.unlogged_tables)[:3],
+            failures=self._trials.failures if self._has_tried else None,
+            damaged_pages=diagnosis.damaged_pages,
+            diagnosis=diagnosis._replace(quotes=self._quotes),
+        )
+
+    def examine(self, view: View, cluster: Cluster | None, *, everything: bool = False) -> None:
+        """Reads the log, and does what else is due."""
+        self._quotes = self._log.poll(view)
+        if not is_askable(view):
+            return
+        clock, postmaster = self._services.clock, view.server.postmaster
+        has_new_suspects = not {*self._log.suspect_pages} <= {*self._soundness.diagnosis.damaged_pages}
+        if everything or has_new_suspects or self._own_schedule.is_due(postmaster, clock.now()):
+            self._examine_own_server(view)
+            self._own_schedule.done(postmaster, clock.now() + _OWN_EVERY)
+        if cluster is None:
+            return
+        others = _possible_upstreams(view, cluster)
+        circumstances = postmaster, [(member.name, member.conn_url) for member in others]
+        if everything or self._login_schedule.is_due(circumstances, clock.now()):
+            before = self._trials.failed_logins
+            self._try_others(view, others)
+            self._login_schedule.done(circumstances, clock.now() + _pause(before, self._trials.failed_logins))
+
+    def _examine_own_server(self, view: View) -> None:
+        instance = self._services.server.configured()
+        self._soundness.check_files(instance, view)
+        deadline = instance.after(_DATABASES_WITHIN)
+        names = None
+        with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_QUERY_WITHIN) as conn:
+            names = inspection.databases(conn, deadline)
+            self._soundness.read_statistics(conn, deadline)
+        self._soundness.check_own_pages(instance, self._log.take_suspect_pages())
+        if names is not None:  # the cycles report a server that gives the agent no session
+            self._trials.try_databases(instance, names, deadline)
+            self._has_tried = True
+
+    def _try_others(self, view: View, others: list[Member]) -> None:
+        """The DCS lags behind, so a member is left out if its agent answers that its server does not run."""
+        instance = self._services.server.configured()
+        urls = [(str(member.name), member.api_url or "") for member in others]
+        answers = self._services.client.status(urls, budget=_MEMBERS_WITHIN) if urls else ()
+        running = (member for member, answer in zip(others, answers, strict=True) if answer.reachable or not answer.body)
+        targets = [target for member in running if (target := upstreams.upstream_of(view, member, slot=False))]
+        self._trials.try_logins(instance, targets, rewind=view.server.can_rewind)
+        self._soundness.check_others_pages(
+            instance, (page for each in answers for page in inspections.of(each).damaged_pages)
+        )
+
+
+def _pause(before: Mapping[tuple[str, str], Failure], failed: Mapping[tuple[str, str], Failure]) -> float:
+    """Returns the seconds until the next round of logins."""
+    if failed.keys() - before.keys():  # a new failure may be that of a server that was just being restarted
+        return 0.0
+    return min((_REFUSED_EVERY if each.sqlstate else _UNREACHED_EVERY for each in failed.values()), default=_LOGINS_EVERY)
+
+
+def _possible_upstreams(view: View, cluster: Cluster) -> list[Member]:
+    """Returns the leader and the members that could replace it. One that an upgrade or a recovery sets apart has none."""
+    if cluster.upgrade.apart(view.me) or view.server.restored_to:
+        return []
+    others = (member for member in cluster.members if member.name != view.me and member.state == State.RUNNING)
+    return [member for member in others if member.name == cluster.leader_name or not member.tags.nofailover]

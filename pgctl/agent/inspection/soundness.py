@@ -1,0 +1,54 @@
+"""Examines what is unsound on this host and in its server: pages, files, limits, volumes, and changes by hand."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from pgctl.ha.types.view import View
+from pgctl.model.diagnosis import ChecksumFailures, Diagnosis, Page
+from pgctl.postgresql import data_check
+from pgctl.postgresql.config import edits, parameters
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.messages import tail
+from pgctl.postgresql.sql import inspection
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant
+
+_MOST_PAGES = 10
+
+
+class Soundness:
+    """One thread at a time may call its methods. Each replaces its own part of `diagnosis`."""
+
+    def __init__(self) -> None:
+        self.diagnosis = Diagnosis()
+        self._counted: tuple[ChecksumFailures, ...] = ()
+        self._repaired: tuple[ChecksumFailures, ...] = ()
+        """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
+
+    def read_statistics(self, conn: Connection, deadline: Instant) -> None:
+        """Raises ServerError."""
+        self.diagnosis = self.diagnosis._replace(limits=inspection.limits(conn, deadline))
+        self._counted = inspection.checksum_failures(conn, deadline)
+
+    def check_own_pages(self, instance: Instance, suspects: Iterable[Page]) -> None:
+        """Verifies the pages that the server has complained of, and again those that were damaged."""
+        known = self.diagnosis.damaged_pages
+        pages = list(dict.fromkeys((*known, *suspects)))[:_MOST_PAGES]
+        damaged = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
+        if known and not damaged:
+            self._repaired = self._counted
+        failures = tuple(row for row in self._counted if damaged or row not in self._repaired)
+        self.diagnosis = self.diagnosis._replace(damaged_pages=damaged, checksum_failures=failures)
+
+    def check_others_pages(self, instance: Instance, damaged_elsewhere: Iterable[Page]) -> None:
+        pages = list(dict.fromkeys(damaged_elsewhere))[: 2 * _MOST_PAGES]
+        sound = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page))
+        self.diagnosis = self.diagnosis._replace(sound_pages=sound)
+
+    def check_files(self, instance: Instance, view: View) -> None:
+        volumes = data_check.volumes(instance, tail.files(instance))
+        self.diagnosis = self.diagnosis._replace(obstacles=data_check.obstacles(instance.data_dir), volumes=volumes)
+        if (conf := view.memory.conf) is not None:
+            with suppress(ServerError):
+                self.diagnosis = self.diagnosis._replace(edits=tuple(edits.find(instance, parameters.role_of(conf))))

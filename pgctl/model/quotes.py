@@ -1,0 +1,95 @@
+"""What PostgreSQL or one of its programs said when it failed, as an agent publishes it and as people read it. Pure."""
+
+import re
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+from enum import StrEnum
+from typing import NamedTuple
+
+from pgctl.model.peer_status import PeerStatus
+from pgctl.model.values import json_values
+
+HIDDEN = "(hidden)"
+LONGEST = 500
+"""The most characters of a message, and of its detail and its hint."""
+_SHORTEST_SECRET = 6
+"""A shorter password is likely to be a part of ordinary words, and hiding those would give it away."""
+_VALUE = r"""(?:'(?:[^'\\]|\\.)*'|"[^"]*"|\S+)"""
+_ASSIGNED_SECRET = rf"(?i)((?:pass(?:word|wd|phrase)?|secrets?|token|key|key[-_]id|sig|signature|credential)\s*=\s*){_VALUE}"
+_PASSWORD_IN_URL = r"(://[^\s:/@]*:)[^\s@]+(?=@)"
+_RECENT = 60.0
+"""Seconds. If a message has not been repeated for longer, the time of its last repetition is shown too."""
+_LATEST_TIME = 2.0**35
+
+
+class Subject(StrEnum):
+    """What a message explains. The values are published."""
+
+    SERVER = "server"  # why the server does not start, or does not stream
+    CRASH = "crash"
+    ARCHIVE = "archive"
+    JOB = "job"  # why the agent's last start, clone or rewind failed
+
+
+class Quote(NamedTuple):
+    """A message and its repetitions. The times are in seconds since 1970, and say when the agent read it."""
+
+    subject: str = ""
+    message: str = ""
+    detail: str = ""
+    hint: str = ""
+    first: float = 0.0
+    last: float = 0.0
+    times: int = 1
+
+
+def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
+    """Returns the text without the given passwords, and without anything that is written like a password or a key."""
+    text = re.sub(_ASSIGNED_SECRET, rf"\1{HIDDEN}", text)
+    text = re.sub(_PASSWORD_IN_URL, rf"\1{HIDDEN}", text)
+    for secret in secrets:
+        if len(secret) >= _SHORTEST_SECRET:
+            text = text.replace(secret, HIDDEN)
+    return text
+
+
+def clean(text: str, secrets: Iterable[str] = ()) -> str:
+    """Returns the text as one line of limited length, without secrets."""
+    line = " ".join(without_secrets(text, secrets).split())
+    return line if len(line) <= LONGEST else f"{line[:LONGEST]}..."
+
+
+def of_failure(failure: str, secrets: Iterable[str] = ()) -> Quote:
+    """Returns the quote of a job's error, which is given as `PgctlError.with_hint`."""
+    message, _, hint = failure.partition("  hint: ")
+    return Quote(Subject.JOB, clean(message, secrets), hint=clean(hint))
+
+
+def of(answer: PeerStatus | None, *subjects: Subject) -> tuple[Quote, ...]:
+    """Returns the quotes about these subjects in a member's detailed status."""
+    own = json_values.fields(answer.body.get("pgctl")) if answer else {}
+    published = (json_values.record(Quote, row) for row in json_values.rows(own.get("quotes")))
+    return tuple(quote for quote in published if quote.subject in subjects and quote.message)
+
+
+def show(quotes: Iterable[Quote], now: datetime) -> str:
+    """Returns a line for each message, and for its detail and hint. The hint of a job is pgctl's own, and is left out."""
+    return "\n".join(line for quote in quotes for line in _lines(quote, now))
+
+
+def _lines(quote: Quote, now: datetime) -> Iterator[str]:
+    when = f"at {_time(quote.last, now)}"
+    if quote.times > 1:
+        ended = f" until {_time(quote.last, now)}" if now.timestamp() - quote.last > _RECENT else ""
+        when = f"since {_time(quote.first, now)}{ended}, {quote.times} times"
+    yield f"{when}: {clean(quote.message)}"
+    if quote.detail:
+        yield f"DETAIL: {clean(quote.detail)}"
+    if quote.hint and quote.subject != Subject.JOB:
+        yield f"HINT: {clean(quote.hint)}"
+
+
+def _time(seconds: float, now: datetime) -> str:
+    moment = datetime.fromtimestamp(min(seconds, _LATEST_TIME), UTC)
+    day = "" if moment.date() == now.astimezone(UTC).date() else f"{moment:%b} {moment.day} "
+    return f"{day}{moment:%H:%M:%S} UTC"

@@ -1,0 +1,118 @@
+"""Picks the entries of the server's log that say what is wrong with the server itself, and counts them. Reads no file.
+
+Invariant: nothing that a client's session has logged is taken, except the message of a PANIC. With the default
+log_line_prefix the log does not say which process wrote a line. An entry is then taken only if it has no statement, and if
+it is about WAL and replication or is the last word of a process whose end the postmaster reports.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+
+from pgctl.model import quotes
+from pgctl.model.diagnosis import Page
+from pgctl.model.quotes import Quote, Subject
+from pgctl.postgresql import data_check
+from pgctl.postgresql.messages.entries import Entry
+from pgctl.postgresql.messages.language import Language
+
+_OWN_PROCESSES = ("postmaster", "startup", "walreceiver", "archiver", "checkpointer", "background writer", "walwriter")
+_LEVELS = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
+
+# These patterns are for the English text, or for the format string of a translated one.
+_CHILD = r'(?:%s|[\w -]+(?: "[^"]*")?) \(PID \S+\)'
+_KILLED = rf"{_CHILD} was terminated by signal"
+_EXITED = rf"{_CHILD} exited with exit code"
+_ARCHIVER = r"archive command (?:failed|was terminated|exited)"
+_TROUBLE = r"could not|cannot|invalid|incorrect|unexpected|out-of-sequence|new timeline|WAL file is|hot standby is not"
+"""How a message below FATAL begins if it reports a failure."""
+_OF_REPLICATION = r"\b(?:primary|WAL|walreceiver|timeline|resource manager|hot standby|from archive)\b"
+_ROUTINE = (
+    r"invalid (?:record length|magic number)|unexpected pageaddr|due to administrator command|the database system is"
+    r"|recovery has already ended"
+)
+"""What a sound server logs at the end of its WAL, and while it starts, stops or is promoted."""
+_DAMAGED_PAGE = r"invalid page in block|checksum verification failed in file"
+_MOST_KEPT = 50
+_MOST_QUOTED = 2
+_TOGETHER = 4.0
+"""Seconds. Messages that were last repeated so close to each other belong to one attempt."""
+
+
+def pick(entries: Sequence[Entry], language: Language, secrets: Sequence[str] = ()) -> Iterator[Quote]:
+    """Yields a quote, without its times, for each entry that is a complaint of the server itself."""
+    candidates = [entry for entry in entries if entry.severity in _LEVELS and _may_be_own(entry)]
+    originals = [language.original(entry.message) for entry in candidates]
+    exits = (entry.message for entry, original in zip(candidates, originals, strict=True) if re.match(_EXITED, original))
+    ended = {int(pid) for message in exits for pid in re.findall(r"PID:? ?(\d{1,9})", message)}
+    for entry, original in zip(candidates, originals, strict=True):
+        subject = _subject(entry, original, has_ended=entry.pid in ended)
+        if subject is None:
+            continue
+        # The detail of a crash is the statement that ran, and that of the archiver is its command.
+        detail = {Subject.SERVER: entry.detail, Subject.CRASH: "", Subject.ARCHIVE: _reason(entry.output)}[subject]
+        texts = (f"{entry.severity}: {entry.message}", detail, entry.hint)
+        message, detail, hint = (quotes.clean(text, secrets) for text in texts)
+        yield Quote(subject, message, detail, hint)
+
+
+def suspect_pages(entries: Sequence[Entry], language: Language) -> Iterator[Page]:
+    """Yields the pages that any process, also a session, has found damaged. Only their numbers are taken."""
+    for entry in entries:
+        file = re.search(rf"({data_check.RELATION_PATH})(?:\.(\d{{1,5}}))?", entry.message)
+        if file is None or not re.match(_DAMAGED_PAGE, language.original(entry.message)):
+            continue
+        if block := re.search(r"\d{1,10}", entry.message.replace(file[0], "")):
+            yield Page(file[1], int(file[2] or 0) * data_check.PAGES_PER_FILE + int(block[0]))
+
+
+def _may_be_own(entry: Entry) -> bool:
+    return entry.severity == "PANIC" or (not entry.of_session and entry.process in ("", *_OWN_PROCESSES))
+
+
+def _subject(entry: Entry, original: str, *, has_ended: bool) -> Subject | None:
+    """Returns what an entry explains, or None if it is no complaint or may be a client's."""
+    if re.match(_ARCHIVER, original) or (entry.process == "archiver" and entry.severity in ("ERROR", "FATAL")):
+        return Subject.ARCHIVE
+    if entry.severity == "PANIC" or (entry.severity == "LOG" and re.match(_KILLED, original)):
+        return Subject.CRASH
+    if re.match(rf"(?:terminating .*|cannot continue .*)?(?:{_ROUTINE})", original):
+        return None
+    of_replication = re.search(_OF_REPLICATION, re.sub(r'".*"', "", original)) is not None
+    if entry.severity == "FATAL":
+        is_own = bool(entry.process) or entry.of_session is False or has_ended or of_replication
+        return Subject.SERVER if is_own else None
+    is_own = bool(entry.process) or (of_replication and entry.severity != "ERROR")
+    return Subject.SERVER if is_own and re.match(_TROUBLE, original) else None
+
+
+def _reason(output: Sequence[str]) -> str:
+    """Returns the line of a program's output that most likely says why it has failed."""
+    errors = [line for line in output if "error" in line.lower()]
+    return errors[0] if errors else output[-1] if output else ""
+
+
+class Tally:
+    """Counts the repetitions of messages. Two that differ only in numbers, such as a pid or an LSN, are the same."""
+
+    def __init__(self) -> None:
+        self._quotes: dict[tuple[str, str], Quote] = {}
+
+    def add(self, quote: Quote, now: float) -> None:
+        key = quote.subject, re.sub(r"\b[0-9A-F]*\d[0-9A-F]*\b", "0", quote.message)
+        known = self._quotes.pop(key, Quote(first=now, times=0))
+        self._quotes[key] = quote._replace(
+            detail=quote.detail or known.detail, first=known.first, last=now, times=known.times + 1
+        )
+        if len(self._quotes) > _MOST_KEPT:
+            del self._quotes[next(iter(self._quotes))]
+
+    def forget(self, subject: Subject, *, before: float) -> None:
+        """Forgets the messages about a subject that have not been repeated since then."""
+        self._quotes = {key: each for key, each in self._quotes.items() if each.subject != subject or each.last >= before}
+
+    def latest(self, subject: Subject) -> tuple[Quote, ...]:
+        """Returns the most severe messages of the last attempt, in the order of the log."""
+        about = [quote for quote in self._quotes.values() if quote.subject == subject]
+        recent = [quote for quote in about if about[-1].last - quote.last <= _TOGETHER]
+        severest = sorted(recent, key=lambda quote: _LEVELS.index(quote.message.partition(":")[0]))[-_MOST_QUOTED:]
+        return tuple(quote for quote in recent if quote in severest)

@@ -1,0 +1,97 @@
+"""Recognizes the messages of a server that does not speak English, by the catalog from which it has translated them.
+
+Source: GNU gettext, "The Format of GNU MO Files"; PostgreSQL 15, 57 Native Language Support.
+"""
+
+import os
+import re
+import struct
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+
+_PLACEHOLDER = r"%(?:\d+\$)?[-+#0-9.*]*[hlz]*[a-zA-Z]"
+_MAGIC = 0x950412DE
+_KEY_LENGTH = 3
+_FEWEST_LETTERS = 8
+"""A translation with less text of its own, such as `%s: %s`, would fit any message."""
+
+
+class Language:
+    """The translations of one language. Without any, it is English."""
+
+    def __init__(self, translations: Mapping[str, str] | None = None) -> None:
+        self._translations = translations or {}
+        self._by_beginning: dict[str, list[tuple[str, list[str]]]] = defaultdict(list)
+        for original, translation in self._translations.items():
+            fragments = _fragments(translation)
+            if sum(map(len, fragments)) >= _FEWEST_LETTERS:
+                key = fragments[0][:_KEY_LENGTH] if len(fragments[0]) >= _KEY_LENGTH else ""
+                self._by_beginning[key].append((original, fragments))
+
+    def translate(self, original: str) -> str:
+        return self._translations.get(original, original)
+
+    def original(self, message: str) -> str:
+        """Returns the English format string that a message was made from, or the message itself if none fits."""
+        candidates = (*self._by_beginning.get(message[:_KEY_LENGTH], ()), *self._by_beginning.get("", ()))
+        fitting = ((sum(map(len, fragments)), original) for original, fragments in candidates if _fits(message, fragments))
+        return max(fitting, default=(0, message))[1]
+
+
+def _fragments(translation: str) -> list[str]:
+    """Returns the fixed parts of a translation. Accents are left out, as a server in the C locale writes `?` for them."""
+    latin = 2 * len(translation.encode("ascii", "ignore")) > len(translation)
+    return re.split(rf"{_PLACEHOLDER}|[^ -~]" if latin else _PLACEHOLDER, translation)
+
+
+def _fits(message: str, fragments: list[str]) -> bool:
+    if not (message.startswith(fragments[0]) and message.endswith(fragments[-1])):
+        return False
+    position = 0
+    for fragment in fragments:
+        position = message.find(fragment, position)
+        if position < 0:
+            return False
+        position += len(fragment)
+    return True
+
+
+ENGLISH = Language()
+
+
+def of_server(instance: Instance, lc_messages: str) -> Language:
+    """Returns the language of a server with this value of the parameter. Raises ServerError."""
+    inherited = (instance.environment.get(name, "") for name in ("LC_ALL", "LC_MESSAGES", "LANG"))
+    locale = re.split(r"[.@]", next(filter(None, (lc_messages, *inherited)), "C"))[0]
+    if locale.startswith(("C", "POSIX", "en")):
+        return ENGLISH
+    beside_binaries = Path(os.path.realpath(instance.bin_dir or "/usr/local/bin")).parent / "share" / "locale"
+    catalog = f"postgres-{files.known_major(instance.data_dir)}.mo"
+    for directory in (beside_binaries, Path("/usr/share/locale")):
+        for name in (locale, locale.partition("_")[0]):
+            with suppress(OSError, ValueError, struct.error):
+                return _load(directory / name / "LC_MESSAGES" / catalog)
+    return ENGLISH
+
+
+@lru_cache(maxsize=1)
+def _load(catalog: Path) -> Language:
+    return Language(dict(_pairs(catalog.read_bytes())))
+
+
+def _pairs(content: bytes) -> Iterator[tuple[str, str]]:
+    """Yields each message of a catalog with its translation. Of a message with a plural, only the singular is taken."""
+    order = "<" if struct.unpack_from("<I", content)[0] == _MAGIC else ">"
+    count, originals, translations = struct.unpack_from(f"{order}3I", content, 8)
+
+    def text(table: int, index: int) -> str:
+        length, offset = struct.unpack_from(f"{order}2I", content, table + 8 * index)
+        return content[offset : offset + length].partition(b"\0")[0].decode("utf-8", "replace")
+
+    return ((text(originals, index), text(translations, index)) for index in range(count))

@@ -1,0 +1,112 @@
+"""Tries what this member would have to do after a change of primary. No trial writes anything, or loads a library.
+
+Each function returns what has failed. It raises ServerError if the outcome is unknown, because the server is busy, or is
+starting or stopping.
+"""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from pgctl.model.inspection import Inspection
+from pgctl.model.server_config import Upstream
+from pgctl.model.trials import Failure, Trial
+from pgctl.postgresql import version
+from pgctl.postgresql.config import requirements
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.sql import connection, inspection, roles
+from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed, SessionRefused
+from pgctl.primitives import net
+from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import Instant, Seconds
+
+_WITHIN = Seconds(2.0)
+_TOO_MANY_CONNECTIONS = "53300"
+_PASSING = ("57", "40", "55P03", _TOO_MANY_CONNECTIONS)
+"""SQLSTATEs: the server starts or stops, or a query was cancelled, met recovery or a lock, or found no free connection."""
+_NOT_OF_CLIENTS = ("28", "3D000", "55000")
+"""SQLSTATEs: pg_hba.conf keeps only the agent out, or the database has just been dropped or closed."""
+_MOST_LIBRARIES = 200
+_LIBRARIES = f"""
+SELECT probin FROM pg_proc WHERE oid >= 16384 AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'c')
+UNION SELECT plugin::text FROM pg_replication_slots WHERE database = current_database()
+ORDER BY 1 LIMIT {_MOST_LIBRARIES}"""
+_LIBRARY_PLACES = "SELECT setting, current_setting('dynamic_library_path') FROM pg_config WHERE name = 'PKGLIBDIR'"
+_EXPIRED = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname = ANY (%s)"
+
+
+def try_database(instance: Instance, name: str, deadline: Instant) -> tuple[Inspection | None, tuple[Failure, ...]]:
+    """Opens a session in a database. Returns what `inspection.read_database` reads, if it could, and the failures."""
+    try:
+        with connection.local(instance, "inspection", deadline, database=name, timeout=_WITHIN) as conn:
+            return inspection.read_database(conn, deadline), tuple(_missing_libraries(instance, conn, name, deadline))
+    except (SessionRefused, QueryFailed) as error:
+        if error.sqlstate.startswith(_NOT_OF_CLIENTS):
+            return None, ()
+        if error.sqlstate.startswith(_PASSING):
+            raise
+        return None, (Failure(Trial.DATABASE, name, _said(error), error.sqlstate),)
+
+
+def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[Failure]:
+    libraries = [str(name) for (name,) in conn.rows(_LIBRARIES, None, deadline)]
+    if not libraries:
+        return
+    library_dir, path = conn.row(_LIBRARY_PLACES, None, deadline)
+    searches_path = version.major_of(conn.server_version) >= version.LIBDIR_IS_SEARCHED
+    for library in libraries:
+        name = library.removeprefix("$libdir/") if searches_path and library.count("/") == 1 else library
+        if not requirements.is_installed(name, path.split(":"), library_dir):
+            place = Path(library.replace("$libdir", library_dir)) if "/" in name else f"{name} in {path}"
+            yield Failure(Trial.LIBRARY, library, f'the database "{database}" needs it, and there is no file {place}')
+
+
+def try_replication(instance: Instance, upstream: Upstream) -> Failure | None:
+    """Opens a replication connection to another member, and closes it at once."""
+    try:
+        connection.remote_replication(instance, upstream, instance.after(_WITHIN)).close()
+    except ServerError as error:
+        if not _is_failure(error, upstream) and _sqlstate(error) != _TOO_MANY_CONNECTIONS:  # here: no free WAL sender
+            raise
+        return Failure(
+            Trial.REPLICATION, upstream.name, _said(error), _sqlstate(error), instance.section.replication.username
+        )
+    return None
+
+
+def try_rewind(instance: Instance, upstream: Upstream) -> Failure | None:
+    """Logs in to another member as pg_rewind would, and checks the privileges that it needs."""
+    role, deadline = connection.rewind_role(instance), instance.after(_WITHIN)
+    try:
+        with connection.remote(instance, upstream, role, deadline) as conn:
+            roles.check_rewind(conn, deadline)
+    except ServerError as error:
+        if not _is_failure(error, upstream):
+            raise
+        hint = "" if _sqlstate(error) else error.hint
+        return Failure(Trial.REWIND, upstream.name, _said(error), _sqlstate(error), role.username, hint)
+    return None
+
+
+def expired_roles(instance: Instance, names: list[str]) -> set[str]:
+    """Returns those of these roles whose password has expired. Roles are the same on all members."""
+    deadline = instance.after(_WITHIN)
+    with connection.local(instance, "inspection", deadline, timeout=_WITHIN) as conn:
+        return {name for (name,) in conn.rows(_EXPIRED, [names], deadline)}
+
+
+def _is_failure(error: ServerError, upstream: Upstream) -> bool:
+    """A server that accepts a connection and does not answer in time is busy. Otherwise the packets are being dropped."""
+    if isinstance(error, NoAnswer):
+        return not net.accepts(upstream.host, upstream.port, _WITHIN)
+    return not _sqlstate(error).startswith(_PASSING)
+
+
+def _sqlstate(error: ServerError) -> str:
+    return error.sqlstate if isinstance(error, SessionRefused | QueryFailed) else ""
+
+
+def _said(error: ServerError) -> str:
+    """Returns the server's own words if it has refused the session, without libpq's account of the address."""
+    if isinstance(error, SessionRefused):
+        return error.detail.partition(" failed: ")[2] or error.detail
+    return str(error)

@@ -1,0 +1,160 @@
+"""Checks of what the members find unsound on their hosts and in their servers. Pure."""
+
+import json
+import shlex
+from collections.abc import Iterator
+
+from pgctl.model import diagnosis, inspection, quotes
+from pgctl.model.diagnosis import Diagnosis, Edit, Limit
+from pgctl.model.member import State
+from pgctl.model.quotes import Subject
+from pgctl.primitives.units import show_bytes, show_count
+from pgctl.verdict.members import NO_SPACE
+from pgctl.verdict.reading import Fact, Reading, Severity, own_fields
+
+REPEATED_CRASHES = 3
+_NEEDED = {"max_wal_senders": 2, "max_replication_slots": 1}
+"""How many must be free for a clone, which streams WAL beside the files, through a temporary slot."""
+_NEARLY = 0.8
+"""The fraction of max_slot_wal_keep_size from which a slot is about to be lost."""
+_WHO_USES = {
+    "max_wal_senders": "SELECT pid, usename, application_name, client_addr, state FROM pg_stat_replication",
+    "max_replication_slots": "SELECT slot_name, slot_type, active FROM pg_replication_slots",
+}
+
+
+def _diagnoses(reading: Reading) -> Iterator[tuple[str, Diagnosis]]:
+    """Yields each running member's name and diagnosis. That of a server that is down is out of date."""
+    return ((answer.name, diagnosis.of(answer)) for answer in reading.answers if answer.state == State.RUNNING)
+
+
+def crashes(reading: Reading) -> Iterator[Fact]:
+    """Reports servers that keep crashing. PostgreSQL recovers so quickly that a cycle may never see it."""
+    for answer in reading.answers:
+        said = quotes.of(answer, Subject.CRASH)
+        if any(quote.times >= REPEATED_CRASHES for quote in said):
+            remedy = (
+                "fix what the message names. Signal 9 is usually the kernel's, for lack of memory: on its host, journalctl "
+                "-k. For another signal, the server's log has the statement that ran"
+            )
+            cause, follows = quotes.show(said, reading.now), (("standby", answer.name), ("leader", answer.name))
+            yield Fact(
+                f"the server of {answer.name} keeps crashing", "its log says so", remedy, answer.name, None, cause, follows
+            )
+
+
+def checksums(reading: Reading) -> Iterator[Fact]:
+    everyone = dict(_diagnoses(reading))
+    for name, own in everyone.items():
+        if not (own.damaged_pages or own.checksum_failures):
+            continue
+        sound = [
+            other
+            for other, theirs in everyone.items()
+            if own.damaged_pages and {*own.damaged_pages} <= {*theirs.sound_pages} and not theirs.checksum_failures
+        ]
+        counted = (
+            f"{show_count(row.failures, 'failure')} in {row.database or 'the shared catalogs'}"
+            for row in own.checksum_failures
+        )
+        evidence = "; ".join((*map(str, own.damaged_pages), *counted))
+        has = f"{' and '.join(sound)} {'has' if len(sound) == 1 else 'have'} a sound copy"
+        problem = f"pages of {name} fail their checksum, and {has if sound else 'no sound copy is known'}"
+        yield Fact(problem, evidence, _checksum_fix(reading, name, sound), name)
+
+
+def _checksum_fix(reading: Reading, name: str, sound: list[str]) -> str:
+    if not sound:
+        return (
+            "keep the data of every member. `pg_basebackup` of another one verifies all of its pages; if none is sound, "
+            "restore a backup. After a repair, `SELECT pg_stat_reset()` in that database ends this finding"
+        )
+    replace = f"check the disk of {name}, and replace its data: `{reading.command('reinit', name, '--from-leader')}`"
+    if reading.last_leader in sound:
+        return replace
+    return f"`{reading.command('switchover', '--candidate', sound[0])}`. Then {replace}"
+
+
+def obstacles(reading: Reading) -> Iterator[Fact]:
+    """Reports the first file on each member that would make a clone or a rewind fail."""
+    for name, own in _diagnoses(reading):
+        can_rewind = own_fields(reading.by_name[name]).get("can_rewind") is True
+        files = sorted(
+            (each for each in own.obstacles if each.stops_clone or can_rewind), key=lambda each: not each.stops_clone
+        )
+        if files:
+            what = f"a clone or rewind from {name}" if files[0].stops_clone else f"a rewind of {name}"
+            evidence = "; ".join(f"{file.path}: {file.reason}" for file in files)
+            listed = shlex.join(file.path for file in files)
+            remedy = f"on its host, move out of the data directory, or let the server's user read and write: {listed}"
+            yield Fact(f"{what} would fail on {files[0].path}: {files[0].reason}", evidence, remedy, name)
+
+
+def limits(reading: Reading) -> Iterator[Fact]:
+    for name, own in _diagnoses(reading):
+        for limit in own.limits:
+            if limit.holder and limit.used >= _NEARLY * limit.most:
+                problem = f"the slot {limit.holder} on {name} has nearly used up {limit.parameter}"
+                evidence = (
+                    f"it holds {show_bytes(limit.used)} of {show_bytes(limit.most)}; beyond that its standby needs a clone"
+                )
+                remedy = f"let its standby catch up, or: {reading.command('edit-config', '-p', f'{limit.parameter}=SIZE')}"
+                yield Fact(problem, evidence, remedy, name)
+            elif limit.parameter in _NEEDED and limit.most - limit.used < _NEEDED[limit.parameter]:
+                problem = f"{name} uses {limit.used} of its {limit.most} {limit.parameter}"
+                evidence = f"a clone needs {_NEEDED[limit.parameter]}, and so may a standby that connects again"
+                yield Fact(problem, evidence, _limit_fix(reading, name, limit), name)
+
+
+def _limit_fix(reading: Reading, name: str, limit: Limit) -> str:
+    who = reading.command("query", "-m", name, "-c", _WHO_USES[limit.parameter])
+    more = reading.command("edit-config", "-p", f"{limit.parameter}={limit.most + 10}")
+    return f"free those that are not needed: `{who}`. Or `{more}`, then `{reading.command('restart', '--pending')}`"
+
+
+def volumes(reading: Reading) -> Iterator[Fact]:
+    """Reports what `members.disks` does not: volumes of tablespaces and logs, and the inodes of all."""
+    for answer in reading.answers:
+        for volume in diagnosis.of(answer).volumes:
+            remedy = f"on its host, make the file system of {volume.path} larger, or remove what is not needed there"
+            if volume.place not in ("data", "pg_wal") and volume.total and volume.free / volume.total <= NO_SPACE:
+                problem = f"{answer.name} has {show_bytes(volume.free)} left for its {volume.place} in {volume.path}"
+                yield Fact(problem, f"{volume.free / volume.total:.0%} of {show_bytes(volume.total)}", remedy, answer.name)
+            elif volume.inodes and volume.free_inodes / volume.inodes <= NO_SPACE:
+                problem = f"{answer.name} has {show_count(volume.free_inodes, 'inode')} left for its {volume.place}"
+                yield Fact(problem, f"of {volume.inodes} in {volume.path}; each file needs one", remedy, answer.name)
+
+
+def edits(reading: Reading) -> Iterator[Fact]:
+    for name, own in _diagnoses(reading):
+        for edit in own.edits:
+            changes = (*(f"added: {line}" for line in edit.added), *(f"removed: {line}" for line in edit.removed))
+            evidence = "; ".join(changes) or "its lines are in another order"
+            problem = f"{edit.path} on {name} was changed by hand, and the agent will overwrite it"
+            drop = reading.command("reload", name)
+            yield Fact(problem, evidence, f"to keep the change, {_keep(reading, name, edit)}. To undo it: `{drop}`", name)
+
+
+def _keep(reading: Reading, name: str, edit: Edit) -> str:
+    if edit.is_local:
+        return f"repeat it under postgresql.{edit.key} in the agent's configuration file on {name}, and reload"
+    if not edit.values:
+        return f"repeat it under postgresql.{edit.key} in `{reading.command('edit-config')}`"
+    if edit.key == "parameters":
+        words = [word for value in edit.values for word in ("-p", value)]
+    else:
+        words = ["-s", f"postgresql.{edit.key}={json.dumps(edit.values, ensure_ascii=False)}"]
+    return f"run `{reading.command('edit-config', *words)}`"
+
+
+def virtual_address(reading: Reading) -> Iterator[Fact]:
+    proxy = reading.known.settings.proxy if reading.known else None
+    holders = [answer.name for answer in reading.answers if inspection.of(answer).holds_address]
+    if proxy is not None and len(holders) > 1:
+        yield Fact(
+            f"{' and '.join(holders)} hold the virtual address {proxy.virtual_address} at once",
+            "it is on a network interface of each, so their keepalived do not hear each other",
+            "let VRRP (IP protocol 112, by multicast) pass between the hosts. Where the network drops it, as in most "
+            "clouds, use a load balancer in place of the virtual address",
+            severity=Severity.ERROR,
+        )

@@ -1,0 +1,86 @@
+"""Checks of what has failed when the members tried what a change of primary needs. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from pgctl.model import trials
+from pgctl.model.member import State
+from pgctl.model.trials import Failure, Trial
+from pgctl.verdict import refusals
+from pgctl.verdict.reading import Fact, Reading, Severity
+
+
+def _failures(reading: Reading, trial: Trial) -> Iterator[tuple[str, Failure]]:
+    """Yields each running member's name with each of its failures. Those of a server that is down are out of date."""
+    for answer in reading.answers:
+        for failure in trials.of(answer) or () if answer.state == State.RUNNING else ():
+            if failure.trial == trial:
+                yield answer.name, failure
+
+
+def _by_target(reading: Reading, trial: Trial) -> Iterator[tuple[Failure, list[str]]]:
+    """Yields a failure for each database or library, with the members that have it."""
+    members: dict[str, list[str]] = defaultdict(list)
+    examples: dict[str, Failure] = {}
+    for name, failure in _failures(reading, trial):
+        members[failure.target].append(name)
+        examples.setdefault(failure.target, failure)
+    return ((examples[target], names) for target, names in members.items())
+
+
+def _local_fact(reading: Reading, problem: str, failure: Failure, names: list[str], remedy: str) -> Fact:
+    on_primary = reading.last_leader in names
+    evidence = "applications get that error now" if on_primary else "applications would get that error after a promotion"
+    member = names[0] if len(names) == 1 else ""
+    return Fact(problem, evidence, remedy, member, Severity.ERROR if on_primary else None, failure.message)
+
+
+def databases(reading: Reading) -> Iterator[Fact]:
+    for failure, names in _by_target(reading, Trial.DATABASE):
+        listed = ", ".join(names)
+        remedy = (
+            f"on the host of {listed}, provide what the message names. A server finds a new locale only after "
+            f"`{reading.command('restart', *names)}`"
+        )
+        yield _local_fact(reading, f'the database "{failure.target}" cannot be used on {listed}', failure, names, remedy)
+
+
+def libraries(reading: Reading) -> Iterator[Fact]:
+    for failure, names in _by_target(reading, Trial.LIBRARY):
+        listed = ", ".join(names)
+        remedy = f"install the extension's package on the host of {listed}, or drop the extension or slot that needs it"
+        yield _local_fact(reading, f'the library "{failure.target}" is missing on {listed}', failure, names, remedy)
+
+
+def logins(reading: Reading, *, trial: Trial) -> Iterator[Fact]:
+    """Reports the connections that fail for the same reason as one fact, such as all that use an expired password."""
+    running = {name for name, status in reading.statuses.items() if status.state == State.RUNNING}
+    by_reason: dict[tuple[str, str], list[tuple[str, Failure]]] = defaultdict(list)
+    for name, failure in _failures(reading, trial):
+        if failure.target in running:
+            by_reason[failure.role, failure.sqlstate].append((name, failure))
+    for (role, _), failed in by_reason.items():
+        name, failure = failed[0]
+        sources = list(dict.fromkeys(source for source, _ in failed))
+        targets = list(dict.fromkeys(each.target for _, each in failed))
+        what = "open a replication connection to" if trial is Trial.REPLICATION else "run pg_rewind against"
+        problem = f"{', '.join(sources)} cannot {what} {', '.join(targets)}"
+        if set(sources) == set(targets):
+            problem = f"{', '.join(sources)} cannot {what} each other"
+        if failure.expired:
+            problem = f"the password of {role} has expired, so {problem}"
+        evidence = f"tried as {role}: " + ", ".join(f"from {source} to {each.target}" for source, each in failed)
+        remedy = _login_fix(reading, failure, name)
+        follows = [("limit", target) for target in targets if failure.sqlstate == refusals.TOO_MANY_CONNECTIONS]
+        yield Fact(
+            problem, evidence, remedy, name if len(sources) == 1 else "", cause=failure.message, follows=tuple(follows)
+        )
+
+
+def _login_fix(reading: Reading, failure: Failure, member: str) -> str:
+    if failure.hint:
+        return failure.hint
+    if not failure.sqlstate:
+        return f"fix what the message names; {member} must reach the server of {failure.target} at its connect_address"
+    login = refusals.Refusal(failure.role, failure.message, failure.trial == Trial.REPLICATION, failure.expired)
+    return refusals.fix(login, member, reading)
