@@ -24,8 +24,8 @@ class Story(NamedTuple):
     acts: tuple[Act, ...]
     mode: Mode | None = None
     beside: tuple[Mode, ...] = ()
-    as_set_up: bool = False
-    """It needs the settings of `setup`."""
+    settings: Plan | None = None
+    """It needs these settings, and no others."""
 
 
 ONLY_STANDBYS_BOOT = (Act(12, "lose host", SYNCHRONOUS, 3), Act(12, "lose host", OTHER, 3), Act(12, "lose host", LEADER, 66))
@@ -36,13 +36,14 @@ SLOW_AFTER_OUTAGE = Story(
         Act(0, SLOW_STORE, LEADER, 85, number=30.0),
         Act(12, "cut store from all", LEADER, 14),
     ),
-    as_set_up=True,
+    settings=replace(AS_SET_UP, beside=(), probes=False),
 )
 """The only member that is left loses its lease, and the DCS is slow when it returns."""
 LOST_DURING_RESTART = Story(
-    (Act(0, SLOW_CHECKPOINT, LEADER, 65), Act(1, "restart", LEADER), Act(3, "lose host", SYNCHRONOUS, 62)), as_set_up=True
+    (Act(0, SLOW_CHECKPOINT, LEADER, 65), Act(1, "restart", LEADER), Act(3, "lose host", SYNCHRONOUS, 62)),
+    settings=AS_SET_UP,
 )
-TWO_SWITCHOVERS = Story((Act(0, "switchover", SYNCHRONOUS), Act(0.05, "switchover", OTHER)), Mode.SYNCHRONOUS)
+TWO_SWITCHOVERS = Story((Act(0, "switchover", SYNCHRONOUS), Act(0.05, "switchover", OTHER)), settings=AS_SET_UP)
 CANDIDATE_REBOOTS = Story((Act(0, "scheduled switchover", OTHER, number=60.0), Act(2, "lose host", OTHER, 40)))
 STORIES = (
     Story((Act(0, "cut store from all", LEADER, 40), Act(20, "crash server", LEADER)), beside=(Mode.FAILSAFE,)),
@@ -68,7 +69,7 @@ def draw(seed: int, more: tuple[str, ...] = ()) -> Plan:
     """One in three has the settings of `setup`, as far as its story lets it. Even seeds tell the stories in turn."""
     rng = random.Random(f"swarm {seed}")
     story = Story(()) if seed % 2 or more else STORIES[seed // 2 % len(STORIES)]
-    found = AS_SET_UP if rng.random() < 1 / 3 or story.as_set_up else _any(rng)
+    found = story.settings or (AS_SET_UP if rng.random() < 1 / 3 else _any(rng))
     mode, beside = story.mode or found.mode, {*found.beside, *story.beside}
     # Without synchronous replication nothing keeps a machine that resumes from acknowledging commits.
     kinds = (

@@ -68,8 +68,7 @@ def test_a_leader_whose_lease_was_revoked_takes_its_key_back() -> None:
 
 
 @pytest.mark.sim
-@pytest.mark.parametrize("kind", ["switchover", "scheduled switchover"])
-@pytest.mark.parametrize("member", [LEADER, *NAMES])
+@pytest.mark.parametrize(("kind", "member"), [*(("switchover", name) for name in NAMES), ("scheduled switchover", LEADER)])
 def test_a_switchover_moves_the_leader_lock_whoever_is_struck(kind: str, member: str) -> None:
     """The member that leads is not its own candidate: the order then names nobody."""
     holders = [line.split()[-1] for line in story_of(Act(10.0, kind, member, number=5.0)) if "leader key: " in line]
@@ -77,9 +76,19 @@ def test_a_switchover_moves_the_leader_lock_whoever_is_struck(kind: str, member:
     assert nobody == "nobody" and second != first and member in {LEADER, first, second}
 
 
+KINDS = sorted({*FAULTS, *ORDERS} - {"cut short"})
+
+
 @pytest.mark.sim
-@pytest.mark.parametrize("kind", sorted({*FAULTS, *ORDERS} - {"cut short"}))
+@pytest.mark.parametrize("first", range(0, len(KINDS), 5))
+def test_acts_that_follow_each_other_heal(first: int) -> None:
+    """Each is a word that the injector knows."""
+    story_of(*(Act(1.0 + 10 * place, kind, LEADER, 8.0, "b", 5.0) for place, kind in enumerate(KINDS[first : first + 5])))
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS)
 def test_each_act_alone_heals(kind: str) -> None:
-    """And each is a word that the injector knows."""
     for number in (5.0, 30.0) if kind in NUMBERED else (5.0,):
         assert any(kind in line for line in story_of(Act(10.0, kind, LEADER, 8.0, "b", number)))

@@ -49,10 +49,10 @@ def leases_ended_early(seed: int) -> Plan:
     return Plan(15.0, "", acts)
 
 
-def late_promotion(seed: int) -> Plan:
-    """The candidate has the lock, and stands still before its promotion for longer than the lease lasts."""
-    acts = (Act(9.0, modes.STALL_AT_JOB, "a", 45.0), Act(10.0, "switchover", "a"), Act(13.0, "cut store", "a", 45.0))
-    return Plan(30.0, "", acts, first="b")
+def late_start(seed: int) -> Plan:
+    """The leader has decided to start its crashed server, and stands still for longer than its lease lasts."""
+    stall = Act(1.0, modes.STALL_AT_JOB, LEADER, 35.0)
+    return Plan(30.0, "", (stall, Act(2.0, "crash server", LEADER), Act(3.0, "cut store", LEADER, 40.0)))
 
 
 def forgotten_promise(seed: int) -> Plan:
@@ -263,7 +263,7 @@ def closes_watchdog_first(monkeypatch):
 
 
 MUTATIONS = [
-    (ignores_lease, late_promotion, "one writable server"),
+    (ignores_lease, late_start, "promoted only within the lease"),
     (takes_any_answer_for_the_lock, leases_ended_early, "only the key's holder is promoted"),
     (releases_only_in_its_mind, failing_leader, "key released when start fails"),
     (renews_only_in_its_mind, cut_leaders, "lease never believed too long"),

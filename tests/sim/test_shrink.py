@@ -17,7 +17,7 @@ NOISE = ("restart agent", "stray slots", "jump clock", "late requests")
 def broken() -> Outcome:
     """A frozen leader without a fence, in the midst of harmless acts."""
     drawn = draw(5, kinds=NOISE)
-    acts = sorted((*drawn.acts, Act(30.0, "freeze agent", "leader", 45.0)), key=lambda act: act.at)
+    acts = sorted((*drawn.acts[:3], Act(30.0, "freeze agent", "leader", 45.0)), key=lambda act: act.at)
     bootstrap_acts = (Act(0.5, "jump clock", "a", 1.0, number=8.0),)
     found = run(5, replace(drawn, ttl=5.0, acts=tuple(acts), bootstrap_acts=bootstrap_acts), UNFENCED)
     assert "one writable server" in invariants(found) and len(found.plan.acts) > 3

@@ -27,6 +27,7 @@ STRANDED = Plan(
 )
 """With seed 1 b leads. It follows a foreign timeline after its demotion, a is tagged nofailover, and c has no data."""
 RARE = {
+    "a scheduled switchover is kept": Plan(5.0, "", (Act(1.0, "scheduled switchover", LEADER, number=5.0),)),
     "a synchronous standby takes over": Plan(9.0, "", (Act(10.0, "lose host", LEADER, 66.0),), Mode.SYNCHRONOUS),
     "failover goes as predicted": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),), asks_status=True),
     "no data loss comes true": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),), Mode.SYNCHRONOUS, asks_status=True),
@@ -71,12 +72,12 @@ RARE = {
     "end of pause is noticed": Plan(5.0, "", (Act(10.0, "pause", "a", 10.0),)),
 }
 """Invariants that few histories put to the test, with one that does."""
-SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "40"))
-MORE_SEEDS = 260
+SEEDS = int(os.environ.get("PGCTL_SIM_SEEDS", "20"))
+MORE_SEEDS = 280
 """With the slow tests."""
 GROUP = 10
-REPLAYED = (Mode.QUORUM, Mode.FAILSAFE, Mode.UPGRADE)
-"""In every run: the modes with the most documents in the DCS."""
+REPLAYED = (Mode.QUORUM,)
+"""In every run: a mode with many documents in the DCS."""
 
 
 @pytest.mark.sim

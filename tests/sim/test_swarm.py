@@ -13,18 +13,19 @@ from tests.sim.modes import Mode, drawable
 from tests.sim.postgres_model import Server
 from tests.sim.shrink import shorter
 
-SEEDS = range(24)
+SEEDS = range(2 * len(swarm.STORIES))
+"""Each story once, and as many histories without one."""
 
 
 @pytest.mark.sim
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [*SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(len(SEEDS), 60))])
 def test_no_seed_breaks_an_invariant(seed):
     outcome = run(seed, mode=Mode.SWARM)
     assert not outcome.violations, shorter(outcome)
 
 
 @pytest.mark.sim
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [0, 1, 2, 3, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 24))])
 def test_no_suspicion_true_or_false_breaks_an_invariant(seed):
     outcome = run(seed, mode=Mode.FAST)
     assert not outcome.violations, shorter(outcome)
@@ -34,6 +35,7 @@ def test_the_seeds_play_what_setup_makes_and_other_combinations():
     plans = [swarm.draw(seed) for seed in SEEDS]
     assert sum((plan.mode, plan.beside) == (Mode.SYNCHRONOUS, (Mode.FAILSAFE,)) for plan in plans) >= 5
     assert any(plan.mode is Mode.QUORUM and {Mode.STRICT, Mode.FAILSAFE} <= {*plan.beside} for plan in plans)
+    assert {(len(plan.members), len(plan.voters)) for plan in plans} == {(3, 0), (5, 5), (2, 3)}
     assert {act.kind for plan in plans for act in plan.acts} <= drawable(Mode.SWARM)
 
 
@@ -75,7 +77,7 @@ def only_remembered_evidence(monkeypatch):
     [
         (unread_is_empty, 0, "voters and names overlap"),
         (voters_go_on_confirming, 2, "synchronous commits kept"),
-        (half_a_record_counts, 22, "a synchronous standby takes over"),
+        (half_a_record_counts, 4, "a synchronous standby takes over"),
         (only_remembered_evidence, 6, "a stalled standby is replaced"),
     ],
 )

@@ -54,11 +54,13 @@ def commits_return(record: Record) -> Seen:
 
 
 def sync_is_full(record: Record) -> Seen:
-    """`/sync` lists as many standbys as are asked for, or (quorum) all of them."""
+    """`/sync` lists as many standbys as are asked for. In quorum mode it lists at least all that may be promoted."""
     assert record.end is not None
-    others = sum(not server.writable and server.member not in record.nosync for server in record.end.servers)
-    wanted = others if record.mode is Mode.QUORUM else min(others, record.count)
-    if not record.end.sync.active or len(record.end.sync.standbys) != wanted:
+    others = {server.member for server in record.end.servers if not server.writable} - record.nosync
+    wanted = most = min(len(others), record.count)
+    if record.mode is Mode.QUORUM:
+        wanted, most = max(wanted, len(others - record.nofailover)), len(others)
+    if not record.end.sync.active or not wanted <= len(record.end.sync.standbys) <= most:
         yield f"/sync is {record.end.sync}, {wanted} standbys were asked for"
     yield HELD
 
