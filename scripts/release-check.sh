@@ -72,6 +72,19 @@ part_debian() (
     scripts/deb-test.sh "$package" && IP=4 scripts/hosts-test.sh "$package" faults rehearsal
 )
 
+# is_installed PART: whether the part would try the version of a program that CI and the slow parts use on this machine.
+is_installed() (
+    PATH=$PATH:/usr/sbin
+    case ${1%%-*} in
+    etcd | pgbouncer) said=$("${1%%-*}" --version) ;;
+    pgbackrest) said=$(pgbackrest version) ;;
+    haproxy) said=$(haproxy -v) ;;
+    python) scripts/env.sh >/dev/null && said=$(.venv/bin/python --version) ;;
+    *) exit 1 ;;
+    esac
+    [ "$(echo "$said" | grep -oE '[0-9]+\.[0-9]+' | head -n 1)" = "${1#*-}" ]
+)
+
 named=
 for part; do
     case " hosts $all " in *" $part "*) ;; *) fail "there is no part \"$part\"" "The parts are: $all." ;; esac
@@ -85,6 +98,10 @@ failed=
 for part in ${named:-$all}; do
     if [ $# = 0 ] && [ -e "$results/$part.passed" ]; then
         say "release-check: $part has passed already"
+        continue
+    fi
+    if [ $# = 0 ] && is_installed "$part"; then
+        say "release-check: $part is installed here, so CI and the slow parts try it"
         continue
     fi
     say "release-check: $part"
