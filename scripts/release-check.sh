@@ -3,7 +3,7 @@
 #
 # A part that passes is recorded in build/release-check, for this state of the source. So a run that was interrupted, or that
 # had a failure, continues with what is left. Each part's output is kept there too. Needs root, and `make services`.
-# Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. So is each file of scripts/hosts-test, such
+# Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. So is each test file of tests/hosts, such
 # as hosts-faults; "hosts" names all of those. PYTEST_ARGS and IP narrow a part, which is then not recorded.
 set -eu
 cd "$(dirname "$0")/.."
@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 # The parts deb and hosts try this machine's own Debian.
 ends=$(awk -F ' *[|] *' '$3 ~ /^[0-9.]+$/ { print tolower($2) "-" $3; print tolower($2) "-" $4 }' docs/reference/versions.md |
     uniq | grep -vx "debian-$(. /etc/os-release && echo "${VERSION_ID:-}")" | xargs)
-hosts=$(find scripts/hosts-test -name '*.sh' ! -name lib.sh -exec basename {} .sh \; | sort | sed 's/^/hosts-/' | xargs)
+hosts=$(scripts/hosts-test.sh --list | sed 's/[^ ][^ ]*/hosts-&/g')
 all="lowest slow e2e upgrades patroni deb $hosts chaos $ends"
 
 pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
@@ -22,7 +22,11 @@ part_e2e() { pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_
 part_upgrades() { pytest --slow -m slow -k e2e_upgrade; }
 part_patroni() { pytest --slow -m slow -k e2e_patroni; }
 part_deb() { scripts/deb-test.sh; }
-part_hosts() { scripts/hosts-test.sh "$1"; }
+part_hosts() (
+    # One round tries every loss in every mode. Further ones are for the figures of `make bench`.
+    [ "$1" != downtime ] || export ROUNDS="${ROUNDS:-1}"
+    scripts/hosts-test.sh "$1"
+)
 part_chaos() { make -s chaos MINUTES=10 SYNC=1; }
 
 # The lowest versions that setup.cfg allows, in front of the virtual environment's.
