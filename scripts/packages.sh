@@ -10,9 +10,35 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-# Each in a shell of its own: one that fails has said why.
+packages=
+how=--at-hand
+for name in "$@"; do
+    if [ "$name" = kube-apiserver ]; then how=; else packages="$packages $name"; fi
+done
+
+# All use of apt is here, one call after the other: in a container, an update of its lists deletes what another has downloaded.
+from_debian() {
+    # One call of apt for all packages takes half the time of a call for each. Here install_packages only names them.
+    lacking=$(
+        install_packages() { echo "$@"; }
+        need_etcd; need_zookeeper; need_balancers; need_backups
+        browser >/dev/null || need_browser
+        command -v patchelf >/dev/null || echo patchelf
+        command -v php >/dev/null || echo php-cli php-pgsql
+    )
+    # shellcheck disable=SC2086
+    [ -z "$lacking" ] || install_packages $lacking
+    need_newer_etcd && need_consul && need_prometheus && need_newest_pgbackrest && need_german && scripts/drivers.sh
+}
+# shellcheck disable=SC2086
+from_conda_forge() { need_later_postgresql && need_s3 && scripts/kube-apiserver.sh $how; }
+
 failed=
 (need_postgresql) || failed=1
+# The three sources are used at the same time. Unlike jobs in the background, the commands of a pipeline hear Ctrl-C.
+(from_debian) >/dev/null | (from_conda_forge) >/dev/null | scripts/peer.sh >/dev/null || true
+
+# What failed there is tried by itself, in a shell of its own, and says why it fails.
 later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_etcd) || failed=1
 (need_newer_etcd >/dev/null) || say "going on without a newer etcd"
@@ -27,11 +53,6 @@ patroni=$(scripts/peer.sh) || say "going on without Patroni"
 drivers=$(scripts/drivers.sh) || say "going on without the drivers of applications"
 (need_german) || say "going on without a German locale"
 (need_browser >/dev/null) || say "going on without a browser"
-packages=
-how=--at-hand
-for name in "$@"; do
-    if [ "$name" = kube-apiserver ]; then how=; else packages="$packages $name"; fi
-done
 # shellcheck disable=SC2086
 [ -z "$packages" ] || (install_packages $packages) || failed=1
 # shellcheck disable=SC2086
