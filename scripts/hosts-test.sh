@@ -25,4 +25,4 @@ eval "$found"
 # The parts take minutes and some print measurements, so their output is shown as it comes.
 eval "set -- ${PYTEST_ARGS:-}"
 exec "$PGCTL_VENV/bin/python" -m pytest -ra --durations=0 --durations-min=1 --capture=no --show-capture=no --tb=short \
-    --log-cli-level=INFO --log-cli-format='%(asctime)s %(message)s' $files "$@"
+    --log-cli-level=INFO --log-cli-format='%(asctime)s %(message)s' ${KEEP:+-x} $files "$@"

@@ -178,7 +178,7 @@ class Hosts:
     def set_up(self, options=""):
         """Makes a cluster of hosts 1 to 3 by the three commands of the README, and returns what `setup` has printed."""
         output = self[1].run(f"pgctl setup --yes --address {self[1].address} {options}")
-        second, third = re.findall(r"pgctl join .*", output)
+        second, *_, third = re.findall(r"pgctl join .*", output)
         self[2].join(second)
         self[3].join(third)
         self[1].await_healthy()

@@ -188,7 +188,7 @@ class Stage:
         (holder,) = self.holders()
         log.info("the pooler of %s hangs, and the address leaves", holder)
         holder.run("kill -STOP $(systemctl show -P MainPID pgctl-pgbouncer)")
-        wait_for("the address to move", lambda: self.holders() not in ([], [holder]))
+        wait_for("the address to move", lambda: self.holders() in [[host] for host in self.hosts if host is not holder])
         self.drivers.await_commits("the address has moved")
         holder.run("kill -CONT $(systemctl show -P MainPID pgctl-pgbouncer)")
 
