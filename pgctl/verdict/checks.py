@@ -14,7 +14,7 @@ from pgctl.model.trials import Trial
 from pgctl.model.values.etcd_status import largest
 from pgctl.primitives.units import show_bytes
 from pgctl.rest import certificates
-from pgctl.verdict import cluster, members, parameters, promotion, proxies, serving, soundness, trials
+from pgctl.verdict import cluster, members, parameters, promotion, proxies, scheduled, serving, soundness, trials
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 
@@ -176,6 +176,8 @@ CHECKS = (
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=True), _RISK),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN, partial(promotion.subscriptions, synchronous=False)),
     Check("unlogged", _WARNING, "No standby has their rows.", promotion.unlogged_tables),
+    Check("scheduled-switchover", _WARNING, "It is refused when it is due, and the primary stays where it is.",
+          stored(scheduled.obstacles)),
     Check("notify", _WARNING, "Nobody learns of a failover or an outage.", members.alerts),
     Check("open-api", _WARNING, "Its users can restart servers, and remove their data.", stored(cluster.open_apis)),
     Check("rewind", _WARNING, "After a failover the former leader is reinitialized, which may take hours.", members.rewind),

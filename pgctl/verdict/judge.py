@@ -14,7 +14,7 @@ from pgctl.model.peer_status import PeerStatus
 from pgctl.model.serving import Wraparound
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_bytes, show_seconds, show_span
-from pgctl.verdict import checks, promotion, proxies
+from pgctl.verdict import checks, promotion, proxies, scheduled
 from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
 
@@ -90,7 +90,7 @@ def judge(reading: Reading) -> Verdict:
     findings = checks.evaluate(table, reading)
     problems, risks, advice = (tuple(each for impact, each in findings if impact is wanted) for wanted in Impact)
     of_features = (line for each in added for line in each.lines(reading))
-    lines = (*_commits(reading), *of_features, *_fast_failover(reading), *_dcs(reading))
+    lines = (*_commits(reading), *scheduled.lines(reading), *of_features, *_fast_failover(reading), *_dcs(reading))
     found = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
     if (unknown := _unknown(reading, found.writes)) is not None:
         ready = Failover("unknown: the agents give no answer") if found.failover.candidates else found.failover
