@@ -3,6 +3,7 @@
 # newest), Barman, Prometheus, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from conda-forge,
 # Patroni from PyPI, and the drivers of drivers.sh. Starts no server of its own.
 # kube-apiserver is in no package of Debian: it comes from conda-forge when it is named, and else taken only if it is at hand.
+# The name `emulators` brings the servers for the slow tests of Azure, SFTP and a bucket with versions.
 #
 # Says at the end what is there and what is missing, with the command that brings it. What cannot be had does not keep the
 # rest away: the tests that need it are skipped. Fails only when a package that every release has cannot be installed.
@@ -13,7 +14,11 @@ cd "$(dirname "$0")/.."
 packages=
 how=--at-hand
 for name in "$@"; do
-    if [ "$name" = kube-apiserver ]; then how=; else packages="$packages $name"; fi
+    case $name in
+    kube-apiserver) how= ;;
+    emulators) (need_emulators) || failed=1 ;;
+    *) packages="$packages $name" ;;
+    esac
 done
 
 # All use of apt is here, one call after the other: in a container, an update of its lists deletes what another has downloaded.
@@ -48,6 +53,7 @@ later=$(need_later_postgresql) || say "going on without a later PostgreSQL"
 (need_backups) || failed=1
 (need_newest_pgbackrest) || say "going on without the newest pgBackRest"
 (need_s3) || say "going on without an S3 server"
+(need_gcs) || say "going on without an emulator of Google Cloud Storage"
 (need_prometheus >/dev/null) || say "going on without Prometheus"
 patroni=$(scripts/peer.sh) || say "going on without Patroni"
 drivers=$(scripts/drivers.sh) || say "going on without the drivers of applications"
@@ -77,6 +83,8 @@ tell PgBouncer "$(command -v pgbouncer || true)" 'apt-get install pgbouncer'
 tell pgBackRest "$(command -v pgbackrest || true)" 'apt-get install pgbackrest'
 tell 'the newest one' "$(command -v pgbackrest-newest || true)" 'make services'
 tell 'an S3 server' "$(command -v rclone || true)" 'make services, with micromamba in PATH'
+tell 'a GCS server' "$(command -v gcp-storage-emulator || true)" 'make services'
+tell 'other storage' "$(command -v azurite-blob || true)" 'make services SERVICES=emulators'
 tell Barman "$(command -v barman || true)" 'apt-get install barman'
 tell promtool "$(command -v promtool || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/promtool'
 tell Prometheus "$(command -v prometheus || true)" 'scripts/unpack.sh bookworm prometheus usr/bin/prometheus'

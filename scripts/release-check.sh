@@ -18,7 +18,7 @@ all="lowest slow e2e upgrades patroni deb $hosts chaos $ends"
 pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
-part_e2e() { pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
+part_e2e() { need_emulators && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
 part_upgrades() { pytest --slow -m slow -k e2e_upgrade; }
 part_patroni() { pytest --slow -m slow -k e2e_patroni; }
 part_deb() { scripts/deb-test.sh; }
@@ -56,7 +56,7 @@ part_postgresql() {
 }
 part_etcd() { with etcd "$1" -k etcd tests/contract tests/e2e/test_e2e_stores.py tests/e2e/test_e2e_emptied_dcs.py; }
 # shellcheck disable=SC2046
-part_pgbackrest() { with pgbackrest "$1" $(grep -l 'which("pgbackrest")' tests/e2e/test_*.py); }
+part_pgbackrest() { need_emulators && with pgbackrest "$1" $(grep -l 'which("pgbackrest")' tests/e2e/test_*.py); }
 part_haproxy() { with haproxy "$1" tests/unit/setup/test_setup_takeover.py tests/e2e/test_e2e_haproxy.py tests/e2e/test_e2e_pgbouncer.py; }
 part_pgbouncer() { with pgbouncer "$1" tests/e2e/test_e2e_pgbouncer.py; }
 
