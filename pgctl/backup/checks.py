@@ -5,48 +5,60 @@ from collections.abc import Iterator
 
 from pgctl.backup import repository
 from pgctl.model import addresses, health
+from pgctl.model.backup import Ordinal, Problem
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.units import show_seconds
 from pgctl.verdict.checks import Check, Impact, stored
 from pgctl.verdict.reading import Fact, Reading, Severity
 
 _UNCHECKED_FOR = 3600.0
-_TAKE_ONE = "take a backup: pgctl backup now {scope}"
+_TAKE_ONE = "take a backup: pgctl backup now {scope}{second}"
 _REMEDIES = {
-    "repository": "fix the repository; new keys are given by `pgctl backup enable`. To check it: pgctl backup list {scope}",
-    "archiving": "fix the repository, and archiving resumes; the server's log says why it fails: pgctl backup list {scope}",
-    "backup": "fix that, then: pgctl backup now {scope}",
-    "restore_test": "take a new backup, and test it: pgctl backup now {scope} --full && pgctl backup verify {scope}",
+    "repository": "fix the repository; new keys are given by `pgctl backup enable{second}`. To check it: {listing}",
+    "archiving": "fix the repository, and archiving resumes; the server's log says why it fails: {listing}",
+    "backup": "fix that, then: pgctl backup now {scope}{second}",
+    "restore_test": "take a new backup, and test it: pgctl backup now {scope}{second} --full && "
+    "pgctl backup verify {scope}{second}",
+    "overdue": "the agents' logs say what it waits for; a restore test needs a standby that streams. Its state: {listing}",
 }
+_CATCHES_UP = "the primary is not affected, and the repository catches up by itself once it answers. To check it: {listing}"
 
 
 def backups(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports the archive's problems, as `list --check` does."""
-    kinds = {problem.text: problem.kind for problem in cluster.backup.problems}
-    for problem in health.archive_problems(cluster):
+    known = {problem.text: problem for problem in cluster.backup.problems}
+    for text in health.archive_problems(cluster):
         if repository.in_use(cluster.settings):
-            remedy = _REMEDIES.get(kinds.get(problem, "archiving" if "archive_command" in problem else ""), _TAKE_ONE)
-            remedy = remedy.format(scope=shlex.quote(cluster.scope))
-        elif "archive_command" in problem:
+            remedy = _remedy(known.get(text) or Problem("archiving" if "archive_command" in text else "", text), cluster)
+        elif "archive_command" in text:
             remedy = f"fix the command. To show it: {reading.command('query', '-r', 'leader', '-c', 'SHOW archive_command')}"
         else:
             remedy = f"make a base backup: {_base_backup(cluster, reading)}"
-        yield Fact(problem, f"{cluster.leader_name} says so", remedy)
+        yield Fact(text, f"{cluster.leader_name} says so", remedy)
+
+
+def _remedy(problem: Problem, cluster: Cluster) -> str:
+    scope, is_second = shlex.quote(cluster.scope), problem.ordinal is Ordinal.SECOND
+    remedy = _CATCHES_UP if is_second and problem.kind == "archiving" else _REMEDIES.get(problem.kind, _TAKE_ONE)
+    return remedy.format(scope=scope, second=" --second" if is_second else "", listing=f"pgctl backup list {scope}")
 
 
 def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     """Reports what does not keep the cluster from being restored as it is now."""
-    state, listing = cluster.backup, f"pgctl backup list {shlex.quote(cluster.scope)}"
-    for gap in state.gaps:
-        evidence = "that was before the last backup, so only some earlier recovery targets are out of reach"
-        yield Fact(gap, evidence, f"it ends with backup_retention. What can be restored: {listing}")
-    for name, _, why in (each.partition(": ") for each in state.member_errors):
-        yield Fact(
-            f"{name} cannot use the repository", why, "fix that on its host, or it archives no WAL as the leader", name
-        )
-    if repository.in_use(cluster.settings) and 0 < state.checked_at < reading.now.timestamp() - _UNCHECKED_FOR:
-        evidence = f"not for {show_seconds(reading.now.timestamp() - state.checked_at)}"
-        yield Fact("the leader does not check the repository", evidence, "update its agent: only pgctl's takes backups")
+    listing = f"pgctl backup list {shlex.quote(cluster.scope)}"
+    for ordinal in Ordinal:
+        state = cluster.backup.of(ordinal)
+        for gap in state.gaps:
+            evidence = "that was before the last backup, so only some earlier recovery targets are out of reach"
+            remedy = f"it ends with {repository.RETENTIONS[ordinal]}. What can be restored: {listing}"
+            yield Fact(ordinal.about(gap), evidence, remedy)
+        for name, _, why in (each.partition(": ") for each in state.member_errors):
+            remedy = "fix that on its host, or it archives no WAL as the leader"
+            yield Fact(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
+        unchecked = reading.now.timestamp() - state.checked_at
+        if repository.in_use(cluster.settings, ordinal) and state.checked_at and unchecked > _UNCHECKED_FOR:
+            text = ordinal.about("the leader does not check the repository")
+            yield Fact(text, f"not for {show_seconds(unchecked)}", "update its agent: only pgctl's takes backups")
 
 
 def _base_backup(cluster: Cluster, reading: Reading) -> str:

@@ -29,15 +29,27 @@ _UNDECRYPTED = "unable to load info file.*(Format|Crypto|Checksum)Error"
 _DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
 _CAUSES = (
     (_UNDECRYPTED, "the passphrase is wrong", ""),
-    (r"with 40[13] \(", "the S3 server refuses the key", "Check the key, its secret, its rights, and this host's clock."),
-    (r"with 404 \(", "there is no such bucket", "Create the bucket, or correct its name."),
-    (r"with (301|400) \(", "the S3 server refuses the request", "Check --region and --endpoint."),
+    (r"with 40[13] \(|unable to get authentication token", "the server refuses the key",
+     "Check the key, its secret, its rights, and this host's clock."),
+    (r"with 404 \(", "there is no such bucket or container", "Create it, or correct its name."),
+    (r"with (301|400) \(", "the server refuses the request", "Check --endpoint, and --region or --account."),
     ("No space left|quota exceeded|with 507", "the repository or this host's disk is full", "Free disk space."),
-    ("verify certificate|find hostname", "the S3 server's certificate is not trusted", "Name its CA with --ca-file."),
-    ("timeout after|unable to connect|unable to get address", "the repository does not answer", "Check its address."),
+    ("is not valid for option 'repo1-s3-bucket'", "this pgBackRest takes no bucket with a dot in its name",
+     "Install pgBackRest 2.58 or later, as from apt.postgresql.org, or use another bucket."),
+    (r"find hostname '([\d.]+|[0-9a-f]*:[0-9a-f:]*)'", "the server's address was not found in its certificate",
+     "pgBackRest reads addresses in certificates from version 2.53 on. Install that, or name the server by its host name."),
+    ("find hostname", "the server's certificate is for another name", "Use that name in --endpoint."),
+    ("verify certificate", "the server's certificate is not trusted", "Name its CA with --ca-file."),
+    ("known hosts failure", "the SFTP server's host key is not the known one",
+     "The file of --known-hosts needs the server's keys of all types. If they have changed, find out why."),
+    ("public key authentication failed", "the SFTP server refuses the key",
+     "Check the user in the URL, and add the public key to that user's authorized_keys."),
+    ("timeout (after|during)|unable to connect|unable to get address|handshake failed", "the repository does not answer",
+     "Check its address."),
     (_DAMAGED, "the backup is damaged", "Use another one."),
-    ("Permission denied", "the repository may not be written", "Give it to the user who runs PostgreSQL, on every host."),
-)
+    ("(?i)permission denied", "the repository may not be written",
+     "Give it to the user who runs PostgreSQL, on every host, or to the user in its URL."),
+)  # fmt: skip
 
 
 class WrongPassphrase(ServerError):

@@ -103,6 +103,12 @@ def history_name(timeline: int) -> str:
     return f"{timeline:08X}.history"
 
 
+def wal_files(names: Iterable[str]) -> set[str]:
+    """The complete segments and the history files among the files of an archive, by their names in pg_wal."""
+    matches = (re.fullmatch(_SEGMENT, name) or re.fullmatch(r"([0-9A-F]{8}\.history)", name) for name in names)
+    return {match[1] for match in matches if match}
+
+
 def newest_line(histories: Iterable[TimelineHistory], names: Collection[str]) -> TimelineHistory:
     """The history of the newest timeline that has WAL in the archive, for a caller without a cluster to ask."""
     known = {history.timeline: history for history in histories if history.switches}

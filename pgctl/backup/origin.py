@@ -98,7 +98,8 @@ def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath, *,
     line, wal = origin.found.line, origin.found.names
     highest = max(int(name[:8], 16) for name in wal)
     skipped = [name for name in map(continuity.history_name, range(line.timeline + 1, highest + 1)) if name not in wal]
-    restore = [*repository.program(directory), f"--set={origin.stored.backup.label}", *repository.AS_BACKED_UP, "restore"]
+    options = [repository.THIS_ONE, f"--set={origin.stored.backup.label}", *repository.AS_BACKED_UP]
+    restore = [*repository.program(directory), *options, "restore"]
     keep = f"for f in {' '.join(FORMER)}; do [ ! -e $f ] || cp $f {shlex.quote(str(directory))}/former-$f; done"
     steps = (
         shlex.join(restore),

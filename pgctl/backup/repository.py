@@ -1,7 +1,8 @@
-"""The cluster's pgBackRest repository: its options and secrets, a member's files, and the settings that use it. Pure.
+"""A pgBackRest repository of the cluster: its options and secrets, a member's files, and the settings that use it. Pure.
 
 The cluster's settings name no path and no secret. Each member keeps both in `<data_dir>.pgbackrest`, which archive_command
-finds from its working directory. Source: pgBackRest's configuration reference, 2.45.
+finds from its working directory. Those of the second repository are in its subdirectory `second`: with both in one
+configuration, archive_command would wait for both. Source: pgBackRest's configuration reference, 2.45.
 """
 
 import hashlib
@@ -10,18 +11,25 @@ import os
 import re
 import shlex
 from collections.abc import Mapping
-from pathlib import PurePath
+from pathlib import Path, PurePath
+from types import MappingProxyType
 from typing import NamedTuple
 
+from pgctl.backup import kinds
+from pgctl.backup.kinds import Location
+from pgctl.model import backup as backups
+from pgctl.model.backup import Ordinal
 from pgctl.model.settings import Settings
 from pgctl.model.values import json_values, postgresql_section
 from pgctl.primitives import file_versions
-from pgctl.primitives.errors import UsageError
+from pgctl.primitives.errors import ServerError, UsageError
 
 STANZA = "pgctl"
 """The same in every repository, which so belongs to one cluster."""
 SETTING = "backup_repository"
 """The key of the `postgresql` section that turns backups on."""
+SETTINGS = {Ordinal.FIRST: SETTING, Ordinal.SECOND: "backup_second_repository"}
+RETENTIONS = {Ordinal.FIRST: "backup_retention", Ordinal.SECOND: "backup_second_retention"}
 CLONE_METHOD = "from_backup"
 SUFFIX = "pgbackrest"
 OWN_FILE = "repository.json"
@@ -31,7 +39,9 @@ AS_BACKED_UP = ("--type=standby", "--target-timeline=current")
 """Options of each restore. From 2.55 on pgBackRest refuses a backup off the newest timeline unless it is told another, and
 with --type=none it cannot be told. It gets the backup's own, which needs no history file; pgctl then replaces the recovery
 settings by those for the timeline that it has chosen."""
-_S3 = r"s3://([A-Za-z0-9][A-Za-z0-9._-]*)(/.*)?"
+THIS_ONE = "--repo=1"
+"""Each repository has a configuration file of its own, in which it is the only one. Reading it as of a time needs this."""
+FORMS = f"A repository is one of {', '.join(kind.form for kind in kinds.KINDS)}."
 
 
 class Repository(NamedTuple):
@@ -41,26 +51,51 @@ class Repository(NamedTuple):
     passphrase: str
     options: Mapping[str, str]
     ca: str = ""
-    """The certificates by which the S3 server is verified; empty for those of the system."""
+    """The certificates by which the storage server is verified; empty for those of the system."""
     salt: str = ""
+    key_files: Mapping[str, str] = MappingProxyType({})
+    """Name → text of the credentials that pgBackRest reads from files."""
 
     def __repr__(self) -> str:
         return f"Repository({self.location})"
 
     @property
-    def is_bucket(self) -> bool:
-        return self.location.startswith("s3://")
+    def parts(self) -> Location:
+        """Raises ServerError for a kind that only a later release knows."""
+        parts = kinds.split(self.location)
+        if parts is None:
+            raise ServerError(f"this release of pgctl cannot use {self.location}", hint="Update pgctl on this host.")
+        return parts
 
     @property
-    def path(self) -> str:
-        """The directory, or the path within the bucket."""
-        bucket = re.fullmatch(_S3, self.location)
-        return (bucket[2] or "/") if bucket else self.location
+    def is_directory(self) -> bool:
+        return self.parts.kind is kinds.DIRECTORY
+
+    def as_mapping(self) -> dict[str, object]:
+        """The value for a member's file and for a request. Without key files it is that of releases that know none."""
+        document = self._asdict()
+        key_files = document.pop("key_files")
+        return {**document, "key_files": dict(key_files)} if key_files else document
 
     @property
     def digest(self) -> str:
         """Names these very options and secrets in the DCS. The salt keeps its readers from guessing them."""
-        return hashlib.sha256(json.dumps(self._asdict(), sort_keys=True).encode()).hexdigest()
+        return hashlib.sha256(json.dumps(self.as_mapping(), sort_keys=True).encode()).hexdigest()
+
+    def overlaps(self, other: "Repository") -> bool:
+        """Whether both are the same place, or one lies within the other, as far as their addresses show."""
+        names = ("s3-endpoint", "azure-account", "gcs-endpoint", "storage-host", "storage-port")
+        same_server = all(self.options.get(f"repo1-{name}") == other.options.get(f"repo1-{name}") for name in names)
+        shorter, longer = sorted((f"{self.location.rstrip('/')}/", f"{other.location.rstrip('/')}/"), key=len)
+        return same_server and longer.startswith(shorter)
+
+    def require_program(self, installed: str, major: int = 0) -> None:
+        """Raises ServerError unless this version of pgBackRest can use the repository, for that version of PostgreSQL."""
+        needs = [*kinds.requirements(self.options), (backups.pgbackrest_needed(installed, major), f"PostgreSQL {major}")]
+        for version, feature in needs:
+            if version and backups.is_older(installed, version):
+                hint = f"Install pgBackRest {version} or later, as from apt.postgresql.org."
+                raise ServerError(f"pgBackRest {installed} does not know {feature}", hint=hint)
 
     def scrubbed(self, text: str) -> str:
         """The text without the secrets, in case a program or a server has quoted them."""
@@ -72,33 +107,40 @@ class Repository(NamedTuple):
 
 def read(value: object) -> Repository:
     """Reads a member's file or the body of a request."""
-    options = json_values.fields(json_values.fields(value).get("options"))
-    return json_values.record(Repository, value, options={name: str(each) for name, each in options.items()})
+
+    def texts(field: str) -> dict[str, str]:
+        return {name: str(each) for name, each in json_values.fields(json_values.fields(value).get(field)).items()}
+
+    key_files = {name: text for name, text in texts("key_files").items() if name in kinds.FILE_OPTIONS}
+    return json_values.record(Repository, value, options=texts("options"), key_files=key_files)
 
 
 def read_location(text: str) -> str:
-    """The normal form of `s3://bucket/path` or of a directory. Raises UsageError."""
-    bucket = re.fullmatch(_S3, text)
-    path = (bucket[2] or "/") if bucket else text
-    if not path.startswith("/") or not text.isprintable() or text != text.strip() or ".." in path.split("/"):
-        raise UsageError(
-            f'"{text}" is not a repository', hint="Name a bucket as s3://BUCKET/PATH, or a directory by its absolute path."
-        )
-    path = os.path.normpath("/" + path.lstrip("/"))
-    return f"s3://{bucket[1]}{path}".rstrip("/") if bucket else path
+    """The normal form of a repository's URL, or of its directory. Raises UsageError."""
+    parts = kinds.split(text)
+    if parts is None or not text.isprintable() or text != text.strip() or ".." in parts.path.split("/"):
+        shown = re.sub("(?<=//)([^/@:]*):[^/]*@", r"\1:<redacted>@", text).partition("?")[0]
+        raise UsageError(f'"{shown}" is not a repository', hint=FORMS)
+    path = os.path.normpath("/" + parts.path.lstrip("/"))
+    return f"{parts.kind.scheme}://{parts.authority}{path}".rstrip("/") if parts.kind.scheme else path
 
 
 # --- a member's files ----------------------------------------------------------------------------------------------------
 
 
+def directory_for(ordinal: Ordinal, of_first: Path) -> Path:
+    """Where a member keeps the files of this repository."""
+    return of_first if ordinal is Ordinal.FIRST else of_first / ordinal.value
+
+
 def files(repository: Repository, directory: PurePath, server: Mapping[str, object]) -> dict[str, str]:
     """Name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza."""
-    bucket = re.fullmatch(_S3, repository.location)
-    cores = os.cpu_count() or 1
-    place = {"repo1-type": "s3", "repo1-s3-bucket": bucket[1]} if bucket else {}
+    parts, cores = repository.parts, os.cpu_count() or 1
     general = {
-        **place,
-        "repo1-path": repository.path,
+        **({} if repository.is_directory else {"repo1-type": parts.kind.type}),
+        **parts.options,
+        "repo1-path": parts.path,
+        **{kinds.FILE_OPTIONS[name]: directory / name for name in repository.key_files},
         "repo1-cipher-type": "aes-256-cbc",
         "repo1-cipher-pass": repository.passphrase,
         "repo1-bundle": "y",
@@ -124,7 +166,8 @@ def files(repository: Repository, directory: PurePath, server: Mapping[str, obje
     text = "# Written by pgctl-agent, which replaces it. Change it with `pgctl backup enable`.\n" + "".join(
         f"\n[{name}]\n" + "".join(f"{key}={value}\n" for key, value in section.items()) for name, section in sections.items()
     )
-    return {"ca.crt": repository.ca, "pgbackrest.conf": text, OWN_FILE: file_versions.dumps(repository._asdict())}
+    own_file = file_versions.dumps(repository.as_mapping())
+    return {"ca.crt": repository.ca, **repository.key_files, "pgbackrest.conf": text, OWN_FILE: own_file}
 
 
 def program(directory: PurePath, *, stanza: bool = True) -> list[str]:
@@ -132,18 +175,39 @@ def program(directory: PurePath, *, stanza: bool = True) -> list[str]:
     return ["pgbackrest", f"--config={directory}/pgbackrest.conf", *([f"--stanza={STANZA}"] if stanza else [])]
 
 
-def restore_command(directory: PurePath) -> str:
-    """A command that ends the recovery if the repository fails. PostgreSQL takes any status below 126 for a missing file."""
-    words = shlex.join(program(directory)).replace("%", "%%")
-    return f'{words} --pg1-path="$PWD" archive-get %f %p; s=$?; exit $((s > 1 ? 255 : s))'
+def restore_command(directory: PurePath, spare: PurePath | None = None) -> str:
+    """A command that ends the recovery if the repository fails. PostgreSQL takes any status below 126 for a missing file.
+
+    With the files of a `spare` repository it asks that one in case of a failure, and does not wait long for the first.
+    """
+
+    def fetch(place: PurePath, *options: str) -> str:
+        words = shlex.join([*program(place), THIS_ONE, *options]).replace("%", "%%")
+        return f'{words} --pg1-path="$PWD" archive-get %f %p; s=$?'
+
+    fetches = fetch(directory)
+    if spare is not None:
+        fetches = f"{fetch(directory, '--io-timeout=10')}; if [ $s -gt 1 ]; then {fetch(spare)}; fi"
+    return f"{fetches}; exit $((s > 1 ? 255 : s))"
 
 
 # --- the cluster's settings ----------------------------------------------------------------------------------------------
 
 
-def in_use(settings: Settings) -> str:
+def in_use(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
     """The repository that the cluster writes to; empty if there is none. A standby cluster has no WAL of its own."""
-    return "" if settings.standby_cluster else str(settings.postgresql.get(SETTING) or "")
+    return "" if settings.standby_cluster else configured(settings.postgresql).get(ordinal, "")
+
+
+def configured(section: Mapping[str, object]) -> dict[Ordinal, str]:
+    """The locations in the section `postgresql`. There is no second repository without a first."""
+    locations = {ordinal: str(section[name]) for ordinal, name in SETTINGS.items() if section.get(name)}
+    return locations if Ordinal.FIRST in locations else {}
+
+
+def retention(settings: Settings, ordinal: Ordinal) -> float:
+    """For how many seconds back a restore from this repository stays possible."""
+    return settings.backup_retention if ordinal is Ordinal.FIRST else settings.backup_second_retention
 
 
 def is_foreign(archive_command: str) -> bool:
@@ -171,7 +235,8 @@ def enabling(location: str, section: Mapping[str, object]) -> dict[str, object]:
 def disabling(section: Mapping[str, object]) -> dict[str, object]:
     """The reverse of `enabling`. archive_mode stays on, so that neither needs a restart."""
     ours = json_values.fields(section.get("parameters")).get("archive_command") == ARCHIVE_COMMAND
-    return {SETTING: None, **({"parameters": {"archive_command": NO_ARCHIVE}} if ours else {}), **_methods(section, ())}
+    parameters = {"parameters": {"archive_command": NO_ARCHIVE}} if ours else {}
+    return {**dict.fromkeys(SETTINGS.values()), **parameters, **_methods(section, ())}
 
 
 def _methods(section: Mapping[str, object], first: tuple[str, ...]) -> dict[str, object]:

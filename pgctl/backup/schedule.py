@@ -1,20 +1,28 @@
 """Which backup or restore test is due, who runs it, and what its end changes in the document `backup`. Pure.
 
 Nothing is remembered but that document: a run is due while the last one is older than its time in the schedule. So one that
-was missed is made up for. A member begins a run by a compared write, so only one does.
+was missed is made up for. A member begins a run by a compared write, so only one does. Each repository has its own runs.
+
+Every claim of a run ends. Its member releases one that it does not run, as after a power cut, and gives up a run that makes
+no progress. Others take over a claim whose member is gone, or no longer has the role for it.
 """
 
 from collections.abc import Collection
 
 from pgctl.backup.contents import Contents
 from pgctl.model import health
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Run
+from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.settings import Settings
+from pgctl.primitives.units import show_span
 
 _SUNDAY = 3 * 86400
 """The first one after the beginning of 1970."""
 _FIRST_PAUSE, _LONGEST_PAUSE = 60, 3600
+_STUCK_AFTER = 3600
+GIVEN_UP_AFTER = 6 * 3600
+"""Seconds without progress after which a run is reported, and after which it has failed."""
+_OVERDUE_AFTER = 86400
 
 
 def _missed(last: float, interval: float, settings: Settings, now: float) -> bool:
@@ -27,7 +35,7 @@ def stronger(*kinds: str) -> str:
     return FULL if FULL in kinds else INCREMENTAL if any(kinds) else ""
 
 
-def backup_due(state: BackupState, settings: Settings, now: float) -> str:
+def backup_due(state: RepositoryState, settings: Settings, now: float) -> str:
     """The kind of backup that the leader is to begin, given that it runs none; else empty."""
     wanted = stronger(state.requested, state.running.kind if state.running else "")
     failed = state.last_attempt if state.last_attempt is not None and state.last_attempt.error else None
@@ -41,20 +49,29 @@ def backup_due(state: BackupState, settings: Settings, now: float) -> str:
     return stronger(wanted, failed.kind if failed else "", INCREMENTAL if late else "")
 
 
-def begin_backup(state: BackupState, settings: Settings, member: str, now: float) -> BackupState:
+def begin_backup(state: RepositoryState, settings: Settings, member: str, now: float) -> RepositoryState:
     if not (kind := backup_due(state, settings, now)):
         return state
     return state._replace(running=Run(kind, member, now, number=state.runs + 1), requested="", runs=state.runs + 1)
 
 
-def end_backup(state: BackupState, run: Run) -> BackupState:
+def end_backup(state: RepositoryState, run: Run) -> RepositoryState:
     if state.running is None or state.running.number != run.number:
         return state
-    return state._replace(running=None, last_attempt=_counted(run, state.last_attempt))
+    return state._replace(running=None, last_attempt=_counted(run, state.last_attempt), overdue="")
+
+
+def with_progress(state: RepositoryState, run: Run, text: str, now: float) -> RepositoryState:
+    """Notes the progress of a backup or a restore test, unless another one has taken its place."""
+    claimed = state.testing if run.kind == RESTORE_TEST else state.running
+    if claimed is None or claimed.number != run.number:
+        return state
+    claimed = claimed._replace(progress=text, progressed=now)
+    return state._replace(testing=claimed) if run.kind == RESTORE_TEST else state._replace(running=claimed)
 
 
 def _counted(run: Run, before: Run | None) -> Run:
-    return run._replace(progress="", failures=(before.failures if before else 0) + 1 if run.error else 0)
+    return run._replace(progress="", progressed=0, failures=(before.failures if before else 0) + 1 if run.error else 0)
 
 
 # --- the restore test ----------------------------------------------------------------------------------------------------
@@ -68,13 +85,13 @@ def testers(cluster: Cluster) -> tuple[str, ...]:
     return tuple(name for name in standbys if not cluster.upgrade.apart(name))
 
 
-def begin_test(state: BackupState, cluster: Cluster, member: str, now: float) -> BackupState:
+def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float) -> RepositoryState:
     """Begins the test on this member if it is due, given that this member runs none. Backups go first."""
     names, settings, last = testers(cluster), cluster.settings, state.last_test
     if state.last_backup is None or member not in names or (member in state.declined and not _all_declined(state, names)):
         return state
-    other = cluster.member(state.testing.member) if state.testing is not None and state.testing.member != member else None
-    if other is not None or backup_due(state, settings, now):
+    claimed = state.testing is not None and state.testing.member != member and state.testing.member in names
+    if claimed or backup_due(state, settings, now):
         return state
     interval = settings.restore_test_interval
     again = last is not None and last.error and last.label != state.last_backup.label
@@ -89,27 +106,32 @@ def begin_test(state: BackupState, cluster: Cluster, member: str, now: float) ->
     return state._replace(testing=run, test_requested=False, runs=state.runs + 1)
 
 
-def _all_declined(state: BackupState, names: Collection[str]) -> bool:
+def _all_declined(state: RepositoryState, names: Collection[str]) -> bool:
     return set(names) <= set(state.declined)
 
 
-def end_test(state: BackupState, run: Run, *, replace_backup: bool = True) -> BackupState:
+def end_test(state: RepositoryState, run: Run, *, replace_backup: bool = True) -> RepositoryState:
     """The first failure is answered with a full backup, which is tested in turn. Further ones would fill the repository."""
     if state.testing is None or state.testing.number != run.number:
         return state
     run = _counted(run, state.last_test)
     requested = FULL if run.failures == 1 and replace_backup else state.requested
-    return state._replace(testing=None, last_test=run, declined=(), requested=requested)
+    return state._replace(testing=None, last_test=run, declined=(), requested=requested, overdue="")
 
 
-def postpone_test(state: BackupState, run: Run, *, backup: str = "") -> BackupState:
+def postpone_test(state: RepositoryState, run: Run, *, backup: str = "") -> RepositoryState:
     """Leaves the test to any member, after a backup of that kind."""
     if state.testing is None or state.testing.number != run.number:
         return state
     return state._replace(testing=None, test_requested=True, requested=stronger(state.requested, backup))
 
 
-def decline_test(state: BackupState, run: Run, names: Collection[str]) -> BackupState:
+def release_test(state: RepositoryState, member: str) -> RepositoryState:
+    """Leaves a test that this member has claimed to any member, given that it runs none."""
+    return postpone_test(state, state.testing) if state.testing is not None and state.testing.member == member else state
+
+
+def decline_test(state: RepositoryState, run: Run, names: Collection[str]) -> RepositoryState:
     """Leaves the test to the other `names`. It has failed once all of them have declined."""
     state = state._replace(declined=tuple(sorted({*state.declined, run.member})))
     return end_test(state, run, replace_backup=False) if _all_declined(state, names) else postpone_test(state, run)
@@ -118,7 +140,26 @@ def decline_test(state: BackupState, run: Run, names: Collection[str]) -> Backup
 # --- what the leader finds in the repository -----------------------------------------------------------------------------
 
 
-def with_contents(state: BackupState, contents: Contents, waiting: Collection[str]) -> BackupState:
+def overdue(state: RepositoryState, settings: Settings, now: float) -> str:
+    """Says which run has stopped making progress, or should have begun a day ago; else returns an empty text."""
+    for what, run in (("backup", state.running), ("restore test", state.testing)):
+        if run is not None and (silent := now - max(run.started, run.progressed)) > _STUCK_AFTER:
+            return f"the {what} on {run.member} has made no progress for {show_span(silent)}"
+    if state.last_backup is None or state.running or state.testing:
+        return ""
+    tested = state.last_test.started if state.last_test else state.restorable_from or now
+    schedules = (
+        ("backup", state.last_backup.started, settings.backup_incremental_interval),
+        ("full backup", state.last_full or state.last_backup.started, settings.backup_full_interval),
+        ("restore test", tested, settings.restore_test_interval),
+    )
+    for what, last, interval in schedules:
+        if _missed(last, interval, settings, now - _OVERDUE_AFTER):
+            return f"the {what} is overdue: there has been none for {show_span(now - last)}"
+    return ""
+
+
+def with_contents(state: RepositoryState, contents: Contents, waiting: Collection[str]) -> RepositoryState:
     """`waiting` are the files that the server had yet to archive: they are no hole."""
     archive, found = contents.archive, contents.restorable
     usable = [backup for period in found.ranges for backup in period.backups]
@@ -138,21 +179,21 @@ def with_contents(state: BackupState, contents: Contents, waiting: Collection[st
     )
 
 
-def without_repository(state: BackupState) -> BackupState:
+def without_repository(state: RepositoryState) -> RepositoryState:
     """What is known of a repository does not hold once the cluster has stopped using it."""
     return (
-        BackupState(runs=state.runs, configuration=state.configuration, proposed=state.proposed)
+        RepositoryState(runs=state.runs, configuration=state.configuration, proposed=state.proposed)
         if state.repository
         else state
     )
 
 
-def with_member_error(state: BackupState, member: str, error: str) -> BackupState:
+def with_member_error(state: RepositoryState, member: str, error: str) -> RepositoryState:
     others = (each for each in state.member_errors if each.partition(": ")[0] != member)
     return state._replace(member_errors=tuple(sorted((*others, *([f"{member}: {error}"] if error else ())))))
 
 
-def has_error(state: BackupState, member: str) -> bool:
+def has_error(state: RepositoryState, member: str) -> bool:
     return with_member_error(state, member, "") != state
 
 
@@ -161,5 +202,11 @@ def takes_over(cluster: Cluster, stored: str, own: str) -> bool:
 
     They differ after a major upgrade, and after its rollback.
     """
-    known = (own, cluster.backup.identifier, cluster.upgrade.old, cluster.upgrade.new)
+    known = (
+        own,
+        cluster.backup.first.identifier,
+        cluster.backup.second.identifier,
+        cluster.upgrade.old,
+        cluster.upgrade.new,
+    )
     return own == cluster.known_identifier and stored in known

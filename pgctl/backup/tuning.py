@@ -48,6 +48,8 @@ def read_option(text: str) -> tuple[str, str]:
     if not re.fullmatch("[a-z][a-z0-9-]*", written) or not value or not value.isprintable():
         raise UsageError(f'--option "{written}" is not NAME=VALUE', hint="Such as --option process-max=8.")
     name = re.sub("^repo-", "repo1-", written)
+    if name == "repo1-target-time":
+        raise UsageError(f"--option {written} is not allowed", hint="`pgctl setup --from-backup` has --as-of for that.")
     if name not in ALLOWED:
         raise UsageError(
             f"--option {written} is not allowed",

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from pgctl.backup import checks
-from pgctl.model.backup import BackupState
+from pgctl.model.backup import RepositoryState
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_span
 from pgctl.verdict.checks import Extension
@@ -13,18 +13,21 @@ from pgctl.verdict.reading import Reading, own_fields
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     if reading.cluster is not None:
-        state, now = reading.cluster.backup, reading.now.timestamp()
-        yield "Backups", f"{_restorable(state, now)}; {_tested(state, now)}" if state.repository else _own(reading)
+        first, second = reading.cluster.backup
+        now = reading.now.timestamp()
+        yield "Backups", f"{_restorable(first, now)}; {_tested(first, now)}" if first.repository else _own(reading)
+        if second.repository:
+            yield "Backups 2", f"{_restorable(second, now)}; {_tested(second, now)}"
 
 
-def _restorable(state: BackupState, now: float) -> str:
+def _restorable(state: RepositoryState, now: float) -> str:
     if not state.restorable_from:
         return "nothing is restorable yet"
     first = datetime.fromtimestamp(state.restorable_from, UTC)
     return f"restorable from {first:%b} {first.day} {first:%H:%M} UTC to {show_span(now - state.restorable_to)} ago"
 
 
-def _tested(state: BackupState, now: float) -> str:
+def _tested(state: RepositoryState, now: float) -> str:
     test = state.last_test
     if test is None:
         return "no restore test yet"

@@ -145,11 +145,11 @@ def child_environment(**more: str) -> Mapping[str, str]:
 
 
 def environment() -> Mapping[str, str]:
-    """The variables that the command line may read: libpq's, and the user's preferences."""
+    """The variables that the command line may read: libpq's, those of the clouds, and the user's preferences."""
     return {
         name: value
         for name, value in os.environ.items()
-        if name in _FOR_PEOPLE or name.startswith(("PG", "LC_", "LANG", "XDG_"))
+        if name in _FOR_PEOPLE or name.startswith(("PG", "LC_", "LANG", "XDG_", "AWS_", "AZURE_", "GOOGLE_"))
     }
 
 

@@ -184,6 +184,7 @@ bootstrap:
     # backup_incremental_interval: 86400  # time between two incremental backups; 0: only on request
     # backup_offset: 3600  # backups and restore tests are timed from so long after Sunday 00:00 UTC
     # backup_retention: 1209600  # how far back a restore stays possible, rounded up to days
+    # backup_second_retention: 1209600  # the same for the second repository
     # restore_test_interval: 604800  # time between two restore tests; 0: only on request
     # notify: null  # where alerts go: `url`, a webhook, or `command`, a program; `heartbeat`, a URL
   initdb:

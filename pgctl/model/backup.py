@@ -3,6 +3,8 @@
 Times are seconds since 1970, and 0 means never. Nothing in it is secret.
 """
 
+from collections.abc import Callable
+from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl.model.values import json_values
@@ -10,10 +12,21 @@ from pgctl.model.values import json_values
 FULL, INCREMENTAL, RESTORE_TEST = "full", "incremental", "restore test"
 """The kinds of a run."""
 
-PROBLEM_KINDS = ("repository", "archiving", "hole", "backup", "restore_test")
+PROBLEM_KINDS = ("repository", "archiving", "hole", "backup", "restore_test", "overdue")
 
-_FIRST_PGBACKREST = {16: "2.46", 17: "2.53.1", 18: "2.55", 19: "2.59"}
+_FIRST_PGBACKREST = {16: "2.46", 17: "2.53.1", 18: "2.55", 19: "2.59.1"}
 """PostgreSQL's major version → the first pgBackRest that knows it. Source: pgBackRest's release notes."""
+
+
+class Ordinal(StrEnum):
+    """One of the cluster's repositories. The server archives to the first; the agent forwards WAL to the second."""
+
+    FIRST = "first"
+    SECOND = "second"
+
+    def about(self, text: str) -> str:
+        """Returns a sentence about this repository, for a reader who sees those about both."""
+        return text if self is Ordinal.FIRST else f"second repository: {text}"
 
 
 class Run(NamedTuple):
@@ -31,6 +44,8 @@ class Run(NamedTuple):
     """How many runs have failed in a row, including this one."""
     number: int = 0
     """Runs are counted, so that a command recognizes the one that it requested."""
+    progressed: float = 0
+    """When `progress` last changed."""
 
     @property
     def duration(self) -> float:
@@ -42,10 +57,11 @@ class Problem(NamedTuple):
 
     kind: str
     text: str
+    ordinal: Ordinal = Ordinal.FIRST
 
 
-class BackupState(NamedTuple):
-    """The key `backup`. `repository` is empty unless `pgctl backup enable` has been run."""
+class RepositoryState(NamedTuple):
+    """What is known of one repository. `repository` is its location, and empty unless `pgctl backup enable` has been run."""
 
     repository: str = ""
     checked_at: float = 0
@@ -85,6 +101,8 @@ class BackupState(NamedTuple):
     """The same for those that `pgctl backup enable` is checking."""
     settings_error: str = ""
     """Why the repository lacks the cluster's last settings, CA or passwords."""
+    overdue: str = ""
+    """Which run is long overdue, or has stopped making progress."""
 
     @property
     def problems(self) -> tuple[Problem, ...]:
@@ -93,8 +111,30 @@ class BackupState(NamedTuple):
             f"the last {what} failed on {run.member}: {run.error}" if run is not None and run.error else ""
             for what, run in (("backup", self.last_attempt), ("restore test", self.last_test))
         )
-        texts = (self.repository_error or self.settings_error, self.archiving_error, self.hole, *failed)
+        texts = (self.repository_error or self.settings_error, self.archiving_error, self.hole, *failed, self.overdue)
         return tuple(Problem(kind, text) for kind, text in zip(PROBLEM_KINDS, texts, strict=True) if text)
+
+
+class BackupState(NamedTuple):
+    """The key `backup`. The fields of the first repository stand at its top, and those of the other one in `second`."""
+
+    first: RepositoryState = RepositoryState()
+    second: RepositoryState = RepositoryState()
+
+    def of(self, ordinal: Ordinal) -> RepositoryState:
+        return self.first if ordinal is Ordinal.FIRST else self.second
+
+    def changed(self, ordinal: Ordinal, change: Callable[[RepositoryState], RepositoryState]) -> "BackupState":
+        return self._replace(**{ordinal.value: change(self.of(ordinal))})
+
+    @property
+    def problems(self) -> tuple[Problem, ...]:
+        """Those of both repositories."""
+        return tuple(
+            Problem(problem.kind, ordinal.about(problem.text), ordinal)
+            for ordinal in Ordinal
+            for problem in self.of(ordinal).problems
+        )
 
 
 _RUNS = ("last_backup", "running", "last_attempt", "testing", "last_test")
@@ -102,20 +142,34 @@ _RUNS = ("last_backup", "running", "last_attempt", "testing", "last_test")
 
 def read(text: str) -> BackupState:
     """Reads the document. Never raises."""
-    document = json_values.fields(json_values.load(text))
+    document = json_values.load(text)
+    return BackupState(read_repository(document), read_repository(json_values.fields(document).get("second")))
+
+
+def read_repository(value: object) -> RepositoryState:
+    """Reads the fields of one repository. Never raises."""
+    document = json_values.fields(value)
     runs = {name: json_values.record(Run, document[name]) for name in _RUNS if json_values.mapping(document.get(name))}
-    return json_values.record(BackupState, document, **runs)
+    return json_values.record(RepositoryState, document, **runs)
 
 
-def to_mapping(value: BackupState | Run) -> dict[str, object]:
-    """The plain value of the document, without empty fields."""
+def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
+    """The plain value of the document, or of a part of it, without empty fields."""
+    if isinstance(value, BackupState):
+        second = to_mapping(value.second)
+        return to_mapping(value.first) | ({"second": second} if second else {})
     return {name: to_mapping(each) if isinstance(each, Run) else each for name, each in value._asdict().items() if each}
 
 
 def pgbackrest_needed(installed: str, major: int) -> str | None:
     """The version of pgBackRest that this major version of PostgreSQL needs, if `installed`, such as 2.45, is older."""
     needed = _FIRST_PGBACKREST.get(min(major, max(_FIRST_PGBACKREST)))
-    return needed if needed is not None and _numbers(installed) < _numbers(needed) else None
+    return needed if needed is not None and is_older(installed, needed) else None
+
+
+def is_older(installed: str, needed: str) -> bool:
+    """Compares two versions of pgBackRest."""
+    return _numbers(installed) < _numbers(needed)
 
 
 def _numbers(version: str) -> list[int]:

@@ -46,6 +46,7 @@ class Settings(NamedTuple):
     backup_incremental_interval: float = 86400
     backup_offset: float = 3600
     backup_retention: float = 14 * 86400
+    backup_second_retention: float = 14 * 86400
     restore_test_interval: float = 7 * 86400
     slots: Mapping[str, object] = nothing()
     ignore_slots: tuple[Mapping[str, object], ...] = ()
@@ -173,6 +174,7 @@ TABLE: tuple[Setting, ...] = (
     Setting("backup_incremental_interval", Kind.SECONDS, "time between two incremental backups; 0: only on request", 0),
     Setting("backup_offset", Kind.SECONDS, "backups and restore tests are timed from so long after Sunday 00:00 UTC", 0),
     Setting("backup_retention", Kind.SECONDS, "how far back a restore stays possible, rounded up to days", 86400),
+    Setting("backup_second_retention", Kind.SECONDS, "the same for the second repository", 86400),
     Setting("restore_test_interval", Kind.SECONDS, "time between two restore tests; 0: only on request", 0),
     Setting(
         "slots", Kind.SLOTS, "permanent replication slots", None, ("permanent_replication_slots", "permanent_slots"), True

@@ -18,6 +18,7 @@ A variable overrides its key. Each also works with the prefix `PATRONI_`. This p
 """
 _NOT_IN_SAMPLE = {
     "postgresql.backup_repository": "only in the cluster's settings, where `pgctl backup enable` puts it",
+    "postgresql.backup_second_repository": "the same, by `pgctl backup enable --second`",
     "postgresql.use_slots": "has an effect only in the cluster-wide settings",
     "postgresql.create_replica_method": "older name of `create_replica_methods`",
     "postgresql.replication": "older place of `authentication.replication`",

@@ -16,7 +16,7 @@ def test_the_cluster_goes_back_and_stays_restorable(build, tmp_path, nodes):
     cluster = build(nodes=nodes, settings=settings()).start()
     (tmp_path / "repository").mkdir()
     backup(cluster, "enable", tmp_path / "repository")
-    ended = cluster.read().backup.restorable_from
+    ended = cluster.read().backup.first.restorable_from
     cluster.wait("the backup's second is over", lambda: cluster.clock.wall() > ended)
     moment = drop_a_table(cluster)
     fetch = [("--member", name, "--only", "--force") for name in cluster.replicas()]
@@ -27,5 +27,5 @@ def test_the_cluster_goes_back_and_stays_restorable(build, tmp_path, nodes):
     assert [rows(cluster, name) for name in cluster.names] == nodes * [100]
     archive_all(cluster)
     found = listing(cluster)
-    assert not found["problems"] and not cluster.read().backup.gaps
+    assert not found["problems"] and not cluster.read().backup.first.gaps
     backup(cluster, "verify")

@@ -18,7 +18,7 @@ from pgctl.backup import repository as repositories
 from pgctl.backup import service as services
 from pgctl.model.backup import pgbackrest_needed
 from pgctl.postgresql.config import own_file
-from tests.e2e import s3
+from tests.e2e import storage
 from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.upgrading import let_pg_upgrade_in
 
@@ -46,7 +46,7 @@ def listing(cluster, code=0):
 
 
 def state(cluster):
-    return cluster.read().backup
+    return cluster.read().backup.first
 
 
 def data_dir(cluster, name):
@@ -178,6 +178,28 @@ def test_a_backup_holds_up_no_failover_and_the_next_primary_makes_up_for_it(buil
 
 
 @pytest.mark.slow
+def test_a_restore_test_that_a_power_cut_has_ended_is_repeated(build, repository):
+    cluster = build(nodes=2, settings=settings()).start()
+    leader, (tester,) = cluster.leader(), cluster.replicas()
+    backup(cluster, "enable", repository)
+    # The test waits until its own server has come as far as the archive.
+    cluster.query(tester, "SELECT pg_wal_replay_pause()")
+    archive_all(cluster), archive_all(cluster)
+    backup(cluster, "verify", "--no-wait")
+    cluster.wait("the test runs", (own_directory(cluster, tester) / "scratch").exists, LONG)
+    for name in (tester, leader):
+        cluster.lose_host(name)
+    for name in (tester, leader):
+        cluster.end_lease(name)
+    assert state(cluster).testing.member == tester
+    cluster.start_agent(tester)
+    assert cluster.wait_leader(timeout=LONG) == tester
+    cluster.start_agent(leader)
+    cluster.wait("the test has ended", lambda: state(cluster).last_test is not None, LONG)
+    assert not state(cluster).last_test.error and not state(cluster).testing
+
+
+@pytest.mark.slow
 def test_a_deleted_segment_and_a_damaged_backup_are_found_and_replaced(build, repository):
     cluster = build(nodes=2, settings=settings()).start()
     backup(cluster, "enable", repository)
@@ -224,7 +246,7 @@ def test_a_cluster_with_its_own_archive_and_a_new_tablespace(build, repository, 
 def test_a_bucket_with_all_that_can_be_wrong(build, tmp_path):
     cluster = build(nodes=2, settings=settings(archive_mode="off")).start()
     (wrong := tmp_path / "wrong").write_text("wrong")
-    with s3.serving(tmp_path / "s3") as server:
+    with storage.s3(tmp_path / "s3") as server:
 
         def enable(*more, location="s3://backups/prod", code=0):
             return backup(cluster, "enable", location, *server.options, *more, code=code)
@@ -258,7 +280,7 @@ def test_a_bucket_with_all_that_can_be_wrong(build, tmp_path):
         archive_all(cluster)
         cluster.wait("the WAL is whole", lambda: cluster.pgctl("backup", "list", timeout=LONG).returncode == 0, LONG)
         backup(cluster, "verify")
-        assert not any(s3.SECRET in cluster.log(name) for name in cluster.names)
+        assert not any(storage.SECRET in cluster.log(name) for name in cluster.names)
 
         with Cluster(str(tmp_path / "other"), nodes=1, settings={**STEADY, **settings()}).running() as other:
             told = backup(other, "enable", "s3://backups/prod", *server.options, "--passphrase-file", passphrase, code=1)
@@ -283,8 +305,8 @@ def test_backups_follow_an_upgrade_and_its_rollback_if_pgbackrest_knows_the_vers
 
         def backed_up(before=before):
             now = cluster.read()
-            last = now.backup.last_backup
-            return now.backup.identifier == now.known_identifier and last and last.label != before and not now.backup.running
+            first, last = now.backup.first, now.backup.first.last_backup
+            return first.identifier == now.known_identifier and last and last.label != before and not first.running
 
         cluster.wait("these data have a backup", backed_up, LONG)
         archive_all(cluster), archive_all(cluster)

@@ -13,7 +13,7 @@ from pgctl.agent.api.members import NO_ANSWERS
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.failover import serving
 from pgctl.ha.retries import Retries
-from pgctl.model.backup import BackupState
+from pgctl.model.backup import BackupState, Ordinal
 from pgctl.model.member import Role, State
 from pgctl.model.server import Phase, ServerState
 from pgctl.model.values.etcd_status import largest
@@ -141,12 +141,14 @@ def _archive(server: ServerState) -> list[Sample]:
 def _backups(snapshot: AgentSnapshot) -> list[Sample]:
     """Samples about the backups that the cluster takes itself; 0 if it takes none."""
     state = snapshot.cluster.backup if snapshot.cluster is not None else BackupState()
-    test = state.last_test if state.last_test is not None and not state.last_test.error else None
+    first = state.first
+    test = first.last_test if first.last_test is not None and not first.last_test.error else None
+    kinds = (each.kind if each.ordinal is Ordinal.FIRST else f"second_{each.kind}" for each in state.problems)
     return [
         Sample("pgctl_backup_problems", "Problems that endanger a restore", len(state.problems),
-               labels={"kinds": ",".join(problem.kind for problem in state.problems)}),
+               labels={"kinds": ",".join(kinds)}),
         Sample("pgctl_restorable_to_timestamp_seconds", "The latest recovery target at the last check, epoch seconds",
-               float(state.restorable_to)),
+               float(first.restorable_to)),
         Sample("pgctl_restore_test_timestamp_seconds", "End of the last restore test if it passed, epoch seconds",
                float(test.ended if test else 0)),
         Sample("pgctl_restore_test_duration_seconds", "How long that test took", float(test.duration if test else 0)),

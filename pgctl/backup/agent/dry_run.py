@@ -2,9 +2,11 @@
 
 import threading
 from dataclasses import replace
+from functools import partial
 
 from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.backup.postgresql import base_backup
+from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.served import Goal
 from pgctl.primitives.errors import ServerError
 
@@ -32,8 +34,14 @@ class _Check:
     def run(self) -> None:
         instance = replace(self._runner.server.configured(), progress=self._tell, cancelled=self.abandoned)
         try:
-            found = base_backup.prepare(instance, self._goal, dry_run=True)
-            self._result = {"segments": found.wal.segments, "backup_verified": found.source.can_verify}
+            check = partial(base_backup.prepare, instance, self._goal, dry_run=True)
+            found = sources.first_that_serves(instance, sources.every(instance), check)
+            self._result = {
+                "archive": str(found.source),
+                "backup": found.backup._asdict(),
+                "segments": found.wal.segments,
+                "backup_verified": found.source.can_verify,
+            }
         except ServerError as error:
             self._result = {"error": error.message, "detail": error.detail, "hint": error.hint}
         finally:

@@ -1,10 +1,14 @@
 """The jobs of point-in-time recovery: in place of a stopped server's data, or beside a running primary."""
 
+import logging
+from collections.abc import Callable
 from dataclasses import replace
 
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.backup.postgresql import base_backup, recover, recover_beside
+from pgctl.backup.postgresql.archives import sources
+from pgctl.backup.postgresql.archives.source import Source
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.backup.rules.served import Goal
@@ -15,13 +19,16 @@ from pgctl.postgresql.operations import host_files
 from pgctl.postgresql.process import postmaster as postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.server.transitions import Operation
-from pgctl.primitives.errors import ServerError
+from pgctl.primitives.errors import NotBegun, ServerError
+
+log = logging.getLogger(__name__)
 
 
 def in_place(steps: Steps, job: Recover) -> str:
     """Without `job.line` the backup is restored already, and an interrupted replay continues."""
-    if job.line is not None:
-        _restore(steps, job, job.line)
+    used = None
+    if (line := job.line) is not None:
+        used = _from_any_archive(steps, job, line, lambda wanted: _restore(steps, job, wanted))
     conf = replace(job.conf, standby=False)
     instance = steps.server.configured(conf)
     postmasters.stop(instance)
@@ -29,16 +36,19 @@ def in_place(steps: Steps, job: Recover) -> str:
     steps.tell("starting the server")
     started = steps.start_standby(job.conf)
     recover.require_valid(invalid, job.to)  # after the start: the other databases may be what is wanted
-    return started
+    return _naming(used, started)
 
 
 def beside(steps: Steps, job: RecoverBeside) -> str:
     """Stops the primary only when the restored data is complete. An earlier failure changes nothing."""
     server = steps.server
     recover_beside.check(server.instance.data_dir)
-    wanted = _choose_backup(server, job, job.line or TimelineHistory(1))
-    steps.tell_state(State.RUNNING)
-    recover_beside.restore(server.configured(job.conf), wanted, job.conf, job.timeline)
+
+    def restore(wanted: Restore) -> None:
+        steps.tell_state(State.RUNNING)
+        recover_beside.restore(server.configured(job.conf), wanted, job.conf, job.timeline)
+
+    used = _from_any_archive(steps, job, job.line or TimelineHistory(1), restore)
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
     steps.take(Owns.DATA)
     steps.tell_state(State.RESTARTING)
@@ -46,18 +56,38 @@ def beside(steps: Steps, job: RecoverBeside) -> str:
         steps.shut_down(60.0)
     kept = _change_over(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
-    return f"the data from before the recovery is in {kept}"
+    return _naming(used, f"the data from before the recovery is in {kept}")
 
 
-def _choose_backup(server: Server, job: Recover | RecoverBeside, line: TimelineHistory) -> Restore:
-    """Chooses and checks the backup and the WAL. `line` is today's history. Changes nothing locally. Raises NotBegun."""
-    return base_backup.prepare(server.configured(), Goal(job.to, line, job.served, job.leader))
+def _from_any_archive(steps: Steps, job: Recover, line: TimelineHistory, restore: Callable[[Restore], None]) -> Source:
+    """Checks the backup and the WAL of one archive after the other, and restores from the first one that can serve.
+
+    `line` is today's history. Raises ServerError, and NotBegun if nothing was changed.
+    """
+    instance = steps.server.configured()
+    goal = Goal(job.to, line, job.served, job.leader)
+
+    def attempt(source: Source) -> Source:
+        wanted = base_backup.prepare(instance, goal, source)
+        log.info("restoring the backup %s from %s", wanted.backup.label, source)
+        restore(wanted)
+        return source
+
+    try:
+        archives = sources.every(instance)
+    except ServerError as error:
+        raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
+    return sources.first_that_serves(instance, archives, attempt)
 
 
-def _restore(steps: Steps, job: Recover, line: TimelineHistory) -> None:
-    """Changes nothing until the archive is known to have all that is needed."""
+def _naming(used: Source | None, result: str) -> str:
+    """The result of the job, which says which repository has served if there was a choice."""
+    had_choice = isinstance(used, sources.OwnRepository) and used.spare is not None
+    return "; ".join(filter(None, (f"restored from {used}", result))) if had_choice else result
+
+
+def _restore(steps: Steps, job: Recover, wanted: Restore) -> None:
     server = steps.server
-    wanted = _choose_backup(server, job, line)
     steps.tell_state(State.CREATING_REPLICA)
     steps.stop_at_once()
     if steps.cancelled():

@@ -9,6 +9,8 @@ from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.backup import repository
 from pgctl.backup.agent import dry_run
 from pgctl.backup.postgresql import base_backup
+from pgctl.backup.postgresql.archives import sources
+from pgctl.backup.postgresql.archives.source import Source
 from pgctl.backup.rules.catalog import BackupList, write_backups
 from pgctl.backup.rules.served import Goal
 from pgctl.model.server import LastBackup
@@ -27,13 +29,22 @@ def answer(runner: LongCommands, command: Command) -> Document:
     if command.body.get("links"):
         return _links(runner)
     goal, check = command.body.get("goal"), command.body.get("check")
-    if isinstance(goal, Goal) and check:
+    if not isinstance(goal, Goal):
+        return write_backups(read(runner.server, runner.stopped))
+    if check:
         return dry_run.poll(runner, str(check), goal)
-    found = read(runner.server, runner.stopped)
-    if isinstance(goal, Goal):
-        instance = replace(runner.server.configured(), cancelled=runner.stopped)
-        found = found._replace(line=base_backup.find_line(instance, goal, found.backups))
-    return write_backups(found)
+    instance = replace(runner.server.configured(), cancelled=runner.stopped)
+    archives = sources.every(instance)
+
+    def listed(source: Source) -> BackupList:
+        """An archive without a backup for the goal is passed over. Of a single one the command explains that itself."""
+        backups = read(runner.server, runner.stopped, source).backups
+        line = base_backup.find_line(instance, goal, backups, source)
+        if len(archives) > 1:
+            base_backup.choose(instance, goal, source, backups, line)
+        return BackupList(str(source), backups, line)
+
+    return write_backups(sources.first_that_serves(instance, archives, listed))
 
 
 def _links(runner: LongCommands) -> Document:
@@ -58,15 +69,17 @@ def watch(runner: LongCommands, is_leader: Callable[[], bool]) -> None:
     runner.repeat(_FIRST, poll)
 
 
-def read(server: Server, cancelled: Cancelled) -> BackupList:
-    """The base backups in the configured archive, of any cluster.
+def read(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:
+    """The base backups in this or the first archive, of any cluster.
 
     May take long: call it in a thread of its own. From then on `Server.probe` reports the last one. Raises ServerError, also
     without an archive.
     """
     instance = replace(server.configured(), cancelled=cancelled)
+    if source is not None and source.lags:  # the server's state tells of the first repository
+        return BackupList(str(source), base_backup.read_backups(instance, source)[1])
     try:
-        source, found = base_backup.read_backups(instance)
+        source, found = base_backup.read_backups(instance, source)
     except ServerError as error:
         server.note_last_backup(LastBackup(fault=str(error)) if base_backup.has_archive(instance.options) else None)
         raise

@@ -4,8 +4,9 @@ Secrets travel only in the body of a request. A member takes them only if the DC
 accounts cannot be told to send the cluster's data elsewhere.
 """
 
+import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -13,13 +14,14 @@ from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, R
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.backup import contents, repository, schedule
-from pgctl.backup.agent import scheduler
+from pgctl.backup.agent import repository_checks
+from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.ha.types.view import ReadView, was_read
 from pgctl.model import backup as backups
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState
+from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState
 from pgctl.model.values import json_values
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.instance import Instance
@@ -32,87 +34,120 @@ _STEPS = ("check", "create", "install", "share")
 _ARCHIVING = ("archive_mode", "archive_command", "archive_library")
 
 
-def _require_enabled(change: ChangeRequest) -> None:
-    if not repository.in_use(cluster_of(change).settings):
+def _ordinal_in(body: Mapping[str, object]) -> Ordinal:
+    """The repository that a request is about. Raises Refused."""
+    if body.get("which", Ordinal.FIRST) not in tuple(Ordinal):
+        raise Refused(400, f"which should be {' or '.join(Ordinal)}")
+    return Ordinal(str(body.get("which", Ordinal.FIRST)))
+
+
+def _handle(runner: LongCommands, command: Command) -> RepositoryHandle:
+    return RepositoryHandle(runner, _ordinal_in(command.body))
+
+
+def _require_enabled(change: ChangeRequest, ordinal: Ordinal) -> None:
+    settings = cluster_of(change).settings
+    if not repository.in_use(settings):
         raise Refused(409, "the cluster takes no backups: run `pgctl backup enable`")
+    if not repository.in_use(settings, ordinal):
+        raise Refused(409, "the cluster has no second repository: run `pgctl backup enable --second`")
 
 
 def validate_run(change: ChangeRequest) -> AcceptedCommand:
-    kind = body_of(change, required=False).get("kind", INCREMENTAL)
+    body = body_of(change, required=False)
+    kind, ordinal = body.get("kind", INCREMENTAL), _ordinal_in(body)
     if kind not in (FULL, INCREMENTAL, RESTORE_TEST):
         raise Refused(400, f"kind should be {FULL}, {INCREMENTAL} or {RESTORE_TEST}")
-    _require_enabled(change)
-    if kind == RESTORE_TEST and cluster_of(change).backup.last_backup is None:
+    _require_enabled(change, ordinal)
+    if kind == RESTORE_TEST and cluster_of(change).backup.of(ordinal).last_backup is None:
         raise Refused(409, "there is no backup yet: run `pgctl backup now`")
     if kind == RESTORE_TEST and not schedule.testers(cluster_of(change)):
         raise Refused(409, "a restore is tested on a standby that streams, and there is none")
-    return accepted(change, {"kind": kind}, _WITHIN)
+    return accepted(change, {"kind": kind, "which": ordinal}, _WITHIN)
 
 
 def request_run(runner: LongCommands, command: Command) -> Document:
     """Notes the request in the DCS, where it outlives a failover. The run will have a number after `runs`."""
     kind = str(command.body["kind"])
 
-    def change(state: BackupState) -> BackupState:
+    def change(state: RepositoryState) -> RepositoryState:
         if kind == RESTORE_TEST:
             return state._replace(test_requested=True)
         return state._replace(requested=schedule.stronger(state.requested, kind))
 
-    return {"runs": scheduler.update(runner, change).runs}
+    return {"runs": _handle(runner, command).update(change).runs, "which": command.body["which"]}
 
 
 def validate_check(change: ChangeRequest) -> AcceptedCommand:
-    _require_enabled(change)
-    return accepted(change, None, _WITHIN)
+    ordinal = _ordinal_in(body_of(change, required=False))
+    _require_enabled(change, ordinal)
+    return accepted(change, {"which": ordinal}, _WITHIN)
 
 
-def check_now(runner: LongCommands, _command: Command) -> Document:
-    """Reads the repository, and answers with the document and the backups."""
-    view = scheduler.view_of(runner)
-    if not scheduler.is_primary(view):
+def check_now(runner: LongCommands, command: Command) -> Document:
+    """Reads the repository, and answers with its part of the document and with its backups."""
+    handle = _handle(runner, command)
+    view = handle.view()
+    if not is_primary(view):
         raise ServerError("only the primary checks the repository")
-    state, archive = scheduler.check(runner, view)
+    state, archive = repository_checks.check(handle, view)
     listed = [backups.to_mapping(each.run) for each in archive.stored] if archive else []
-    return {**backups.to_mapping(state), "backups": listed}
+    return {**backups.to_mapping(state), "backups": listed, "which": handle.ordinal}
 
 
 def validate_step(change: ChangeRequest) -> AcceptedCommand:
     body = body_of(change, required=True)
     if body.get("step") not in _STEPS:
         raise Refused(400, f"step should be one of {', '.join(_STEPS)}")
+    _ordinal_in(body)
     cluster_of(change)
     return accepted(change, body, _WITHIN)
 
 
 def take_step(runner: LongCommands, command: Command) -> Document:
     """One step of `pgctl backup enable`, or the same for a member that has joined."""
-    step, instance, view = command.body["step"], scheduler.instance_of(runner), scheduler.view_of(runner)
+    step, handle = command.body["step"], _handle(runner, command)
+    instance, view = handle.instance(), handle.view()
     if not was_read(view):
         raise ServerError("this member cannot read the DCS", hint="Try again once `pgctl doctor` finds the DCS healthy.")
-    state, _ = runner.services.store.read_backup(budget=scheduler.STORE_WITHIN)
+    state = runner.services.store.read_backup(budget=STORE_WITHIN)[0].of(handle.ordinal)
     if step == "share":
-        _share(runner, view, state, str(command.body.get("to")))
+        _share(handle, view, state, str(command.body.get("to")))
         return {}
     given = repository.read(command.body.get("repository"))
     if given.digest != (state.configuration if step == "install" else state.proposed):
         raise RequestRefused("the DCS does not name this repository", hint="Another `pgctl backup enable` may be running.")
     if step == "install":
-        PgBackRest(instance, given, pgbackrest.directory_of(instance)).write_files()
+        PgBackRest(instance, given, pgbackrest.directory_of(instance, handle.ordinal)).write_files()
         return {}
     try:
+        _require_apart(handle, view, given)
         with _proposed(instance, given) as tool:
             return (_check(tool, view) if step == "check" else _create(tool, view))._asdict()
     except ServerError as error:
         return HostCheck(str(error), error.hint, isinstance(error, contents.WrongPassphrase))._asdict()
 
 
-def _share(runner: LongCommands, view: ReadView, state: BackupState, name: str) -> None:
-    own, member = pgbackrest.read_own(runner.server.instance), view.cluster.member(name)
+def _share(handle: RepositoryHandle, view: ReadView, state: RepositoryState, name: str) -> None:
+    own, member = pgbackrest.read_own(handle.runner.server.instance, handle.ordinal), view.cluster.member(name)
     if own is None or own.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
-    call = ApiCall(name, member.api_url, "POST", schema.BACKUP_REPOSITORY, {"step": "install", "repository": own._asdict()})
-    if (answer := runner.services.client.call(call, budget=scheduler.STORE_WITHIN)).status != 200:
+    body = {"step": "install", "which": handle.ordinal, "repository": own.as_mapping()}
+    call = ApiCall(name, member.api_url, "POST", schema.BACKUP_REPOSITORY, body)
+    if (answer := handle.runner.services.client.call(call, budget=STORE_WITHIN)).status != 200:
         raise PeerError(f"{name} did not take the keys", detail=answer.text)
+
+
+def _require_apart(handle: RepositoryHandle, view: ReadView, given: Repository) -> None:
+    """Raises ServerError if the cluster's other repository is at the same place. Each would expire the other's backups."""
+
+    def resolved(each: Repository) -> Repository:
+        return each._replace(location=os.path.realpath(each.location)) if each.is_directory else each
+
+    for ordinal in repository.configured(view.settings.postgresql).keys() - {handle.ordinal}:
+        other = pgbackrest.read_own(handle.runner.server.instance, ordinal)
+        if other is not None and other.parts.kind is given.parts.kind and resolved(given).overlaps(resolved(other)):
+            raise ServerError(f"the {ordinal} repository is there already", hint="Name a place that does not fail with it.")
 
 
 @contextmanager
@@ -130,10 +165,10 @@ def _check(tool: PgBackRest, view: ReadView) -> HostCheck:
     """Reads and writes the repository. The leader goes first, and leaves a mark by which the others know it for the same."""
     instance, given, own = tool.instance, tool.repository, view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
-    if not given.is_bucket and not Path(given.location).is_dir():
+    if given.is_directory and not Path(given.location).is_dir():
         hint = "Mount the same directory on every member, for the user who runs PostgreSQL."
         raise ServerError(f"there is no directory {given.location}", hint=hint)
-    if not given.is_bucket and Path(given.location).resolve().is_relative_to(instance.data_dir.resolve()):
+    if given.is_directory and Path(given.location).resolve().is_relative_to(instance.data_dir.resolve()):
         raise ServerError(f"{given.location} is inside the data directory")
     _require_unpinned(instance)
     archives = contents.read_archives(tool.ask)
@@ -171,5 +206,5 @@ def _create(tool: PgBackRest, view: ReadView) -> HostCheck:
         probe.remove(tool, name)
     if not contents.read_archives(tool.ask):
         tool.change_stanza("stanza-create")
-    scheduler.own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
+    repository_checks.own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
     return HostCheck()

@@ -4,10 +4,11 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from pgctl.backup import contents, origin, service
+from pgctl.backup import contents, origin, repository, service
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.service import Service
 from pgctl.config.sections import Configuration
+from pgctl.model.backup import Ordinal
 from pgctl.model.cluster import Cluster
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, ServerError
@@ -33,14 +34,14 @@ class ServiceCopy:
         """Has the next `keep` read the repository, which a backup or another primary has changed."""
         self._stored, self._failed_at, self.error = None, None, ""
 
-    def keep(self, cluster: Cluster) -> None:
-        own, state = self._own(), cluster.backup
+    def keep(self, cluster: Cluster, ordinal: Ordinal) -> None:
+        own, state = self._own(), cluster.backup.of(ordinal)
         if cluster.config is None:
             return
         if self._failed_at is not None and self._clock.now() < self._failed_at + _AGAIN:
             return
         try:
-            current = _read(cluster.config, own)
+            current = _read(_settings_for(cluster, ordinal), own)
             subject = (current, state.configuration, state.last_backup)
             if subject != self._stored:
                 store(self._tool(), current, cluster.known_identifier or "")
@@ -48,9 +49,17 @@ class ServiceCopy:
         except PgctlError as failure:
             error = f"the repository lacks the last settings: {failure}"
             if self._failed_at is not None and error != self.error:
-                log.error("%s", error)
+                log.error("%s", ordinal.about(error))
                 self.error = error
             self._failed_at = self._clock.now()
+
+
+def _settings_for(cluster: Cluster, ordinal: Ordinal) -> Mapping[str, object]:
+    """A cluster that is rebuilt from the second repository has it as its first, and must keep that one's retention."""
+    settings = dict(cluster.config or {})
+    if ordinal is Ordinal.SECOND:
+        settings[repository.RETENTIONS[Ordinal.FIRST]] = round(repository.retention(cluster.settings, ordinal))
+    return settings
 
 
 def _read(settings: Mapping[str, object], own: Configuration) -> Service:

@@ -1,6 +1,6 @@
 """`pgctl backup`: the backups that the cluster takes, and their restore tests."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import click
 
@@ -14,7 +14,7 @@ from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model import backup as backups
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Run
+from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError
@@ -30,21 +30,32 @@ _no_wait = click.option("--no-wait", is_flag=True, help="Return once it is reque
 def list_(context: CommandContext, cluster: str | None) -> ExitCode:
     """Show what can be restored, the backups, and the last restore test.
 
-    The leader reads the repository for it, and checks that the WAL is continuous. Exits with status 1 if there is a problem.
+    The leader reads each repository, and checks that its WAL is continuous. Exits with status 1 if there is a problem.
     """
     found = context.read_cluster(cluster)
     if not repository.in_use(found.settings):
         return context.print_output(_of_own_archive(context, found))
-    state, listed, leader = found.backup, list[Run](), found.leader_member
-    context.print_status("reading the repository")
-    result = leader and member_operations.call(context, leader, "POST", schema.BACKUP_CHECK, None, _LISTED_WITHIN)
+    readings = {ordinal: _read(context, found, ordinal) for ordinal in repository.configured(found.settings.postgresql)}
+    state = BackupState(*(state for state, _ in readings.values()))
+    return context.print_output(render(state, {ordinal: listed for ordinal, (_, listed) in readings.items()}))
+
+
+def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[RepositoryState, list[Run]]:
+    """Has the leader read a repository, and returns its state and its backups. Without an answer the DCS has the state."""
+    leader, body = cluster.leader_member, {"which": ordinal}
+    context.print_status(ordinal.about("reading the repository"))
+    result = leader and member_operations.call(context, leader, "POST", schema.BACKUP_CHECK, body, _LISTED_WITHIN)
+    why = result.text if result else "there is no leader"
     if result and result.outcome is RequestOutcome.DONE:
-        rows = json_values.rows(json_values.fields(json_values.load(result.body)).get("backups"))
-        state, listed = backups.read(result.body), [json_values.record(Run, row) for row in rows]
-    else:
-        why = result.text if result else "there is no leader"
-        context.warn(f"the repository was not read now ({why}); this is as of {_time(state.checked_at) or 'never'}")
-    return context.print_output(render(state, listed))
+        answer = json_values.fields(json_values.load(result.body))
+        if answer.get("which", Ordinal.FIRST) == ordinal:
+            listed = [json_values.record(Run, row) for row in json_values.rows(answer.get("backups"))]
+            return backups.read_repository(answer), listed
+        why = "the leader's agent is too old for it"
+    state = cluster.backup.of(ordinal)
+    since = _time(state.checked_at) or "never"
+    context.warn(ordinal.about(f"the repository was not read now ({why}); this is as of {since}"))
+    return state, []
 
 
 def _of_own_archive(context: CommandContext, cluster: Cluster) -> CommandOutput:
@@ -61,28 +72,41 @@ def _of_own_archive(context: CommandContext, cluster: Cluster) -> CommandOutput:
     return CommandOutput((f"In {found.archive}, which pgctl neither fills nor tests:", table), table, value)
 
 
-def render(state: BackupState, listed: Sequence[Run]) -> CommandOutput:
-    table, problems = _table(listed), [each.text for each in state.problems]
-    value = {
+def render(state: BackupState, listed: Mapping[Ordinal, Sequence[Run]]) -> CommandOutput:
+    """The value has the first repository at its top, with the problems of both, and the other one in `second`."""
+    problems = [each.text for each in state.problems]
+    value = _document(state.first, listed[Ordinal.FIRST]) | {"problems": problems}
+    if Ordinal.SECOND in listed:
+        value["second"] = _document(state.second, listed[Ordinal.SECOND])
+    shown: list[str | Table] = []
+    warnings = list(problems)
+    for ordinal, backups_in in listed.items():
+        one = state.of(ordinal)
+        shown += [""] if shown else []
+        shown += [f"{name + ':':<19}{text}" for name, text in _summary(one, ordinal)]
+        shown += [_table(backups_in)] if backups_in else []
+        warnings += map(ordinal.about, (*(f"before the last backup {each}" for each in one.gaps), *one.member_errors))
+    code = ExitCode.FAILED if problems else ExitCode.DONE
+    return CommandOutput(tuple(shown), _table(listed[Ordinal.FIRST]), value, tuple(warnings), code)
+
+
+def _document(state: RepositoryState, listed: Sequence[Run]) -> dict[str, object]:
+    return {
         "repository": state.repository,
         "checked_at": _time(state.checked_at),
         "restorable_from": _time(state.restorable_from),
         "restorable_to": _time(state.restorable_to),
         **{name: _value(getattr(state, name)) for name in ("last_backup", "running", "last_test", "testing")},
-        "problems": problems,
+        "problems": [each.text for each in state.problems],
         "gaps": list(state.gaps),
         "backups": list(map(_value, listed)),
     }
-    lines = [f"{name + ':':<19}{text}" for name, text in _summary(state)]
-    warnings = (*problems, *(f"before the last backup {each}" for each in state.gaps), *state.member_errors)
-    code = ExitCode.FAILED if problems else ExitCode.DONE
-    return CommandOutput((*lines, *((table,) if listed else ())), table, value, warnings, code)
 
 
-def _summary(state: BackupState) -> Iterator[tuple[str, str]]:
+def _summary(state: RepositoryState, ordinal: Ordinal) -> Iterator[tuple[str, str]]:
     last, test = state.last_backup, state.last_test
     period = f"from {_time(state.restorable_from)} to {_time(state.restorable_to)}"
-    yield "Repository", state.repository
+    yield "Repository" if ordinal is Ordinal.FIRST else "Second repository", state.repository
     yield "Restorable", period if state.restorable_from else "nothing"
     yield "Last backup", f"{_time(last.ended)}, {last.kind}, took {show_seconds(last.duration)}" if last else "none"
     result = "failed" if test is None or test.error else f"passed, took {show_seconds(test.duration)}"
@@ -114,39 +138,42 @@ def _value(run: Run | None) -> dict[str, object] | None:
         return None
     took = round(run.duration, 1) if run.started and run.ended else None
     value = {**run._asdict(), "started": _time(run.started), "ended": _time(run.ended), "seconds": took}
-    return {name: each for name, each in value.items() if each not in (None, "") and name not in ("number", "failures")}
+    internal = ("number", "failures", "progressed")
+    return {name: each for name, each in value.items() if each not in (None, "") and name not in internal}
 
 
 @options.command("now")
 @options.cluster
 @click.option("--full", is_flag=True, help="Copy everything.  [default: what has changed since the last backup]")
+@runs.second_option("Take it in the second repository.")
 @_no_wait
-def now(context: CommandContext, cluster: str | None, full: bool, no_wait: bool) -> ExitCode:
+def now(context: CommandContext, cluster: str | None, full: bool, ordinal: Ordinal, no_wait: bool) -> ExitCode:
     """Take a backup now.
 
     It continues after Ctrl-C, and after a failover the next primary repeats it.
     """
-    return _run(context, cluster, FULL if full else INCREMENTAL, wait=not no_wait)
+    return _run(context, cluster, ordinal, FULL if full else INCREMENTAL, wait=not no_wait)
 
 
 @options.command("verify")
 @options.cluster
+@runs.second_option("Restore from the second repository.")
 @_no_wait
-def verify(context: CommandContext, cluster: str | None, no_wait: bool) -> ExitCode:
+def verify(context: CommandContext, cluster: str | None, ordinal: Ordinal, no_wait: bool) -> ExitCode:
     """Test a restore now.
 
     A standby's host restores the last backup into a scratch directory, replays the archived WAL, opens each database, and
     removes it all. The cluster is not touched, and no subscription or scheduled job runs in the restored server.
     """
-    return _run(context, cluster, RESTORE_TEST, wait=not no_wait)
+    return _run(context, cluster, ordinal, RESTORE_TEST, wait=not no_wait)
 
 
-def _run(context: CommandContext, name: str | None, kind: str, *, wait: bool) -> ExitCode:
+def _run(context: CommandContext, name: str | None, ordinal: Ordinal, kind: str, *, wait: bool) -> ExitCode:
     cluster = context.read_cluster(name)
-    before = runs.request(context, cluster, kind)
+    before = runs.request(context, cluster, ordinal, kind)
     if not wait:
         return context.print_output(formats.single_result("It is requested.", {"kind": kind, "result": "requested"}))
-    run = runs.follow(context, cluster.scope, kind, before)
+    run = runs.follow(context, cluster.scope, ordinal, kind, before)
     return context.print_output(formats.single_result(runs.describe(run), {**(_value(run) or {}), "result": "done"}))
 
 

@@ -12,6 +12,7 @@ import click
 
 from pgctl.backup import former, origin, repository
 from pgctl.backup.cli import from_backup, questions
+from pgctl.backup.kinds import Given
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
@@ -30,12 +31,20 @@ _SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
 @click.argument("location", metavar="REPOSITORY")
 @click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]")
 @click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]")
+@from_backup.as_of_option
 @click.option("--copy", is_flag=True, help="The old cluster still runs: switch subscriptions and scheduled jobs off.")
 @questions.repository_options
 @click.option("--datadir", required=True, metavar="PATH", help="The empty data directory. The agent adds this option.")
 @click.option("--scope", hidden=True, expose_value=False)
 def bootstrap(
-    context: CommandContext, location: str, to: str | None, label: str | None, copy: bool, datadir: str, **given: Any
+    context: CommandContext,
+    location: str,
+    to: str | None,
+    label: str | None,
+    as_of: str | None,
+    copy: bool,
+    datadir: str,
+    **given: Any,
 ) -> None:
     """Restore a backup as an agent's bootstrap method.
 
@@ -47,7 +56,8 @@ def bootstrap(
         if data_dir.exists() and any(data_dir.iterdir()):
             raise RequestRefused(f"{data_dir} is not empty", hint="To restore a cluster that exists, use `pgctl recover`.")
         target = times.parse_past(to, context.local_time())
-        source = from_backup.read_repository(location, questions.Given(**given), lasting=False)
+        source = from_backup.read_repository(location, Given(**given), lasting=False)
+        source = from_backup.as_of(source, times.parse_past(as_of, context.local_time()))
         chosen = from_backup.find(context, source, target, label)
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():

@@ -53,7 +53,7 @@ def recover(
     if not only:
         plan.check(context, found, member, to, wanted.backup.size if wanted else 0)
     if dry_run and wanted is not None:
-        wanted = wanted._replace(checked=plan.check_archive(context, member, to))
+        wanted = plan.check_archive(context, member, to, wanted)
     expected = plan.forecast(found, member, to, wanted, only=only)
     if dry_run:
         return context.print_output(forecast.render(found.scope, expected))
@@ -67,12 +67,14 @@ def recover(
         if not there:
             follow.request_recovery(context, member, to)
         follow.wait_alone(context, member, before, again)
+        follow.print_repository(context, found, member)
         return _finish(context, found, member, to)
     if not there:
         cancel = f"`pgctl reinit {found.scope} {member.name}` cancels it"
         context.sent_requests.append(f"recovery of {member.name}. {again} continues it; {cancel}")
         follow.request_recovery(context, member, to)
     text = follow.wait(context, found.scope, member, to, None if there else before)
+    follow.print_repository(context, found, member)
     if only:
         value = {"cluster": found.scope, "member": member.name, "to": times.to_text(to)}
         context.print_output(formats.single_result(f"{member.name} {text}", {**value, "result": "restored"}))

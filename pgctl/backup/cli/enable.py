@@ -7,8 +7,9 @@ from urllib.parse import urlsplit
 
 import click
 
-from pgctl.backup import repository, schedule
+from pgctl.backup import kinds, repository, schedule
 from pgctl.backup.cli import questions, runs
+from pgctl.backup.kinds import Given
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
 from pgctl.cli.commands.control import restart as restart_command
@@ -18,12 +19,12 @@ from pgctl.cli.operations import settings as settings_operations
 from pgctl.cli.operations.members import RequestOutcome
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Applied
-from pgctl.model import health
-from pgctl.model.backup import INCREMENTAL, BackupState
+from pgctl.model import health, settings
+from pgctl.model.backup import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import Member
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, UsageError
 from pgctl.rest import schema
 
 _STEP_WITHIN = 100.0
@@ -33,6 +34,8 @@ _APPLIED_WITHIN = 60.0
 @options.command("enable", formatted=False)
 @click.argument("location", metavar="REPOSITORY")
 @options.cluster
+@runs.second_option("Keep backups and WAL here too, besides the first repository.")
+@click.option("--retention", metavar="DURATION", help="How far back a restore stays possible.  [default: as it is, or 14d]")
 @questions.repository_options
 @click.option("--replace-archive-command", "replaces", is_flag=True, help="Stop archiving to where the cluster does now.")
 @click.option("--restart/--no-restart", default=None, help="Restart the servers if archive_mode is off.  [default: ask]")
@@ -42,6 +45,8 @@ def enable(
     context: CommandContext,
     location: str,
     cluster: str | None,
+    ordinal: Ordinal,
+    retention: str | None,
     replaces: bool,
     restart: bool | None,
     no_wait: bool,
@@ -49,42 +54,117 @@ def enable(
 ) -> ExitCode:
     """Archive WAL and take encrypted backups, from now on.
 
-    REPOSITORY is s3://BUCKET/PATH, or a directory that all members mount. Every member checks it before anything is changed.
-    Run the command again to change the keys or options, or to move to another repository.
+    REPOSITORY is s3://BUCKET/PATH, azure://CONTAINER/PATH, gs://BUCKET/PATH, sftp://USER@HOST/PATH, or a directory that all
+    members mount. Every member checks it before anything is changed. Run the command again to change the keys or options, or
+    to move to another repository.
     """
-    wanted = questions.read(location, questions.Given(**given), secrets.token_hex(16))
+    patch = _retention(ordinal, retention)
+    wanted = questions.read(location, Given(**given), secrets.token_hex(16))
     found = context.read_cluster(cluster)
     leader = _leader(found)
-    invented = not wanted.passphrase
-    wanted = wanted._replace(passphrase=wanted.passphrase or secrets.token_urlsafe(32))
+    if ordinal is Ordinal.SECOND and not repository.in_use(found.settings):
+        raise RequestRefused(f"{found.scope} has no first repository", hint="Leave out --second.")
     _warn_of_plain_http(context, found)
-    checks = _check(context, found, wanted, [leader])
-    if invented and checks[leader.name].locked:
-        context.print_message(f"{wanted.location} has backups already.")
-        invented, wanted = False, wanted._replace(passphrase=questions.ask_secret("Their passphrase", "--passphrase-file"))
-        checks = _check(context, found, wanted, [leader])
-    _require_passed(wanted, checks)
-    checks |= _step(context, [each for each in found.members if each != leader], "check", wanted)
-    _require_passed(wanted, checks)
-    context.print_message(f"{wanted.location} can be read and written by {', '.join(sorted(checks))}.")
-    if any(each.foreign_archive for each in checks.values()) and not replaces:
+    if expiry := kinds.expiry(wanted.options):
+        context.warn(f"the signature expires at {expiry}, and archiving stops then: run this command again before that")
+    steps = _Steps(context, found, ordinal, wanted)
+    checks = steps.check(leader)
+    if ordinal is Ordinal.FIRST and any(each.foreign_archive for each in checks.values()) and not replaces:
         _confirm_replacement()
-    if invented:  # before anything is encrypted with it
-        context.print_text(f"\nThe passphrase of the backups:\n\n    {wanted.passphrase}\n\n")
-        context.print_message("Keep it outside the cluster. It cannot be changed, and no backup can be read without it.", "")
-    context.sent_requests.append("a part of the setup. The same command, with this passphrase, continues it")
-    _require_passed(wanted, _step(context, [leader], "create", wanted))
-    update(context, found.scope, lambda state: _using(state, wanted))
-    _require_passed(wanted, _step(context, found.members, "install", wanted))
-    patch = {"postgresql": repository.enabling(wanted.location, found.settings.postgresql)}
+    steps.install(leader)
+    if ordinal is Ordinal.FIRST:
+        patch["postgresql"] = repository.enabling(wanted.location, found.settings.postgresql)
+    else:
+        patch["postgresql"] = {repository.SETTINGS[ordinal]: wanted.location}
     settings_operations.change(context, found, patch, "backups")
     context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
     if any(each.needs_restart for each in checks.values()) and not _restart(context, found, checks, restart):
         return ExitCode.DONE
-    context.print_message(f"{found.scope} archives its WAL, and takes backups by itself.")
+    also = "" if ordinal is Ordinal.FIRST else f", also in {wanted.location}"
+    context.print_message(f"{found.scope} archives its WAL, and takes backups by itself{also}.")
     if not no_wait:
-        context.print_message(runs.describe(runs.follow(context, found.scope, INCREMENTAL, found.backup.runs)))
+        before = found.backup.of(ordinal).runs
+        context.print_message(runs.describe(runs.follow(context, found.scope, ordinal, INCREMENTAL, before)))
     return ExitCode.DONE
+
+
+def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
+    """The patch for the settings. Raises UsageError."""
+    patch: dict[str, object] = {} if text is None else {repository.RETENTIONS[ordinal]: text}
+    if notes := settings.read(patch)[1]:
+        raise UsageError(
+            f'--retention "{text}" cannot be used', detail=notes[0], hint="Write a number of days, such as 30d."
+        )
+    return patch
+
+
+class _Steps:
+    """Has the members check a repository, and then gives them its keys. The methods raise PgctlError."""
+
+    def __init__(self, context: CommandContext, cluster: Cluster, ordinal: Ordinal, wanted: Repository) -> None:
+        self._context = context
+        self._cluster = cluster
+        self._ordinal = ordinal
+        self._invented = not wanted.passphrase
+        self._wanted = wanted._replace(passphrase=wanted.passphrase or secrets.token_urlsafe(32))
+
+    def check(self, leader: Member) -> dict[str, HostCheck]:
+        checks = self._propose(leader)
+        if self._invented and checks[leader.name].locked:
+            self._context.print_message(f"{self._wanted.location} has backups already.")
+            self._invented = False
+            self._wanted = self._wanted._replace(passphrase=questions.ask_secret("Their passphrase", "--passphrase-file"))
+            checks = self._propose(leader)
+        self._require_passed(checks)
+        checks |= self._send([each for each in self._cluster.members if each != leader], "check")
+        self._require_passed(checks)
+        self._context.print_message(f"{self._wanted.location} can be read and written by {', '.join(sorted(checks))}.")
+        return checks
+
+    def install(self, leader: Member) -> None:
+        context = self._context
+        if self._invented:  # before anything is encrypted with it
+            context.print_text(f"\nThe passphrase of the backups:\n\n    {self._wanted.passphrase}\n\n")
+            context.print_message(
+                "Keep it outside the cluster. It cannot be changed, and no backup can be read without it.", ""
+            )
+        context.sent_requests.append("a part of the setup. The same command, with this passphrase, continues it")
+        self._require_passed(self._send([leader], "create"))
+        update(context, self._cluster.scope, self._ordinal, self._using)
+        self._require_passed(self._send(self._cluster.members, "install"))
+
+    def _using(self, state: RepositoryState) -> RepositoryState:
+        """Requests a backup, too."""
+        kept = state if state.repository == self._wanted.location else schedule.without_repository(state)
+        return kept._replace(configuration=self._wanted.digest, proposed="", requested=kept.requested or INCREMENTAL)
+
+    def _propose(self, leader: Member) -> dict[str, HostCheck]:
+        digest = self._wanted.digest
+        update(self._context, self._cluster.scope, self._ordinal, lambda state: state._replace(proposed=digest))
+        self._context.print_status(f"checking {self._wanted.location}")
+        return self._send([leader], "check")
+
+    def _send(self, members: Sequence[Member], step: str) -> dict[str, HostCheck]:
+        body = {"step": step, "which": self._ordinal, "repository": self._wanted.as_mapping()}
+        checks = {}
+        for result in member_operations.send(self._context, members, "POST", schema.BACKUP_REPOSITORY, body, _STEP_WITHIN):
+            if result.outcome is RequestOutcome.DONE:
+                checks[result.member] = json_values.record(HostCheck, json_values.load(result.body))
+            elif result.status == 501:
+                checks[result.member] = HostCheck("it runs Patroni or an earlier pgctl", "Update its agent first.")
+            elif result.status == 403:
+                checks[result.member] = HostCheck(result.text, "If its agent is older than this command, update it first.")
+            else:
+                checks[result.member] = HostCheck(result.text, "`pgctl list` shows the members.")
+        return checks
+
+    def _require_passed(self, checks: dict[str, HostCheck]) -> None:
+        if failed := {name: each for name, each in checks.items() if each.error}:
+            raise PgctlError(
+                f"{', '.join(failed)} cannot use {self._wanted.location}",
+                detail="; ".join(dict.fromkeys(each.error for each in failed.values())),
+                hint=" ".join(dict.fromkeys(each.hint for each in failed.values())),
+            )
 
 
 def _leader(cluster: Cluster) -> Member:
@@ -101,49 +181,16 @@ def _warn_of_plain_http(context: CommandContext, cluster: Cluster) -> None:
         context.warn("the members' REST APIs have no TLS, so the repository's keys cross the network unencrypted")
 
 
-def update(context: CommandContext, scope: str, change: Callable[[BackupState], BackupState]) -> None:
-    """Changes the document `backup` in the DCS. Raises StoreUnreachable, OutcomeUnknown."""
+def update(
+    context: CommandContext, scope: str, ordinal: Ordinal, change: Callable[[RepositoryState], RepositoryState]
+) -> None:
+    """Changes the state of a repository in the DCS. Raises StoreUnreachable, OutcomeUnknown."""
     store = context.store(scope)
     for _ in range(10):
         state, revision = store.read_backup(budget=context.budget())
-        if isinstance(store.write_backup(change(state), expect=revision, budget=context.budget()), Applied):
+        if isinstance(store.write_backup(state.changed(ordinal, change), expect=revision, budget=context.budget()), Applied):
             return
     raise OutcomeUnknown("members keep changing the state of the backups", hint="Try again.")
-
-
-def _using(state: BackupState, wanted: Repository) -> BackupState:
-    """Requests a backup, too."""
-    kept = state if state.repository == wanted.location else schedule.without_repository(state)
-    return kept._replace(configuration=wanted.digest, proposed="", requested=kept.requested or INCREMENTAL)
-
-
-def _check(context: CommandContext, cluster: Cluster, wanted: Repository, members: Sequence[Member]) -> dict[str, HostCheck]:
-    update(context, cluster.scope, lambda state: state._replace(proposed=wanted.digest))
-    context.print_status(f"checking {wanted.location}")
-    return _step(context, members, "check", wanted)
-
-
-def _step(context: CommandContext, members: Sequence[Member], step: str, wanted: Repository) -> dict[str, HostCheck]:
-    body, found = {"step": step, "repository": wanted._asdict()}, {}
-    for result in member_operations.send(context, members, "POST", schema.BACKUP_REPOSITORY, body, _STEP_WITHIN):
-        if result.outcome is RequestOutcome.DONE:
-            found[result.member] = json_values.record(HostCheck, json_values.load(result.body))
-        elif result.status == 501:
-            found[result.member] = HostCheck("it runs Patroni or an earlier pgctl", "Update its agent first.")
-        else:
-            found[result.member] = HostCheck(result.text, "`pgctl list` shows the members.")
-    return found
-
-
-def _require_passed(wanted: Repository, checks: dict[str, HostCheck]) -> None:
-    failed = {name: each for name, each in checks.items() if each.error}
-    if failed:
-        errors = dict.fromkeys(each.error for each in failed.values())
-        raise PgctlError(
-            f"{', '.join(failed)} cannot use {wanted.location}",
-            detail="; ".join(errors),
-            hint=" ".join(dict.fromkeys(each.hint for each in failed.values())),
-        )
 
 
 def _confirm_replacement() -> None:
@@ -177,17 +224,29 @@ def _restart(context: CommandContext, cluster: Cluster, checks: dict[str, HostCh
 
 @options.command("disable", formatted=False)
 @options.cluster
+@runs.second_option("Stop using the second repository, and keep the first.")
 @options.force
-def disable(context: CommandContext, cluster: str | None, force: bool) -> None:
+def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, force: bool) -> None:
     """Stop archiving and taking backups.
 
-    The repository keeps what it has, and the members keep its keys.
+    The repositories keep what they have, and the members keep their keys.
     """
     found = context.read_cluster(cluster)
-    if not (location := repository.in_use(found.settings)):
-        context.print_message(f"{found.scope} takes no backups.")
+    if not repository.in_use(found.settings, ordinal):
+        context.print_message(
+            f"{found.scope} {'takes no backups' if ordinal is Ordinal.FIRST else 'has no second repository'}."
+        )
         return
+    locations = repository.configured(found.settings.postgresql)
+    if ordinal is Ordinal.FIRST:
+        question = f"What {found.scope} writes from now on could not be restored. Stop its backups?"
+        patch = repository.disabling(found.settings.postgresql)
+        result = f"takes no more backups. Those in {' and '.join(locations.values())}"
+    else:
+        question = f"What {found.scope} writes from now on would be in {locations[Ordinal.FIRST]} alone. Continue?"
+        patch = {repository.SETTINGS[ordinal]: None}
+        result = f"has no second repository any more. The backups in {locations[ordinal]}"
     if not force:
-        prompt.confirm(f"What {found.scope} writes from now on could not be restored. Stop its backups?")
-    settings_operations.change(context, found, {"postgresql": repository.disabling(found.settings.postgresql)}, "no backups")
-    context.print_message(f"{found.scope} takes no more backups. Those in {location} stay until you delete them.")
+        prompt.confirm(question)
+    settings_operations.change(context, found, {"postgresql": patch}, "no backups")
+    context.print_message(f"{found.scope} {result} stay until you delete them.")

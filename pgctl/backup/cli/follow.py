@@ -4,12 +4,14 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import partial
 
+from pgctl.backup import repository
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations import switchover
 from pgctl.cli.operations.members import LONGEST, Progress, RequestOutcome
 from pgctl.cli.output import times
 from pgctl.model import health
+from pgctl.model.backup import Ordinal
 from pgctl.model.cluster import Cluster
 from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import Member, State
@@ -114,6 +116,16 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
         if context.clock.now() >= deadline:
             raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")
         context.clock.sleep(_INTERVAL)
+
+
+def print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:
+    """With two repositories the member may have gone on to the other one. The result of its job says which has served."""
+    if not repository.in_use(cluster.settings, Ordinal.SECOND):
+        return
+    (explanation,) = member_operations.explain(context, member)
+    job = json_values.fields(explanation.get("job"))
+    if job.get("name") == "recover" and job.get("ok"):
+        context.print_progress(member.name, str(job.get("progress")))
 
 
 def last_recovery(context: CommandContext, member: Member) -> str:

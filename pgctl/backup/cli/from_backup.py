@@ -7,22 +7,23 @@ import shutil
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
-from pgctl.backup import contents, origin, repository
-from pgctl.backup.cli import enable, questions
+from pgctl.backup import contents, kinds, origin, repository
+from pgctl.backup.cli import enable, new_cluster, questions
 from pgctl.backup.cli.former_service import FormerService
+from pgctl.backup.kinds import Given
 from pgctl.backup.repository import Repository
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.output import times
 from pgctl.config import distribution
 from pgctl.model import health, outside_links
-from pgctl.model.backup import INCREMENTAL
+from pgctl.model.backup import INCREMENTAL, Ordinal
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError, explained
@@ -39,6 +40,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 _METHOD = ("bootstrap", origin.METHOD)
 _SILENT_FOR = 120.0
+as_of_option = click.option("--as-of", metavar="TIME", help="Read a bucket that keeps versions as it was at this time.")
 
 
 def options(command: F) -> F:
@@ -46,6 +48,7 @@ def options(command: F) -> F:
     command = questions.repository_options(command)
     for option in (
         click.option("--copy", is_flag=True, help="The old cluster still runs: touch nothing that it uses."),
+        as_of_option,
         click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]"),
         click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]"),
         click.option("--from-backup", metavar="REPOSITORY", help="Restore a lost cluster from its backups."),
@@ -56,19 +59,30 @@ def options(command: F) -> F:
 
 def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
     """Removes its options from those of the command, and asks for what is missing. Raises UsageError."""
-    given = questions.Given(*(wanted.pop(name) for name in questions.Given._fields))
-    location, to, label, copy = (wanted.pop(name) for name in ("from_backup", "to", "label", "copy"))
+    given = Given(*(wanted.pop(name) for name in Given._fields))
+    location, to, label, then, copy = (wanted.pop(name) for name in ("from_backup", "to", "label", "as_of", "copy"))
     if location is None:
-        if any((*given, to, label, copy)):
+        if any((*given, to, label, then, copy)):
             raise UsageError("options of a restore were given without a repository", hint="Add --from-backup REPOSITORY.")
-        return Origin()
+        return new_cluster.NewCluster(context)
     if wanted["adopt"]:
         raise UsageError("--adopt and --from-backup exclude each other")
     target = times.parse_past(to, context.local_time())
-    return FromBackup(context, read_repository(location, given, lasting=not copy), target, label, copy=copy)
+    moment = times.parse_past(then, context.local_time())
+    source = as_of(read_repository(location, given, lasting=not (copy or moment)), moment)
+    return FromBackup(context, source, target, label, copy=copy)
 
 
-def read_repository(location: str, given: questions.Given, *, lasting: bool) -> Repository:
+def as_of(source: Repository, moment: datetime | None) -> Repository:
+    """The repository as it was at that moment, which can only be read. Raises UsageError."""
+    if moment is None:
+        return source
+    if not source.parts.kind.keeps_versions:
+        raise UsageError(f"{source.location} keeps no versions of its files", hint="--as-of needs S3, Azure or GCS.")
+    return source._replace(options={**source.options, kinds.AS_OF: f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S}+00"})
+
+
+def read_repository(location: str, given: Given, *, lasting: bool) -> Repository:
     """A repository that has backups, with their passphrase. Raises UsageError."""
     found = questions.read(location, given, secrets.token_hex(16), lasting=lasting)
     passphrase = found.passphrase or questions.ask_secret("The passphrase of the backups", "--passphrase-file")
@@ -77,16 +91,19 @@ def read_repository(location: str, given: questions.Given, *, lasting: bool) -> 
 
 def find(context: CommandContext, source: Repository, to: datetime | None, label: str | None) -> origin.Origin:
     """Reads the repository, and says what is restored. Raises PgctlError."""
-    if shutil.which("pgbackrest") is None:
+    installed = new_cluster.installed_version()
+    if installed is None:
         raise ConfigError(
             "this host lacks pgBackRest",
             hint=distribution.install_command("pgbackrest", red_hat=distribution.is_red_hat()),
         )
+    source.require_program(installed)
     context.print_status(f"reading {source.location}")
     with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
         for name, content in repository.files(source, Path(directory), {}).items():
             Path(directory, name).write_text(content, encoding="utf-8")
         chosen = origin.choose(lambda *asked: _ask(source, Path(directory), *asked), to, label)
+    source.require_program(installed, chosen.found.archive.major)
     backup = chosen.stored.backup
     until = times.to_text(times.local_time(Wall(chosen.until)))
     context.print_message(f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}.")
@@ -96,7 +113,8 @@ def find(context: CommandContext, source: Repository, to: datetime | None, label
 
 
 def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
-    command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *repository.program(directory, stanza=False), *words)
+    program = (*repository.program(directory, stanza=False), repository.THIS_ONE)
+    command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *program, *words)
     try:
         lines = host.run(command, timeout=seconds).splitlines()
     except PgctlError as error:
@@ -111,6 +129,8 @@ class FromBackup(Origin):
         self, context: CommandContext, source: Repository, to: datetime | None, label: str | None, *, copy: bool
     ) -> None:
         self._context, self._repository, self._to, self._label, self._copy = context, source, to, label, copy
+        self._continues = not copy and kinds.AS_OF not in source.options
+        """Whether the new cluster writes to the repository. What it holds today may be damaged, or somebody else's."""
         self._chosen: origin.Origin
         self._member: Member
         self._service: FormerService
@@ -120,9 +140,9 @@ class FromBackup(Origin):
         context = self._context
         if text and not configuration.section(text, "bootstrap").get(_METHOD[1]):
             raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
-        if text and _is_copy(text) != self._copy:
-            began = "as a copy" if _is_copy(text) else "without --copy"
-            raise UsageError(f"this restore began {began}", hint="Continue it so, or start over after `pgctl leave`.")
+        if text and (began := _began(text)) != (self._copy, self._continues):
+            how = "as a copy" if began[0] else "without --copy and --as-of" if began[1] else "with --as-of, and no --copy"
+            raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
         self._chosen = chosen = find(context, self._repository, self._to, self._label)
         overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
         self._service = FormerService(context, chosen.sealed, self._repository.passphrase, overrides, copy=self._copy)
@@ -133,7 +153,7 @@ class FromBackup(Origin):
             wanted["version"] = major
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
             wanted["scope"] = chosen.stored.notes.get("cluster") or wanted["scope"]
-        if not self._copy:
+        if self._continues:
             context.print_message("The new cluster continues in this repository. If the old one still runs, use --copy.")
         if not text and host.free_space(wanted["data_dir"]) < backup.size:
             raise ConfigError(
@@ -158,7 +178,7 @@ class FromBackup(Origin):
         method = origin.bootstrap_method(self._chosen, self._directory, Path(member.data_dir), copy=self._copy)
         text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), _METHOD[1]), _METHOD, method)
         text, section = self._service.configure(text), ("bootstrap", "dcs", "postgresql")
-        patch = {} if self._copy else repository.enabling(self._repository.location, {})
+        patch = repository.enabling(self._repository.location, {}) if self._continues else {}
         for name, value in json_values.fields(patch.pop("parameters", {})).items():
             text = yaml_edit.put(text, (*section, "parameters", name), value)
         for name, value in patch.items():
@@ -178,11 +198,17 @@ class FromBackup(Origin):
         context, chosen = self._context, self._chosen
         cluster, text = self._wait(), host.required_text(hosts.LAYOUT.configuration)
         report = self._service.finish(self._directory, text)
-        if self._copy:
+        if not self._continues:
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
-            changed = {"configuration": self._repository.digest, "identifier": chosen.current, "requested": INCREMENTAL}
-            enable.update(context, cluster.scope, lambda state: state._replace(**changed))  # type: ignore[arg-type]
+            enable.update(
+                context,
+                cluster.scope,
+                Ordinal.FIRST,
+                lambda state: state._replace(
+                    configuration=self._repository.digest, identifier=chosen.current, requested=INCREMENTAL
+                ),
+            )
         # Were the data and the DCS lost again, the agent would go back to this same backup.
         text = yaml_edit.put(yaml_edit.put(text, _METHOD, None), ("bootstrap", "method"), None)
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
@@ -190,8 +216,9 @@ class FromBackup(Origin):
         context.print_message(*report)
         if self._copy:
             path = f"{os.path.realpath(self._member.data_dir)}.{outside_links.REPORT_SUFFIX}"
-            unknown = "An earlier pgctl began this copy, and has left its subscriptions and scheduled jobs running."
-            context.print_message(*(host.text_of(path) or unknown).splitlines())
+            context.print_message(*host.required_text(path).splitlines())
+        elif not self._continues:
+            context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
 
     def _wait(self) -> Cluster:
         """Waits for as long as the agent restores. Raises PgctlError when that fails."""
@@ -212,9 +239,12 @@ class FromBackup(Origin):
         raise _failed("the agent does not answer")
 
 
-def _is_copy(text: str) -> bool:
-    first = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
-    return repository.SETTING not in json_values.fields(first.get("postgresql"))
+def _began(text: str) -> tuple[bool, bool]:
+    """Whether the restore in this file of the agent makes a copy, and whether its cluster continues in the repository."""
+    bootstrap = configuration.section(text, "bootstrap")
+    command = str(json_values.fields(bootstrap.get(origin.METHOD)).get("command"))
+    section = json_values.fields(json_values.fields(bootstrap.get("dcs")).get("postgresql"))
+    return outside_links.COPY_MARK in command, repository.SETTING in section
 
 
 def _failed(why: str) -> PgctlError:

@@ -108,17 +108,20 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     )
 
 
-def check_archive(context: CommandContext, member: Member, to: datetime) -> str:
-    """Has the member read the backup and the WAL, and returns what it has read. Raises PgctlError, OutcomeUnknown."""
+def check_archive(context: CommandContext, member: Member, to: datetime, plan: RecoveryPlan) -> RecoveryPlan:
+    """Has the member read the backup and the WAL, and adds to the plan what it read. Raises PgctlError, OutcomeUnknown."""
     body, deadline = {"to": to.isoformat(), "check": str(context.clock.wall())}, context.deadline(LONGEST)
     while context.clock.now() < deadline:
         result = member_operations.call(context, member, "POST", schema.BACKUPS, body, _ARCHIVE_ANSWERS)
         said = json_values.fields(json_values.load(result.body)) if result.status == 200 else {}
         if "backups" in said:
-            return f"nothing: the agent of {member.name} is too old for that"
+            return plan._replace(checked=f"nothing: the agent of {member.name} is too old for that")
         if "segments" in said:
             wal = f"the WAL up to the target ({show_count(json_values.number(said['segments']), 'segment')})"
-            return f"the backup, and {wal}" if said.get("backup_verified") else f"{wal}, but not the backup's files"
+            if "backup" in said:  # it may have gone on to the other repository
+                plan = plan._replace(archive=str(said.get("archive")), backup=json_values.record(Backup, said["backup"]))
+            verified = said.get("backup_verified")
+            return plan._replace(checked=f"the backup, and {wal}" if verified else f"{wal}, but not the backup's files")
         if "progress" not in said:
             detail, hint = (json_values.text(said.get(key)) or "" for key in ("detail", "hint"))
             raise PgctlError(

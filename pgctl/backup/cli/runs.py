@@ -1,48 +1,72 @@
 """Requests a backup or a restore test, and follows it in the DCS: it may move to another member."""
 
 import re
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
 
 from pgctl.backup import repository
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import members as member_operations
 from pgctl.cli.operations.members import RequestOutcome
-from pgctl.model.backup import RESTORE_TEST, Run
+from pgctl.model.backup import RESTORE_TEST, Ordinal, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_bytes, show_seconds
 from pgctl.rest import schema
 
+F = TypeVar("F", bound=Callable[..., Any])
+
 _BEGINS_WITHIN = 60.0
 _BAR = 30
 
 
-def request(context: CommandContext, cluster: Cluster, kind: str) -> int:
+def second_option(help_text: str) -> Callable[[F], F]:
+    """The option --second, whose value is the parameter `ordinal`."""
+    return click.option(
+        "--second",
+        "ordinal",
+        is_flag=True,
+        help=help_text,
+        callback=lambda *given: Ordinal.SECOND if given[-1] else Ordinal.FIRST,
+    )
+
+
+def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str) -> int:
     """Returns the number of runs before the requested one. Raises PgctlError."""
     if not repository.in_use(cluster.settings):
         raise RequestRefused(f"{cluster.scope} takes no backups", hint="Run `pgctl backup enable REPOSITORY`.")
-    result = member_operations.send_to_any(context, cluster, "POST", schema.BACKUP, {"kind": kind})
+    if not repository.in_use(cluster.settings, ordinal):
+        hint = "Run `pgctl backup enable --second REPOSITORY`."
+        raise RequestRefused(f"{cluster.scope} has no second repository", hint=hint)
+    result = member_operations.send_to_any(context, cluster, "POST", schema.BACKUP, {"kind": kind, "which": ordinal})
     if result is None:
         raise PgctlError("no agent answered", hint="`pgctl list` shows the members.")
     if result.outcome is not RequestOutcome.DONE:
         raise RequestRefused(f"{result.member} refused", detail=result.text)
+    answer = json_values.fields(json_values.load(result.body))
+    if answer.get("which", Ordinal.FIRST) != ordinal:
+        raise PgctlError(f"{result.member} has requested it of the first repository", hint="Update its agent.")
     context.sent_requests[:] = [f"the {_name(kind)}: see `pgctl backup list`"]
-    return json_values.number(json_values.fields(json_values.load(result.body)).get("runs"))
+    return json_values.number(answer.get("runs"))
 
 
-def follow(context: CommandContext, scope: str, kind: str, after: int) -> Run:
+def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, after: int) -> Run:
     """Waits for the end of a run with a number after `after`, and returns it. Raises PgctlError if it has failed."""
     deadline, active = context.deadline(member_operations.LONGEST), context.clock.now()
     while True:
         cluster = context.read_cluster(scope, journal=False)
-        state, now = cluster.backup, context.clock.now()
+        state, now = cluster.backup.of(ordinal), context.clock.now()
         last, current = (state.last_test, state.testing) if kind == RESTORE_TEST else (state.last_attempt, state.running)
         if last is not None and last.number > after:
             if last.error:
                 raise PgctlError(f"the {_name(kind)} failed on {last.member}", detail=last.error, hint=_hint(kind))
             made = state.last_backup
             return last if last.label or made is None else last._replace(kind=made.kind, label=made.label, size=made.size)
-        shown = current or state.running or state.testing
+        others = (run for each in cluster.backup for run in (each.running, each.testing) if run)  # it waits for those
+        shown = current or next(others, None)
         if shown is not None and cluster.member(shown.member) is not None:
             active = now
             _show(context, shown)

@@ -17,12 +17,14 @@ from pgctl.backup.postgresql import pgbackrest, wal_check
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.archives.source import Source
+from pgctl.backup.postgresql.archives.sources import OwnRepository
 from pgctl.backup.postgresql.archives.wal import Fetcher
 from pgctl.backup.postgresql.wal_check import Checked
 from pgctl.backup.rules import catalog as backup_lists
 from pgctl.backup.rules import served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.rules.served import Goal
+from pgctl.model.backup import Ordinal
 from pgctl.model.server_config import Upstream
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
@@ -74,15 +76,9 @@ def has_archive(options: Options) -> bool:
         return True
 
 
-def read_backups(instance: Instance) -> tuple[Source, tuple[Backup, ...]]:
-    """The archive and its backups, of any cluster. Raises ServerError, also without an archive."""
-    source = sources.configured(instance.options, instance.program, instance.data_dir)
-    if source is None:
-        raise ServerError(
-            "no archive of base backups is configured on this member",
-            hint="Run `pgctl backup enable`. For backups of your own, set postgresql.backup_directory, or give a replica "
-            "method a command that calls pgBackRest or Barman.",
-        )
+def read_backups(instance: Instance, source: Source | None = None) -> tuple[Source, tuple[Backup, ...]]:
+    """This or the first archive, and its backups, of any cluster. Raises ServerError, also without an archive."""
+    source = source or sources.every(instance)[0]
 
     def ask(command: Sequence[str]) -> tuple[str, ...]:
         return instance.run_script(command, instance.after(_ASK_WITHIN)).require(f"{source} did not list its backups")
@@ -90,21 +86,20 @@ def read_backups(instance: Instance) -> tuple[Source, tuple[Backup, ...]]:
     return source, source.backups(ask)
 
 
-def prepare(instance: Instance, goal: Goal, *, dry_run: bool = False) -> Restore:
-    """Chooses the backup, and checks it and the WAL up to the target. Raises NotBegun.
+def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry_run: bool = False) -> Restore:
+    """Chooses the backup in this or the first archive, and checks it and the WAL up to the target. Raises NotBegun.
 
     A backup whose restore verifies it is read beforehand only in a `dry_run`.
     """
     try:
         instance.progress("looking for a backup")
-        (source, found), keys = read_backups(instance), pgbackrest.read_own(instance)
-        own, line = _own(instance, found), find_line(instance, goal, found)
-        backup = backup_lists.choose(own, goal.to, line)
-        if backup is None:
-            raise ServerError(f"{source} has no backup from before {goal.to}", detail=_what_there_is(own, line))
+        source, found = read_backups(instance, source)
+        keys = pgbackrest.read_own(instance, source.ordinal if isinstance(source, OwnRepository) else Ordinal.FIRST)
+        line = find_line(instance, goal, found, source)
+        backup = choose(instance, goal, source, found, line)
         source.restore(backup, instance.data_dir)  # refuses what it could not restore
         _check_room(instance.data_dir, backup)
-        if not (command := archived_wal.restore_command(instance)):
+        if not (command := archived_wal.restore_command(instance, source)):
             hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
             raise ServerError("there is no restore_command", hint=hint)
         with archived_wal.fetching(instance, command) as fetcher:
@@ -123,10 +118,19 @@ def prepare(instance: Instance, goal: Goal, *, dry_run: bool = False) -> Restore
     return Restore(source, backup, goal.to, line, wal, command, keys.scrubbed if keys else str)
 
 
-def find_line(instance: Instance, goal: Goal, backups: Sequence[Backup]) -> TimelineHistory:
+def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Backup], line: TimelineHistory) -> Backup:
+    """The backup that the recovery begins with. Raises ServerError if none is old enough."""
+    own = _own(instance, backups)
+    backup = backup_lists.choose(own, goal.to, line)
+    if backup is None:
+        raise ServerError(f"{source} has no backup from before {goal.to}", detail=_what_there_is(own, line))
+    return backup
+
+
+def find_line(instance: Instance, goal: Goal, backups: Sequence[Backup], source: Source | None = None) -> TimelineHistory:
     """The timeline history that leads to the target. Raises ServerError."""
     present = goal.present._replace(timeline=goal.present.timeline or segments.newest_timeline(instance) or 1)
-    with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
+    with archived_wal.fetching(instance, archived_wal.restore_command(instance, source)) as fetcher:
 
         def history_of(timeline: int) -> TimelineHistory | None:
             local = timeline_history.of(instance, timeline)
@@ -155,7 +159,10 @@ def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, line: TimelineH
     def archive_newest() -> None:
         if goal.leader is not None and line.timeline >= goal.present.timeline:
             instance.progress("waiting for the leader to archive its newest WAL")
-            _have_archived(instance, goal.leader, goal.to)
+            if source.lags:
+                _have_forwarded(fetcher, goal.leader)
+            else:
+                _have_archived(instance, goal.leader, goal.to)
         for command in source.take_in_wal:
             instance.run_script(command, instance.after(_ASK_WITHIN))
 
@@ -187,12 +194,27 @@ def _commit(conn: Connection, until: Instant) -> None:
     conn.row("SELECT txid_current()", None, until)
 
 
+def _switch_wal(conn: Connection, until: Instant) -> str:
+    """Commits a transaction, ends its segment, and returns the name of that."""
+    _commit(conn, until)
+    return str(conn.row("SELECT pg_walfile_name(pg_switch_wal())", None, until)[0])
+
+
+def _have_forwarded(fetcher: Fetcher, leader: Upstream) -> None:
+    """Waits for a while until the leader's agent has forwarded its newest WAL. The caller reports what is missing."""
+    instance = fetcher.instance
+    until = instance.after(_ARCHIVED_WITHIN)
+    with connection.remote(instance, leader, instance.section.superuser, until) as conn:
+        segment = _switch_wal(conn, until)
+    while fetcher.fetch(segment) is None and instance.clock.now() < until:
+        instance.clock.sleep(Seconds(1.0))
+
+
 def _have_archived(instance: Instance, leader: Upstream, to: datetime) -> None:
     """Raises ServerError if the archive lacks WAL for the recovery."""
     until = instance.after(_ARCHIVED_WITHIN)
     with connection.remote(instance, leader, instance.section.superuser, until) as conn:
-        _commit(conn, until)
-        segment = conn.row("SELECT pg_walfile_name(pg_switch_wal())", None, until)[0]
+        segment = _switch_wal(conn, until)
         while True:
             archives, done, last = conn.row(_ARCHIVER, (segment,), until)
             if done:

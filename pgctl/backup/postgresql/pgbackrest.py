@@ -10,12 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.backup import contents, repository
+from pgctl.backup import contents, kinds, repository
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.repository import Repository
 from pgctl.config import distribution
 from pgctl.model import backup as backups
 from pgctl.model import own_sessions
+from pgctl.model.backup import Ordinal
 from pgctl.model.timeline import TimelineHistory
 from pgctl.model.values import json_values
 from pgctl.postgresql import files, listening, run
@@ -31,6 +32,8 @@ from pgctl.primitives.units import show_bytes, show_count, show_seconds
 _SQL_WITHIN = 10.0
 _STALLED_AFTER = 90.0
 """Seconds. PostgreSQL itself pauses for 60 after three failures."""
+_FILE_WITHIN = 300.0
+"""Seconds to fetch or to archive one segment, which may have a gigabyte."""
 _FULL_BELOW = 64 * 1024**2
 _PERCENT = re.compile(r" (?:backup|restore) file .* (\d+)(?:\.\d+)?%\)")
 _ARCHIVER = """
@@ -40,13 +43,13 @@ FROM pg_settings WHERE name = 'archive_command'
 """
 
 
-def directory_of(instance: Instance) -> Path:
-    return files.beside(instance.data_dir, repository.SUFFIX)
+def directory_of(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Path:
+    return repository.directory_for(ordinal, files.beside(instance.data_dir, repository.SUFFIX))
 
 
-def read_own(instance: Instance) -> Repository | None:
+def read_own(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository | None:
     """The repository that this member was given. Raises ServerError."""
-    found = repository.read(json_values.load(files.read_own(directory_of(instance) / repository.OWN_FILE) or ""))
+    found = repository.read(json_values.load(files.read_own(directory_of(instance, ordinal) / repository.OWN_FILE) or ""))
     return found if found.location else None
 
 
@@ -61,11 +64,11 @@ class PgBackRest:
     """A clone has a name of its own, as it runs in another thread than backups and tests."""
 
     @classmethod
-    def of(cls, instance: Instance) -> "PgBackRest":
-        if (own := read_own(instance)) is None:
+    def of(cls, instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> "PgBackRest":
+        if (own := read_own(instance, ordinal)) is None:
             hint = "It gets them from another member. If none has them, run `pgctl backup enable` again."
             raise ServerError("this member does not have the repository's keys", hint=hint)
-        return cls(instance, own, directory_of(instance))
+        return cls(instance, own, directory_of(instance, ordinal))
 
     @property
     def scratch(self) -> Path:
@@ -75,13 +78,16 @@ class PgBackRest:
     def write_files(self) -> None:
         section = self.instance.section
         try:
-            self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for directory in (directory_of(self.instance), self.directory):
+                directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             hint = "Create it, for the user who runs PostgreSQL. It may be a link to another disk."
             raise ServerError(f'could not create "{self.directory}"', detail=error.strerror or "", hint=hint) from error
         server = {"pg1-path": self.instance.data_dir.absolute(), "pg1-port": section.port}
         for name, text in repository.files(self.repository, self.directory, server).items():
             files.write_if_changed(self.directory / name, text, 0o600)
+        for name in kinds.FILE_OPTIONS.keys() - self.repository.key_files.keys():  # of a former repository
+            files.remove_if_there(self.directory / name)
 
     def clear_scratch(self) -> None:
         if self.scratch.exists():
@@ -95,11 +101,9 @@ class PgBackRest:
             self.scratch.mkdir(mode=0o700)
 
     def check_program(self, major: int) -> None:
-        """Raises unless pgBackRest is installed, and knows this major version of PostgreSQL."""
+        """Raises unless pgBackRest is installed, and knows this repository and this major version of PostgreSQL."""
         installed = self._run(["pgbackrest", "version"], contents.ANSWER_WITHIN)[-1].rpartition(" ")[2]
-        if needed := backups.pgbackrest_needed(installed, major):
-            hint = f"Install pgBackRest {needed} or later, as from apt.postgresql.org."
-            raise ServerError(f"pgBackRest {installed} does not know PostgreSQL {major}", hint=hint)
+        self.repository.require_program(installed, major)
 
     def ask(self, words: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
         """See `contents.Ask`."""
@@ -134,6 +138,15 @@ class PgBackRest:
         """An empty value removes the annotation. It fails while a backup runs on this host."""
         words = [contents.QUICKLY, f"--set={label}", f"--annotation={name}={value}", "annotate"]
         self._run([*repository.program(self.directory), *words], contents.ANSWER_WITHIN)
+
+    def fetch_wal(self, name: str, path: Path) -> None:
+        """Copies a file of the archive to the absolute `path`. A missing one is a failure too."""
+        words = ["--io-timeout=10", "--no-archive-async", "archive-get", name, str(path)]
+        self._run([*repository.program(self.directory), *words], _FILE_WITHIN)
+
+    def push_wal(self, path: Path) -> None:
+        """Archives the file at this absolute path under its name."""
+        self._run([*repository.program(self.directory), "--no-archive-async", "archive-push", str(path)], _FILE_WITHIN)
 
     def restore(self, label: str, place: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
@@ -188,7 +201,7 @@ class PgBackRest:
         """Of a full directory pgBackRest reports only an unrelated errno, or that WAL was not archived in time."""
         error, place = contents.failure([self.repository.scrubbed(line) for line in lines]), self.repository.location
         with suppress(OSError):
-            unwritten = not self.repository.is_bucket and re.search("unable to write|was not archived", error.detail)
+            unwritten = self.repository.is_directory and re.search("unable to write|was not archived", error.detail)
             if unwritten and (free := shutil.disk_usage(place).free) < _FULL_BELOW:
                 return ServerError("the repository is full", detail=f"{place} has {show_bytes(free)} left")
         return error

@@ -1,9 +1,10 @@
 """The marks by which `pgctl backup enable` proves that a member can write to the repository. All raise ServerError.
 
-pgBackRest has no public command that puts or removes a single file. So in a bucket a mark is an empty stanza, in a path of
+pgBackRest has no public command that puts or removes a single file. So on a server a mark is an empty stanza, in a path of
 its own.
 """
 
+from contextlib import suppress
 from pathlib import Path
 
 from pgctl.backup import contents
@@ -21,8 +22,8 @@ def read(tool: PgBackRest) -> list[str]:
 
 
 def write(tool: PgBackRest, name: str) -> None:
-    """A member without data cannot create a stanza. It writes nothing to a bucket, for which it has the leader's keys."""
-    if not tool.repository.is_bucket:
+    """A member without data cannot create a stanza. It writes nothing to a server, for which it has the leader's keys."""
+    if tool.repository.is_directory:
         try:
             Path(tool.repository.location, name).write_bytes(b"")
         except OSError as error:
@@ -32,9 +33,12 @@ def write(tool: PgBackRest, name: str) -> None:
 
 
 def remove(tool: PgBackRest, name: str) -> None:
-    if tool.repository.is_bucket:
+    if not tool.repository.is_directory:
         tool.ask([_STANZA, "stop"])  # stanza-delete insists on it
         tool.ask([*_stanza_in(tool, name), "--force", "stanza-delete"])
+        if name in read(tool):  # an SFTP server keeps the empty directories, which only an internal command removes
+            with suppress(ServerError):
+                tool.ask([contents.QUICKLY, "--recurse", "repo-rm", name])
         return
     try:
         Path(tool.repository.location, name).unlink(missing_ok=True)
@@ -43,7 +47,7 @@ def remove(tool: PgBackRest, name: str) -> None:
 
 
 def _stanza_in(tool: PgBackRest, name: str) -> list[str]:
-    path = f"{tool.repository.path.rstrip('/')}/{name}"
+    path = f"{tool.repository.parts.path.rstrip('/')}/{name}"
     return [contents.QUICKLY, _STANZA, f"--repo1-path={path}", f"--pg1-path={tool.instance.data_dir.absolute()}"]
 
 

@@ -5,8 +5,10 @@ subscription, and has only a socket inside its data directory. A standby gets no
 that first and waits for it, so a repository that hangs would hold up a promotion.
 """
 
+import logging
 import math
 import os
+import re
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -15,10 +17,13 @@ from dataclasses import replace
 from pgctl.backup import repository
 from pgctl.backup.contents import Contents
 from pgctl.backup.postgresql import pgbackrest
+from pgctl.backup.postgresql.archives import sources
+from pgctl.backup.postgresql.archives.sources import OwnRepository
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model import lsn as lsns
 from pgctl.model import own_sessions
+from pgctl.model.backup import Ordinal
 from pgctl.model.lsn import Lsn
 from pgctl.model.server_config import ServerConfig, StopMode, Upstream
 from pgctl.model.timeline import TimelineHistory
@@ -33,6 +38,8 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import timeline_history
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds, show_bytes
+
+log = logging.getLogger(__name__)
 
 _WITHIN = 60.0
 _KEYS_WITHIN = 15.0
@@ -77,6 +84,7 @@ def _replay(
         "autovacuum": "off",
         "ssl": "off",
         "logging_collector": "off",
+        "update_process_title": "on",
         "log_destination": "stderr",
         "lc_messages": "C",
         "max_worker_processes": "0",
@@ -95,7 +103,14 @@ def _replay(
     place.progress("replaying WAL")
     environment = run.with_c_locale(start.server_environment(place))
     pid = run.detach(words, scratch / "server.log", clock=place.clock, environment=environment, until=place.after(_WITHIN))
-    return start.ready(place, pid, None, Instant(math.inf), run.ignore)
+    return start.ready(place, pid, None, Instant(math.inf), lambda: _report_segment(place))
+
+
+def _report_segment(place: Instance) -> None:
+    """A long replay must show progress, or it counts as stuck. The title of the startup process names its segment."""
+    for title in postmasters.titles(postmasters.find(place)).values():
+        if segment := re.search(r": startup .*\b([0-9A-F]{24})\b", title):
+            place.progress(f"replaying WAL: {segment[1]}")
 
 
 def _failure(tool: PgBackRest) -> ServerError:
@@ -200,14 +215,26 @@ def _check(place: Instance) -> None:
 def clone(instance: Instance, source: Upstream | None) -> None:
     """The clone method `from_backup`. It leaves data that need only the WAL which the source has not archived yet.
 
-    Raises ServerError; the next method is then tried.
+    It goes on to the second repository if the first cannot serve. Raises ServerError; the next method is then tried.
     """
     if source is None or source.remote or "tablespace-mapping" in str(instance.options.section.get("basebackup")):
         raise ServerError("only a member of this cluster, with tablespaces where the leader has them, is restored")
+    repositories = sources.own_repositories(instance.options, instance.data_dir)
+    if not repositories:
+        raise ServerError("the cluster has no repository")
+
+    def attempt(candidate: OwnRepository) -> None:
+        _clone_from(instance, source, candidate.ordinal)
+        log.info("cloned from %s", candidate)
+
+    sources.first_that_serves(instance, repositories, attempt)
+
+
+def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
     until = instance.after(_KEYS_WITHIN)
-    while pgbackrest.read_own(instance) is None and instance.clock.now() < until and not instance.cancelled():
+    while pgbackrest.read_own(instance, ordinal) is None and instance.clock.now() < until and not instance.cancelled():
         instance.clock.sleep(_AGAIN)
-    tool = replace(PgBackRest.of(instance), scratch_name="clone")
+    tool = replace(PgBackRest.of(instance, ordinal), scratch_name="clone")
     archive = tool.read_current()
     line = timeline_history.remote(instance, source, archive.identifier, instance.after(_WITHIN))
     backup, _ = _newest(tool.read_contents(archive, line))

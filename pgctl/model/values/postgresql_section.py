@@ -78,6 +78,7 @@ TABLE: tuple[PostgresqlKey, ...] = (
     PostgresqlKey("basebackup", "B", "options", "options for pg_basebackup"),
     PostgresqlKey("backup_directory", "B", "text", "where results of pg_basebackup lie, each in a directory of its own"),
     PostgresqlKey("backup_repository", "D", "text", "where the cluster keeps its backups; `pgctl backup enable` sets it"),
+    PostgresqlKey("backup_second_repository", "D", "text", "where it keeps them too; `backup enable --second` sets it"),
     PostgresqlKey("callbacks", "B", "mapping", "commands to run when the server's state or role changes"),
     PostgresqlKey("pre_promote", "B", "text", "a command that must succeed before a promotion"),
     PostgresqlKey("before_stop", "B", "text", "a command to run before the server is stopped"),

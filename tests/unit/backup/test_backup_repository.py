@@ -21,7 +21,7 @@ def test_a_location_has_one_form(text, normal):
     assert repository.read_location(text) == normal
 
 
-@pytest.mark.parametrize("text", ["", "backups", "gs://b/p", "s3://", "/a\npg1-path=/", "/a/../b", "/a "])
+@pytest.mark.parametrize("text", ["", "backups", "ftp://b/p", "sftp://host/p", "s3://", "/a\npg1-path=/", "/a/../b", "/a "])
 def test_what_is_no_location(text):
     with pytest.raises(UsageError):
         repository.read_location(text)
@@ -55,6 +55,18 @@ def test_a_members_files_keep_the_digest_and_the_users_options_win():
     assert BUCKET.scrubbed("hush, open sesame") == "<redacted>, <redacted>" and "hush" not in repr(BUCKET)
 
 
+def test_the_digest_of_a_repository_that_an_earlier_release_wrote_is_the_same():
+    assert BUCKET.digest == "efea993bb958150adaadf5686c6aa4d7bd45606f05a310c87f808ee4a20e684b"
+
+
+def test_two_repositories_are_apart_unless_server_and_path_are_shared():
+    assert BUCKET.overlaps(BUCKET._replace(location="s3://b/p/inner")) and BUCKET.overlaps(
+        BUCKET._replace(location="s3://b")
+    )
+    assert not BUCKET.overlaps(BUCKET._replace(location="s3://b/p2"))
+    assert not BUCKET.overlaps(BUCKET._replace(options={"repo1-s3-endpoint": "localhost"}))
+
+
 def test_enabling_keeps_the_users_methods_and_timeout():
     before = {"create_replica_methods": ["mine"], "parameters": {"archive_timeout": 10}}
     enabled = merge.merge_patch(before, repository.enabling("/r", before))[0]
@@ -77,6 +89,8 @@ def test_a_repository_that_fails_is_not_taken_for_the_end_of_the_wal(status, for
         ("ERROR: [039]: HTTP request failed with 403 (Forbidden):", "refuses the key"),
         ("ERROR: [039]: HTTP request failed with 404 (Not Found):", "no such bucket"),
         ("ERROR: [095]: unable to verify certificate presented by 'a:1': [18] self-signed certificate", "not trusted"),
+        ("ERROR: [095]: unable to find hostname '127.0.0.1' in certificate common name or subject alternative", "address"),
+        ("ERROR: [032]: 'a.b' is not valid for option 'repo1-s3-bucket'", "with a dot"),
         ("ERROR: [042]: timeout after 3000ms waiting for read from 'a:1'", "does not answer"),
         ("ERROR: [064]: raised from local-1 protocol: unable to write '/r/1': [28] No space left on device", "is full"),
         ("ERROR: [095]: raised from local-1 protocol: [CryptoError] unable to flush", "the backup is damaged"),

@@ -8,7 +8,7 @@ import pytest
 from pgctl.backup import contents, schedule
 from pgctl.backup.contents import Archive, Stored
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Run
+from pgctl.model.backup import FULL, INCREMENTAL, RESTORE_TEST, BackupState, RepositoryState, Run
 from pgctl.model.cluster import Cluster, Leader
 from pgctl.model.member import Member
 from pgctl.model.settings import Settings
@@ -18,13 +18,13 @@ from pgctl.model.upgrade import UpgradePlan
 HOUR, DAY = 3600, 86400
 SUNDAY = datetime(2030, 1, 6, 1, tzinfo=UTC).timestamp()
 SETTINGS = Settings()
-DONE = BackupState("/r", SUNDAY, last_backup=Run(FULL, started=SUNDAY, label="F"), last_full=SUNDAY)
+DONE = RepositoryState("/r", SUNDAY, last_backup=Run(FULL, started=SUNDAY, label="F"), last_full=SUNDAY)
 
 
 def cluster(*standbys, state=DONE):
     members = (Member("a", state="running", role="primary"),)
     members += tuple(Member(name, state="running", role="replica", replication_state="streaming") for name in standbys)
-    return Cluster("c", Leader("a", 1), members, "1111111111", backup=state)
+    return Cluster("c", Leader("a", 1), members, "1111111111", backup=BackupState(state))
 
 
 @pytest.mark.parametrize(
@@ -42,9 +42,9 @@ def test_a_backup_on_request_does_not_move_the_schedule_and_0_turns_it_off():
 
 
 def test_nothing_is_due_before_the_repository_is_known():
-    assert not schedule.backup_due(BackupState(), SETTINGS, SUNDAY)
+    assert not schedule.backup_due(RepositoryState(), SETTINGS, SUNDAY)
     assert not schedule.backup_due(DONE._replace(repository_error="away"), SETTINGS, SUNDAY + DAY)
-    assert schedule.backup_due(BackupState(checked_at=1), SETTINGS, SUNDAY) == FULL
+    assert schedule.backup_due(RepositoryState(checked_at=1), SETTINGS, SUNDAY) == FULL
 
 
 def test_a_hole_calls_for_a_backup():
@@ -77,6 +77,32 @@ def test_one_standby_tests_and_a_leader_only_when_it_is_alone():
     assert schedule.begin_test(begun, cluster("b", "c"), "c", SUNDAY) == begun
     assert schedule.begin_test(begun, cluster("c"), "c", SUNDAY).testing.member == "c", "b is gone"
     assert schedule.begin_test(begun, cluster("b"), "b", SUNDAY).testing.number == 2, "b's agent has restarted"
+
+
+def test_a_test_that_a_power_cut_has_ended_is_repeated_although_its_member_is_the_leader_now():
+    claimed = DONE._replace(testing=Run(RESTORE_TEST, "a", SUNDAY, number=1), runs=1)
+    assert schedule.begin_test(claimed, cluster("b"), "b", SUNDAY).testing.member == "b"
+    released = schedule.release_test(claimed, "a")
+    assert released.testing is None and released.test_requested
+    assert schedule.release_test(claimed, "b") == claimed
+
+
+def test_a_run_without_progress_is_reported():
+    state = schedule.begin_test(DONE, cluster("b"), "b", SUNDAY)
+    assert "restore test on b has made no progress" in schedule.overdue(state, SETTINGS, SUNDAY + 2 * HOUR)
+    state = schedule.with_progress(state, state.testing, "copying: 9%", SUNDAY + 1.5 * HOUR)
+    assert not schedule.overdue(state, SETTINGS, SUNDAY + 2 * HOUR)
+    assert schedule.with_progress(state, state.testing._replace(number=7), "another's", SUNDAY) == state
+
+
+def test_a_run_that_nobody_begins_is_reported_after_a_day():
+    tested = DONE._replace(last_test=Run(RESTORE_TEST, started=SUNDAY))
+    assert not schedule.overdue(tested, SETTINGS, SUNDAY + DAY + HOUR)
+    assert schedule.overdue(tested, SETTINGS, SUNDAY + 2 * DAY + HOUR).startswith("the backup is overdue")
+    now = SUNDAY + 8 * DAY + HOUR
+    backed_up = tested._replace(last_backup=Run(FULL, started=now - HOUR), last_full=now - HOUR)
+    assert schedule.overdue(backed_up, SETTINGS, now).startswith("the restore test is overdue")
+    assert not schedule.overdue(backed_up, Settings(restore_test_interval=0), now)
 
 
 def test_a_test_is_weekly_and_follows_the_backup():
@@ -134,5 +160,7 @@ def test_only_the_clusters_own_repository_follows_an_upgrade():
     own = "1111111111"
     assert not schedule.takes_over(cluster(), "2", own)
     assert schedule.takes_over(cluster()._replace(upgrade=UpgradePlan(old="2", new=own)), "2", own)
-    assert schedule.takes_over(cluster(state=BackupState(identifier="2")), "2", own)
-    assert not schedule.takes_over(cluster(state=BackupState(identifier="2")), "2", "3"), "data that are not the cluster's"
+    assert schedule.takes_over(cluster(state=RepositoryState(identifier="2")), "2", own)
+    assert not schedule.takes_over(cluster(state=RepositoryState(identifier="2")), "2", "3"), (
+        "data that are not the cluster's"
+    )

@@ -5,13 +5,13 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgctl.model.backup import BackupState, Run
+from pgctl.model.backup import BackupState, RepositoryState, Run
 from pgctl.verdict import judge
 from tests.unit.verdict.readings import healthy, read
 
 NOW = datetime(2030, 12, 26, 2, tzinfo=UTC)
 AT, DAY = NOW.timestamp(), 86400
-STATE = BackupState("s3://bucket/prod", restorable_from=AT - 14 * DAY, restorable_to=AT - 40)
+STATE = RepositoryState("s3://bucket/prod", restorable_from=AT - 14 * DAY, restorable_to=AT - 40)
 TEST = Run("restore test", "b", AT - 2 * DAY - 240, AT - 2 * DAY)
 
 
@@ -22,11 +22,19 @@ TEST = Run("restore test", "b", AT - 2 * DAY - 240, AT - 2 * DAY)
             STATE._replace(last_test=TEST),
             "restorable from Dec 12 02:00 UTC to 40 s ago; restore tested 2 days ago, in 4 min",
         ),
-        (BackupState("/backups"), "nothing is restorable yet; no restore test yet"),
+        (RepositoryState("/backups"), "nothing is restorable yet; no restore test yet"),
         (STATE._replace(last_test=TEST._replace(error="no space")), "the restore test failed 2 days ago"),
-        (BackupState(), "none known; `pgctl backup enable` sets them up"),
+        (RepositoryState(), "none known; `pgctl backup enable` sets them up"),
     ],
 )
 def test_the_line_of_status(state, line):
-    reading = replace(read(healthy(backup=state)), now=NOW, answers=())
+    reading = replace(read(healthy(backup=BackupState(state))), now=NOW, answers=())
     assert dict(judge.judge(reading).lines)["Backups"].endswith(line)
+
+
+def test_a_second_repository_is_judged_alone():
+    second = RepositoryState("/far", AT, restorable_from=AT - DAY, restorable_to=AT - 600, repository_error="no answer")
+    verdict = judge.judge(replace(read(healthy(backup=BackupState(STATE, second))), now=NOW, answers=()))
+    lines = dict(verdict.lines)
+    assert "to 40 s ago" in lines["Backups"] and "to 10 min ago" in lines["Backups 2"]
+    assert "second repository: no answer" in str(verdict.needs_person)

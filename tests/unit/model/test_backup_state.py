@@ -3,13 +3,13 @@
 import pytest
 
 from pgctl.model import backup, health
-from pgctl.model.backup import BackupState, Run
+from pgctl.model.backup import BackupState, RepositoryState, Run
 from pgctl.model.cluster import Cluster
 from pgctl.model.values import json_values
 
 
 def test_it_is_read_as_it_was_written():
-    state = BackupState(
+    state = RepositoryState(
         "s3://b/p",
         5.5,
         gaps=("one",),
@@ -17,7 +17,9 @@ def test_it_is_read_as_it_was_written():
         runs=3,
         last_test=Run("restore test", "b", 1, 4, "F", 9, number=3),
     )
-    assert backup.read(json_values.dump(backup.to_mapping(state))) == state
+    both = BackupState(state, RepositoryState("/far", running=Run("full", "a", 2)))
+    assert backup.read(json_values.dump(backup.to_mapping(both))) == both
+    assert backup.to_mapping(BackupState(state)) == backup.to_mapping(state), "the first one stands where it always did"
     assert backup.to_mapping(BackupState()) == {}
 
 
@@ -27,16 +29,26 @@ def test_a_broken_one_is_empty(text):
 
 
 def test_failed_runs_and_holes_fail_the_check_of_a_cluster_and_earlier_gaps_do_not():
-    state = BackupState(
+    state = RepositoryState(
         "/r", hole="a hole", gaps=("old",), last_attempt=Run("full", "a"), last_test=Run("", "b", error="bad")
     )
     assert [each.kind for each in state.problems] == ["hole", "restore_test"]
-    assert health.archive_problems(Cluster("c", backup=state)) == ("a hole", "the last restore test failed on b: bad")
+    assert health.archive_problems(Cluster("c", backup=BackupState(state))) == (
+        "a hole",
+        "the last restore test failed on b: bad",
+    )
 
 
 @pytest.mark.parametrize(
     ("installed", "major", "needed"),
-    [("2.45", 15, None), ("2.45", 17, "2.53.1"), ("2.53", 17, "2.53.1"), ("2.55.1", 18, None), ("2.59dev", 19, None)],
+    [
+        ("2.45", 15, None),
+        ("2.45", 17, "2.53.1"),
+        ("2.53", 17, "2.53.1"),
+        ("2.55.1", 18, None),
+        ("2.59.0", 19, "2.59.1"),
+        ("2.60dev", 19, None),
+    ],
 )
 def test_which_pgbackrest_knows_a_major_version(installed, major, needed):
     assert backup.pgbackrest_needed(installed, major) == needed

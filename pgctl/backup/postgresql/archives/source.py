@@ -21,6 +21,11 @@ class Source(Protocol):
     """Whether the restore of a damaged backup fails."""
 
     @property
+    def lags(self) -> bool:
+        """Whether it gets a segment by another way than archive_command, and so possibly later."""
+        return False
+
+    @property
     def take_in_wal(self) -> tuple[Sequence[str], ...]:
         """The commands after which WAL that was just archived can be fetched."""
         return ()

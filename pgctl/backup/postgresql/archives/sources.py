@@ -1,17 +1,96 @@
-"""Which archive is configured: the cluster's repository, `backup_directory`, or a replica method's program."""
+"""Which archives are configured: the cluster's repositories, `backup_directory`, or a replica method's program."""
 
-import shlex
-from collections.abc import Callable, Mapping
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
-from pgctl.backup import repository
+from pgctl.backup import contents, repository
 from pgctl.backup.postgresql.archives import programs
 from pgctl.backup.postgresql.archives.directory import Directory
-from pgctl.backup.postgresql.archives.source import Source
+from pgctl.backup.postgresql.archives.source import Ask, Source
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model.backup import Ordinal
 from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.options import Options
+from pgctl.primitives.errors import NotBegun, ServerError
+
+log = logging.getLogger(__name__)
+
+R = TypeVar("R")
+S = TypeVar("S")
 
 _PROGRAMS: tuple[Callable[[Mapping[str, object]], Source | None], ...] = (programs.pgbackrest, programs.barman)
+
+
+@dataclass(frozen=True, slots=True)
+class OwnRepository(programs.PgBackRest):
+    """A repository of `pgctl backup enable`. `spare` has the files of the cluster's other one, if there is one."""
+
+    ordinal: Ordinal
+    location: str
+    directory: Path
+    spare: Path | None
+
+    def __str__(self) -> str:
+        return f"the {self.ordinal} repository ({self.location})" if self.spare else "pgBackRest"
+
+    @property
+    def lags(self) -> bool:
+        return self.ordinal is Ordinal.SECOND
+
+    @property
+    def restore_command(self) -> str:
+        """Both repositories have the same WAL, so a recovery continues with the other one if this one fails midway."""
+        return repository.restore_command(self.directory, self.spare) if self.spare else ""
+
+    def backups(self, ask: Ask) -> tuple[Backup, ...]:
+        return programs.PgBackRest.backups(self, lambda words: ask([*words, contents.QUICKLY]))
+
+
+def own_repositories(options: Options, data_dir: Path) -> list[OwnRepository]:
+    locations = repository.configured(options.section)
+    directories = {each: repository.directory_for(each, files.beside(data_dir, repository.SUFFIX)) for each in locations}
+    repositories = []
+    for ordinal, directory in directories.items():
+        program, *words = repository.program(directory)
+        spare = next((other for other in directories.values() if other != directory), None)
+        command = programs.Command((program,), tuple(words), ("restore",))
+        repositories.append(OwnRepository(command, ordinal, locations[ordinal], directory, spare))
+    return repositories
+
+
+def first_that_serves(instance: Instance, archives: Sequence[S], attempt: Callable[[S], R]) -> R:
+    """Returns the result of the first attempt that succeeds. There must be at least one archive.
+
+    Raises ServerError with the failure of each, and NotBegun if all of them are of that kind.
+    """
+    failures: list[ServerError] = []
+    for archive in archives:
+        try:
+            return attempt(archive)
+        except ServerError as error:
+            if len(archives) == 1 or instance.cancelled():
+                raise
+            log.warning("%s cannot serve: %s", archive, error)
+            failures.append(error)
+    kind = NotBegun if all(isinstance(error, NotBegun) for error in failures) else ServerError
+    reasons = "; ".join(f"{archive}: {error}" for archive, error in zip(archives, failures, strict=True))
+    raise kind("neither repository can serve", detail=reasons, hint=failures[0].hint)
+
+
+def every(instance: Instance) -> Sequence[Source]:
+    """The archives in the order in which they are tried. Raises ServerError, also if there is none."""
+    first = configured(instance.options, instance.program, instance.data_dir)
+    if first is None:
+        raise ServerError(
+            "no archive of base backups is configured on this member",
+            hint="Run `pgctl backup enable`. For backups of your own, set postgresql.backup_directory, or give a replica "
+            "method a command that calls pgBackRest or Barman.",
+        )
+    return own_repositories(instance.options, instance.data_dir) or [first]
 
 
 def configured(options: Options, program: Callable[[str], str] = str, data_dir: Path = Path()) -> Source | None:
@@ -19,9 +98,8 @@ def configured(options: Options, program: Callable[[str], str] = str, data_dir: 
 
     `program` returns the path of a PostgreSQL program. Raises ServerError.
     """
-    if options.section.get(repository.SETTING):
-        words = repository.program(files.beside(data_dir, repository.SUFFIX))
-        return programs.pgbackrest({"command": shlex.join([*words, "restore"])})
+    if repositories := own_repositories(options, data_dir):
+        return repositories[0]
     if directory := options.section.get("backup_directory"):
         return Directory(Path(str(directory)), program)
     methods = [section for section in options.section.values() if isinstance(section, Mapping) and "command" in section]

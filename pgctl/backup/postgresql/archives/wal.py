@@ -9,6 +9,7 @@ from pathlib import Path
 
 from pgctl.backup import continuity
 from pgctl.backup.postgresql.archives import sources
+from pgctl.backup.postgresql.archives.source import Source
 from pgctl.model import timeline as timelines
 from pgctl.model.timeline import TimelineHistory
 from pgctl.postgresql import files
@@ -20,9 +21,9 @@ from pgctl.primitives.errors import ServerError, explained
 _FETCH_WITHIN = 120.0
 
 
-def restore_command(instance: Instance) -> str:
-    """The command of the archive of base backups, or else the configured one; empty without both. Raises ServerError."""
-    source = sources.configured(instance.options, instance.program, instance.data_dir)
+def restore_command(instance: Instance, source: Source | None = None) -> str:
+    """The command of this or the first archive, or else the configured one; empty without both. Raises ServerError."""
+    source = source or sources.configured(instance.options, instance.program, instance.data_dir)
     return (source.fetch_command if source is not None else "") or config_files.restore_command(instance)
 
 

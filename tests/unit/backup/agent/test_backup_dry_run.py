@@ -9,6 +9,7 @@ from pgctl.agent.workers.long_commands import LongCommands
 from pgctl.backup.agent import dry_run
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.options import Options
 from pgctl.primitives.errors import NotBegun
 from tests.unit.agent.fakes import PATIENCE, FakeClock
 
@@ -16,7 +17,9 @@ from tests.unit.agent.fakes import PATIENCE, FakeClock
 @pytest.fixture
 def runner(monkeypatch):
     clock = FakeClock()
-    instance = Instance(PostgresSection("/nowhere"), "prod", "b", clock, {})
+    instance = Instance(
+        PostgresSection("/nowhere"), "prod", "b", clock, {}, options=Options(section={"backup_directory": "/b"})
+    )
     monkeypatch.setattr(dry_run, "_checks", {})
     monkeypatch.setattr(dry_run, "_ANSWER_WITHIN", 0.01)
     found = LongCommands(SimpleNamespace(server=SimpleNamespace(configured=lambda: instance), clock=clock), {}, None)
@@ -27,7 +30,7 @@ def runner(monkeypatch):
 def test_progress_then_the_error_and_no_work_for_a_client_that_is_gone(runner, monkeypatch):
     begun, may_end, seen = threading.Event(), threading.Event(), []
 
-    def prepare(instance, goal, *, dry_run):
+    def prepare(instance, goal, source, *, dry_run):
         seen.append(instance)
         instance.progress("segment 7")
         begun.set()

@@ -3,10 +3,10 @@
 import pytest
 
 from pgctl.backup.cli import questions
-from pgctl.backup.cli.questions import Given
+from pgctl.backup.kinds import Given
 from pgctl.primitives.errors import UsageError
 
-NOTHING = Given(None, None, None, None, None, None, ())
+NOTHING = Given()
 
 
 @pytest.fixture
@@ -44,7 +44,8 @@ def test_what_does_not_go_together(given):
 
 
 def test_a_temporary_key_serves_a_restore_and_no_archiving(given, monkeypatch):
-    monkeypatch.setattr(questions.load, "environment", lambda: {"AWS_ACCESS_KEY_ID": "id", "AWS_SESSION_TOKEN": "t" * 2000})
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "id")
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "t" * 2000)
     assert "repo1-s3-token" not in questions.read("s3://b", given, "").options, "it does not go with --key-id"
     assert questions.read("s3://b", given._replace(key_id=None), "", lasting=False).options["repo1-s3-token"] == "t" * 2000
     with pytest.raises(UsageError, match="temporary"):

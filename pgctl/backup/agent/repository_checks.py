@@ -1,0 +1,159 @@
+"""Reads a repository now and then, publishes what can be restored from it, and gets its keys for a member without them."""
+
+import logging
+from collections.abc import Collection
+from contextlib import suppress
+
+from pgctl.backup import contents, schedule
+from pgctl.backup.agent.forwarder import Forwarder
+from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
+from pgctl.backup.contents import Archive, Contents
+from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model.backup import Ordinal, RepositoryState
+from pgctl.model.cluster import Cluster
+from pgctl.model.server import LastBackup
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError, StoreUnreachable
+from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
+from pgctl.rest.client import ApiCall
+
+log = logging.getLogger(__name__)
+
+_CHECK_EVERY, CHECK_SOON = 300.0, 30.0
+"""Seconds between two checks of the repository: as a rule, and while something is wrong or the primary is new."""
+_NEW_FOR = 120.0
+
+
+def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Archive | None]:
+    """On the primary: reads the repository, and publishes what it finds. Raises StoreUnreachable, OutcomeUnknown."""
+    runner, instance, line = handle.runner, handle.instance(), view.server.history
+    assert line is not None
+    began = runner.clock.wall()
+    contents_read: Contents | None = None
+    digest = error = archived = ""
+    stalled = None  # of the second repository the forwarder reports that
+    on_their_way: Collection[str] = ()
+    try:
+        if handle.ordinal is Ordinal.FIRST:
+            waiting = pgbackrest.read_waiting(instance)
+            on_their_way = {*waiting, *archive_holes.under_way(instance)}
+            stalled = pgbackrest.backlog_error(instance, waiting)
+            archiver = pgbackrest.read_archiver(instance)
+            stalled = archiver.error or stalled
+            archived = "" if archiver.error else archiver.archived
+        else:
+            on_their_way = forwarding.local_files(instance, line)
+        tool = handle.tool(instance)
+        digest = tool.repository.digest
+        tool.write_files()
+        archive = own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
+        contents_read = tool.read_contents(archive, line, archived)
+    except ServerError as failure:
+        if runner.stopped() or not is_primary(handle.view()):
+            return handle.state(view), None
+        error = f"the repository cannot be used: {failure}"
+
+    def change(state: RepositoryState) -> RepositoryState:
+        if began < state.checked_at <= runner.clock.wall():  # another thread has read it since
+            return state
+        if error and error != state.repository_error:
+            log.error("%s", handle.ordinal.about(error))
+        present = tuple(each for each in state.member_errors if view.cluster.member(each.partition(": ")[0]) is not None)
+        state = state._replace(
+            repository=handle.location(view),
+            configuration=state.configuration or digest,  # after a loss of the DCS
+            checked_at=round(began, 3),
+            repository_error=error,
+            archiving_error=state.archiving_error if stalled is None else stalled,
+            member_errors=present,
+        )
+        state = schedule.with_member_error(state, view.me, "")
+        if contents_read is not None:
+            state = schedule.with_contents(state, contents_read, on_their_way)
+        return state._replace(overdue=schedule.overdue(state, view.settings, began))
+
+    state = handle.update(change)
+    if handle.ordinal is Ordinal.FIRST:
+        runner.server.note_last_backup(LastBackup(state.last_backup.ended if state.last_backup else None))
+    return state, contents_read.archive if contents_read else None
+
+
+def own_archive(tool: PgBackRest, cluster: Cluster, own: str, major: int) -> Archive:
+    """The archive of the primary's data, which is begun after a major upgrade or its rollback. Raises ServerError."""
+    archive = tool.read_current()
+    if archive.identifier == own:
+        return archive
+    if not schedule.takes_over(cluster, archive.identifier, own):
+        raise contents.foreign(f"its system identifier is {archive.identifier}, and {own} here")
+    tool.check_program(major)
+    tool.change_stanza("stanza-upgrade")
+    log.info("upgraded the stanza of the repository, and a full backup follows  version=%d", major)
+    return tool.read_current()
+
+
+class Checks:
+    """Gets the repository's keys if this member lacks them, and checks the repository."""
+
+    def __init__(self, handle: RepositoryHandle, forwarder: Forwarder | None) -> None:
+        self._handle = handle
+        self._forwarder = forwarder
+        self._subject: object = None
+        """What the last check was of. A change calls for the next one at once."""
+        self._since = self._checked = self._asked = 0.0
+
+    def tick(self) -> None:
+        handle = self._handle
+        view, now = handle.view(), handle.runner.clock.now()
+        if not was_read(view) or not handle.location(view):
+            self._subject = None
+            if was_read(view) and view.leads and handle.state(view).repository:  # it was turned off
+                with suppress(StoreUnreachable, OutcomeUnknown):
+                    handle.update(schedule.without_repository)
+            return
+        state, primary, own = handle.state(view), is_primary(view), handle.own_digest()
+        subject = (own, state.configuration, primary and (view.server.system_identifier, view.server.timeline))
+        if subject != self._subject:
+            self._subject, self._since, self._checked = subject, now, -_CHECK_EVERY
+        if not own or state.configuration not in ("", own):
+            if now - self._asked > min(CHECK_SOON, (now - self._since) / 10):
+                self._asked = now
+                self._ask_for_keys(view)
+            if now - self._since < CHECK_SOON:  # they are on their way
+                return
+        unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else schedule.has_error(state, view.me)
+        if now - self._checked < CHECK_SOON:
+            return
+        if unsettled or now - self._checked >= _CHECK_EVERY or (primary and self._stalled()):
+            self._checked = now
+            with suppress(StoreUnreachable, OutcomeUnknown):  # the loop reports it
+                check(handle, view) if primary else self._check_as_standby(view)
+
+    def _stalled(self) -> bool:
+        if self._forwarder is not None:
+            return not self._forwarder.is_current()
+        instance = self._handle.instance()
+        return bool(pgbackrest.backlog_error(instance, pgbackrest.read_waiting(instance)))
+
+    def _ask_for_keys(self, view: ReadView) -> None:
+        """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""
+        others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
+        body = {"step": "share", "which": self._handle.ordinal, "to": view.me}
+        for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name):
+            call = ApiCall(member.name, member.api_url or "", "POST", schema.BACKUP_REPOSITORY, body)
+            with suppress(PgctlError):
+                if self._handle.runner.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
+                    return
+
+    def _check_as_standby(self, view: View) -> None:
+        error = ""
+        try:
+            tool = self._handle.tool()
+            tool.write_files()
+            tool.check_program(view.server.version // 10000)
+            tool.read_current()
+        except ServerError as failure:
+            error = str(failure)
+        if not self._handle.runner.stopped():
+            self._handle.update(lambda state: schedule.with_member_error(state, view.me, error))

@@ -1,0 +1,77 @@
+"""One of the cluster's repositories, as the agent's threads reach it: its keys on this member, and its state in the DCS."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import TypeGuard
+
+from pgctl.agent.workers.long_commands import LongCommands
+from pgctl.backup import repository
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.dcs.store import Applied
+from pgctl.ha.types.view import ReadView, View
+from pgctl.model.backup import Ordinal, RepositoryState
+from pgctl.model.server import Phase
+from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import OutcomeUnknown, ServerError
+from pgctl.primitives.units import Seconds
+
+STORE_WITHIN = Seconds(5.0)
+_TRIES = 10
+
+
+class RepositoryHandle:
+    def __init__(self, runner: LongCommands, ordinal: Ordinal) -> None:
+        self.runner = runner
+        self.ordinal = ordinal
+        self._digest: tuple[View | None, str] = (None, "")
+        """With the view at which it was read. Threads replace it as a whole."""
+
+    def view(self) -> View:
+        """The view of the last cycle."""
+        return self.runner.services.published_state.last_view
+
+    def instance(self) -> Instance:
+        return replace(self.runner.server.configured(), cancelled=self.runner.stopped)
+
+    def tool(self, instance: Instance | None = None) -> PgBackRest:
+        """Raises ServerError if this member lacks the keys."""
+        return PgBackRest.of(instance or self.instance(), self.ordinal)
+
+    def own_digest(self) -> str:
+        """The digest of the keys that this member has. It is empty without them; the checks report why.
+
+        It is asked for every second, and read once in a cycle.
+        """
+        view = self.view()
+        read_at, digest = self._digest
+        if read_at is not view:
+            digest = ""
+            with suppress(ServerError):
+                digest = self.tool(self.runner.server.instance).repository.digest
+            self._digest = (view, digest)
+        return digest
+
+    def location(self, view: View) -> str:
+        """Empty if the cluster does not use this repository."""
+        return repository.in_use(view.settings, self.ordinal)
+
+    def state(self, view: ReadView) -> RepositoryState:
+        return view.cluster.backup.of(self.ordinal)
+
+    def update(self, change: Callable[[RepositoryState], RepositoryState]) -> RepositoryState:
+        """Changes its state in the DCS, and returns that. Raises StoreUnreachable, OutcomeUnknown."""
+        store = self.runner.services.store
+        for _ in range(_TRIES):
+            state, revision = store.read_backup(budget=STORE_WITHIN)
+            changed = state.changed(self.ordinal, change)
+            if changed == state or isinstance(store.write_backup(changed, expect=revision, budget=STORE_WITHIN), Applied):
+                return changed.of(self.ordinal)
+        raise OutcomeUnknown("other members keep changing the state of the backups")
+
+
+def is_primary(view: View) -> TypeGuard[ReadView]:
+    """Whether this member leads with the cluster's data. A server in the midst of an upgrade does not."""
+    server, cluster = view.server, view.cluster
+    known = cluster is not None and server.system_identifier == cluster.known_identifier
+    return known and view.leads and server.phase is Phase.PRIMARY and server.history is not None

@@ -1,0 +1,56 @@
+"""What this feature adds to `pgctl setup` without a backup: it says early if this host's pgBackRest is too old."""
+
+import re
+from contextlib import suppress
+
+from pgctl.cli.context import CommandContext
+from pgctl.config import machine
+from pgctl.model import backup as backups
+from pgctl.primitives.errors import PgctlError
+from pgctl.setup import host
+from pgctl.setup.cli.origin import Origin
+from pgctl.setup.configuration import Member
+
+_ANSWER_WITHIN = 10.0
+
+
+class NewCluster(Origin):
+    def __init__(self, context: CommandContext) -> None:
+        self._context = context
+
+    def member(self, member: Member) -> Member:
+        major = machine.versioned_directories().get(member.bin_dir, 0)
+        if warning := too_old(major):
+            self._context.warn(warning)
+        return member
+
+
+def too_old(major: int) -> str | None:
+    """Says so if the pgBackRest that is installed, or else the one that apt offers, does not know this PostgreSQL."""
+    if backups.pgbackrest_needed("0", major) is None:
+        return None
+    installed = installed_version()
+    version = installed or _offered_version()
+    needed = backups.pgbackrest_needed(version, major) if version else None
+    if needed is None:
+        return None
+    available = f"this host has {version}" if installed else f"apt offers {version}"
+    return (
+        f"backups of PostgreSQL {major} need pgBackRest {needed} or later, and {available}: "
+        "install it on every host, as from apt.postgresql.org, before `pgctl backup enable`"
+    )
+
+
+def installed_version() -> str | None:
+    """The version of pgBackRest on this host; None if there is none."""
+    with suppress(PgctlError):
+        return host.run(("pgbackrest", "version"), timeout=_ANSWER_WITHIN).strip().rpartition(" ")[2]
+    return None
+
+
+def _offered_version() -> str | None:
+    with suppress(PgctlError):
+        package = host.run(("apt-cache", "show", "--no-all-versions", "pgbackrest"), timeout=_ANSWER_WITHIN)
+        if version := re.search(r"^Version: ([\d.]+)", package, re.MULTILINE):
+            return version[1]
+    return None

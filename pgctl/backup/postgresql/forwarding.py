@@ -1,0 +1,149 @@
+"""Copies WAL to the second repository: from pg_wal while a file is there, and from the first repository afterwards.
+
+Nothing here holds a segment back, so the second repository cannot fill pg_wal. It does not depend on the first one either:
+while that is unreachable, its segments stay in pg_wal, and are copied from there.
+"""
+
+import logging
+import os
+import shutil
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from pgctl.backup import contents, continuity
+from pgctl.backup.contents import Archive
+from pgctl.backup.continuity import Wal
+from pgctl.backup.postgresql import archive_holes
+from pgctl.backup.postgresql.pgbackrest import PgBackRest
+from pgctl.model import timeline as timelines
+from pgctl.model.backup import Ordinal
+from pgctl.model.timeline import TimelineHistory
+from pgctl.postgresql import files
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.wal import segments
+from pgctl.primitives.errors import ServerError, explained
+
+log = logging.getLogger(__name__)
+
+
+def _wal(instance: Instance, line: TimelineHistory) -> Wal:
+    return Wal(timelines.in_order(line), segments.size(instance) or continuity.SEGMENT_SIZE)
+
+
+def local_files(instance: Instance, line: TimelineHistory) -> set[str]:
+    """The history files and the complete segments in pg_wal that belong to this timeline history. Raises ServerError."""
+    with explained(f'could not read "{instance.wal_dir}"'):
+        marked = [name.rpartition(".")[0] for name in os.listdir(instance.wal_dir / "archive_status")]
+    wal = _wal(instance, line)
+    complete = map(wal.name, wal.numbers([*marked, *archive_holes.under_way(instance)]))
+    histories = map(continuity.history_name, (line.timeline, *(switch.timeline for switch in line.switches)))
+    return {name for name in (*histories, *complete) if (instance.wal_dir / name).exists()}
+
+
+def lacking(offered: Iterable[str], stored: Collection[str], oldest: str) -> list[str]:
+    """The files to forward: history files first, then the segments from `oldest` on, in the order of the WAL. Pure."""
+    wanted = {name for name in offered if name not in stored and (_is_history(name) or name >= oldest)}
+    return sorted(wanted, key=lambda name: (not _is_history(name), name[8:], name))
+
+
+def oldest_needed(archive: Archive, stored: Iterable[str], local: Iterable[str]) -> str:
+    """The first segment that a repository needs. Pure.
+
+    That is the one in which its oldest backup began. Before the first backup the WAL is continued from where it begins in
+    the repository, or begun with the newest complete segment.
+    """
+    if archive.stored:
+        backup = archive.stored[0].backup
+        wal = Wal(TimelineHistory(backup.timeline), archive.segment_size)
+        return wal.name(wal.needed_by(backup)[0])
+    newest = max((name for name in local if not _is_history(name)), default="")
+    return min((name for name in stored if not _is_history(name)), default=newest)
+
+
+def _is_history(name: str) -> bool:
+    return name.endswith(".history")
+
+
+class Forwarding:
+    """Compares the repositories once, and then follows the server. After a failure a new one begins with the comparison."""
+
+    def __init__(self, second: PgBackRest, line: TimelineHistory, identifier: str) -> None:
+        """Raises ServerError."""
+        self._second = second
+        self._instance = second.instance
+        self._line = line
+        self._wal = _wal(self._instance, line)
+        self._place = (second.directory / "forwarding").absolute()
+        archive = second.read_current()
+        if archive.identifier != identifier:
+            raise ServerError("the repository is not yet prepared for these data")
+        stored = continuity.wal_files(contents.read_names(second.ask, archive))
+        # In this order, a segment that is archived and recycled meanwhile is in at least one of the two lists.
+        offered = local_files(self._instance, line)
+        oldest = oldest_needed(archive, stored, offered)
+        self._first: PgBackRest | None = None
+        in_first = self._read_first(identifier)
+        if oldest:  # else no segment is complete yet, and the WAL begins with the next one
+            offered |= in_first
+        self._queue = lacking(offered, stored, oldest)
+        self._newest = max(self._wal.numbers(offered), default=None)
+        """The number of the last segment that was queued, or found to be stored."""
+
+    def _read_first(self, identifier: str) -> set[str]:
+        """The files that the first repository has of these data. If it cannot be read, the checks report that."""
+        with suppress(ServerError):
+            first = PgBackRest.of(self._instance, Ordinal.FIRST)
+            archive = first.read_current()
+            if archive.identifier == identifier:
+                names = continuity.wal_files(contents.read_names(first.ask, archive))
+                self._first = first
+                return names
+        return set()
+
+    def forward(self) -> Iterator[int]:
+        """Forwards all that is complete by now. Yields before each file how many are left. Raises ServerError."""
+        complete = self._wal.numbers(local_files(self._instance, self._line))
+        if complete and (self._newest is None or complete[-1] > self._newest):
+            begin = complete[0] if self._newest is None else self._newest + 1
+            self._queue += map(self._wal.name, range(begin, complete[-1] + 1))
+            self._newest = complete[-1]
+        queue, self._queue = self._queue, []
+        for done, name in enumerate(queue):
+            yield len(queue) - done
+            with files.writing(self._place):
+                shutil.rmtree(self._place, ignore_errors=True)
+                self._place.mkdir(mode=0o700)
+                try:
+                    if self._copy_local(name, self._place / name) or self._fetch(name, self._place / name):
+                        self._second.push_wal(self._place / name)
+                finally:
+                    shutil.rmtree(self._place, ignore_errors=True)
+
+    def _copy_local(self, name: str, path: Path) -> bool:
+        """A checkpoint renames a segment before it is written again. So the copy is whole if the name outlives it."""
+        if not _is_history(name) and not self._wal.numbers([name]):  # here it may be a recycled file, or a part
+            return False
+        source = self._instance.wal_dir / name
+        try:
+            shutil.copyfile(source, path)
+        except FileNotFoundError:
+            return False
+        return source.exists()
+
+    def _fetch(self, name: str, path: Path) -> bool:
+        """A file that cannot be had is left out, so that later WAL is not held up. The checks then call for a backup."""
+        if self._first is None:
+            return False
+        try:
+            self._first.fetch_wal(name, path)
+        except ServerError as error:
+            if self._instance.cancelled():
+                raise
+            log.warning("the second repository does not get %s from the first one: %s", name, error)
+            try:
+                self._first.read_current()
+            except ServerError:
+                self._first = None  # each further file would wait for it
+            return False
+        return True

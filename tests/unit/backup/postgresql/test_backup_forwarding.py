@@ -1,0 +1,72 @@
+"""Which WAL the second repository gets, and which repository a recovery uses."""
+
+import subprocess
+from pathlib import PurePath
+from types import SimpleNamespace
+
+import pytest
+
+from pgctl.backup import continuity, repository
+from pgctl.backup.contents import Archive, Stored
+from pgctl.backup.postgresql import forwarding
+from pgctl.backup.postgresql.archives import sources
+from pgctl.backup.rules.catalog import Backup
+from pgctl.model.backup import Run
+from pgctl.model.timeline import Switch, TimelineHistory
+from pgctl.primitives.errors import NotBegun, ServerError
+
+SIZE = 1 << 20
+
+
+def name(number, timeline=1):
+    return f"{timeline:08X}{number:016X}"
+
+
+def test_only_complete_segments_of_the_servers_own_history_are_taken_from_pg_wal(tmp_path):
+    (marks := tmp_path / "pg_wal/archive_status").mkdir(parents=True)
+    marked = (name(3), name(4), f"{name(5)}.partial", name(5), name(5, 2), f"{name(3)}.00000028.backup")
+    for each in (*marked, name(6, 2), "00000002.history", "00000007.history"):
+        with open(marks.parent / each, "wb") as file:
+            file.truncate(SIZE)
+    for each in (*marked, name(2)):
+        (marks / f"{each}.{'ready' if each == name(4) else 'done'}").touch()
+    instance = SimpleNamespace(data_dir=tmp_path, wal_dir=marks.parent)
+    line = TimelineHistory(2, (Switch(1, 5 * SIZE + 9),))
+    assert forwarding.local_files(instance, line) == {name(3), name(4), name(5, 2), "00000002.history"}
+
+
+def test_history_files_go_first_and_wal_from_before_the_oldest_backup_stays_behind():
+    stored = continuity.wal_files([f"{name(4)}-{'0' * 40}.zst", f"{name(5)}.partial-{'0' * 40}.zst"])
+    offered = [name(6, 2), name(2), name(5), "00000002.history", name(4), name(3)]
+    assert forwarding.lacking(offered, stored, name(3)) == ["00000002.history", name(3), name(5), name(6, 2)]
+
+
+def test_where_the_wal_of_a_repository_begins():
+    empty = Archive("15-1", "1", (), SIZE)
+    backup = Stored(Backup("F", 0, 1, 4 * SIZE + 9, start_lsn=3 * SIZE + 9), Run("full"), {})
+    local = [name(8), name(9), "00000002.history"]
+    assert forwarding.oldest_needed(empty._replace(stored=(backup,)), [name(1)], local) == name(3)
+    assert forwarding.oldest_needed(empty, [name(6), name(7)], local) == name(6), "its first backup may be running"
+    assert forwarding.oldest_needed(empty, [], local) == name(9)
+
+
+@pytest.mark.parametrize(("first", "second", "status"), [(0, 103, 0), (1, 0, 1), (103, 0, 0), (103, 1, 1), (103, 103, 255)])
+def test_a_recovery_asks_the_other_repository_only_if_this_one_fails(first, second, status):
+    stand_in = f"pgbackrest() {{ case $1 in *=/one/*) return {first};; *) return {second};; esac; }}"
+    command = repository.restore_command(PurePath("/one"), PurePath("/other"))
+    assert subprocess.run(["sh", "-c", f"{stand_in}; {command}"], check=False).returncode == status
+
+
+def test_the_first_repository_that_can_serve_is_used_and_a_failure_names_both():
+    instance = SimpleNamespace(cancelled=lambda: False)
+    failures = {"near": NotBegun("no answer"), "far": ServerError("damaged")}
+
+    def attempt(archive):
+        if archive in failures:
+            raise failures[archive]
+        return archive
+
+    assert sources.first_that_serves(instance, ["near", "good", "far"], attempt) == "good"
+    with pytest.raises(ServerError, match="near: no answer; far: damaged") as raised:
+        sources.first_that_serves(instance, ["near", "far"], attempt)
+    assert not isinstance(raised.value, NotBegun), "the second attempt has changed something"
