@@ -14,6 +14,7 @@ from pgctl.postgresql import run
 from pgctl.primitives import net
 from pgctl.primitives.errors import NoReply, NotSent, PgctlError
 from pgctl.primitives.units import Seconds
+from pgctl.rest import schema
 from pgctl.verdict import alerts, heartbeat, receivers
 from pgctl.verdict.alerts import Alert, Alerting
 from pgctl.verdict.reading import Reading
@@ -29,7 +30,7 @@ class Notifier:
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._members = Members(services.client, services.clock)
+        self._members = Members(services.client, services.clock, schema.DETAILED_FOR_POLLS)
         self._state = Alerting(restarted=True)
         self._beat_at = 0.0
         self._beat_failure = ""

@@ -21,6 +21,8 @@ COMPATIBLE_VERSION: Final = "4.1.0"
 
 STATUS: Final = "/patroni"
 DETAILED: Final = "/patroni?detail=true"
+DETAILED_FOR_POLLS: Final = f"{DETAILED}&catalogs=false"
+"""The answer has what the agent last read of the catalogs, because reading them takes a new session."""
 LIVENESS: Final = "/liveness"
 READINESS: Final = "/readiness"
 CLUSTER: Final = "/cluster"

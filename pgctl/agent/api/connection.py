@@ -15,7 +15,7 @@ from functools import lru_cache
 from http.server import BaseHTTPRequestHandler
 from typing import NoReturn
 
-from pgctl.agent.api import access
+from pgctl.agent.api import access, held_checks
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import RequestHandler
 from pgctl.agent.api.routes import HttpRequest
@@ -162,7 +162,7 @@ class Connection(BaseHTTPRequestHandler):
             request = replace(request, body=(yield from self._body(_LARGE if request.is_anonymous else schema.BODY_LIMIT)))
             self.changing = not request.is_anonymous  # else anybody could fill all places with such requests
         self.close_connection |= self._unread
-        return refusal or (yield from self._handler.answer(request, requester))
+        return refusal or (yield from self._handler.answer(request, requester, self._headers.get(held_checks.HEADER, "")))
 
     def _body(self, limit: int) -> Steps[bytes | None]:
         """None: neither a length nor chunks were announced."""

@@ -13,12 +13,13 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import pgctl
-from pgctl.agent.api import routes, waits
+from pgctl.agent.api import metrics, routes, waits
 from pgctl.agent.api import status as api_status
 from pgctl.agent.api.access import Access, Level, Requester, member_addresses
+from pgctl.agent.api.held_checks import HeldChecks
 from pgctl.agent.api.members import NO_ANSWERS, Members
 from pgctl.agent.api.routes import HttpRequest
 from pgctl.agent.api.validation.request import AcceptedCommand, Refused, Routes
@@ -26,6 +27,7 @@ from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.api.waits import Lane, Steps, Turns
 from pgctl.agent.shared.balancers import Balancers
 from pgctl.agent.shared.command_queue import Command, Reply
+from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import RestSection
 from pgctl.ha.failover import request as failover_requests
@@ -79,6 +81,12 @@ class ApiOptions:
         return cls(section, Access(section), {"Server": server} | {name: _line(text) for name, text in more.items()})
 
 
+class _Scrape(NamedTuple):
+    at: Instant
+    snapshot: AgentSnapshot
+    reply: Reply
+
+
 def _line(text: str) -> str:
     """The text without line breaks, which would end the header."""
     return text.replace("\r", " ").replace("\n", " ").encode("latin-1", "replace").decode("latin-1")
@@ -103,8 +111,10 @@ class RequestHandler:
         self._services = services
         self._published_state = services.published_state
         self._members = Members(services.client, services.clock)
+        self._held_checks = HeldChecks(services.published_state, services.clock)
         self._asked_at = Instant(0)
         """When the server was last asked for its positions."""
+        self._scraped: _Scrape | None = None
         self._handing_on = Turns(_HANDED_ON_AT_ONCE)
         lanes = ("checks", "promises", "documents", "positions", "members", "catalogs", "trials")
         self._lanes = {name: Lane(name) for name in lanes}
@@ -142,8 +152,14 @@ class RequestHandler:
             log.warning("refused %s %s to %s: %s", request.method, request.endpoint, requester.address, refusal.body)
         return refusal
 
-    def answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
-        """The reply to a request that was not refused. For a command it waits until the loop replies or time is up."""
+    def answer(self, request: HttpRequest, requester: Requester, balancer_state: str = "") -> Steps[Reply]:
+        """The reply to a request that was not refused. For a command it waits until the loop replies or time is up.
+
+        `balancer_state` is what HAProxy believes of this member, if its health check says so.
+        """
+        held = bool(balancer_state) and request.is_health_check and "wait" in request.query
+        if held:
+            yield from self._held_checks.hold(request, balancer_state)
         if (name := request.for_member) and name != self._me:
             yield from self._handing_on.take(Instant(self.clock.now() + _PATIENCE), "too many requests are being handed on")
             try:
@@ -153,9 +169,11 @@ class RequestHandler:
         if request.trials_within:
             with suppress(Refused):  # the answer then has the last outcomes
                 yield from self._in("trials", self._published_state.repeat_trials, request.trials_within)
+        if request.endpoint == schema.METRICS and request.method in schema.READS:
+            return (yield from self._scrape(request))
         if (good_for := self._positions_good_for(request)) is not None:
             request = yield from self._with_positions(request, good_for)
-        if request.detailed:
+        if request.wants_catalogs:
             with suppress(Refused):  # the answer then has the last findings
                 yield from self._in("catalogs", self._published_state.renew_inspection, _CATALOGS_WITHIN)
         if request.asks_for_primary:
@@ -172,10 +190,29 @@ class RequestHandler:
                 with suppress(Refused):
                     yield from self._in("members", partial(self._try_candidates, found.body or {}), _TRIALS_WITHIN + 2)
             return (yield from self._enqueue(request, requester, found))
-        if request.asks_for_primary:
+        if request.asks_for_primary and not held:  # a held check learns of a change at once, so nobody waits for it
             self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
         hidden = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
         return Reply(found.status) if hidden else found
+
+    def _scrape(self, request: HttpRequest) -> Steps[Reply]:
+        """Answers `/metrics`. Scrapes that share WAL positions also share their text, whose verdict is costly."""
+        if reply := self._last_metrics():
+            return reply
+        yield from self._with_positions(request, _FOR_METRICS)
+        return (yield from self._in("documents", lambda: self._last_metrics() or self._render_metrics()))
+
+    def _last_metrics(self) -> Reply | None:
+        """Returns the last answer if it and its positions are recent, and nothing else was published since."""
+        last = self._scraped
+        if last is None or self.clock.now() - min(last.at, self._asked_at) >= _FOR_METRICS:
+            return None
+        return last.reply if last.snapshot == self._published_state.read() else None
+
+    def _render_metrics(self) -> Reply:
+        snapshot, now = self._published_state.read(), self.clock.now()
+        self._scraped = _Scrape(now, snapshot, Reply(200, metrics.render(snapshot, now), metrics.TYPE))
+        return self._scraped.reply
 
     def _await_primary(self) -> Steps[None]:
         """Waits a moment for the end of a start or promotion. The server accepts writes before a cycle has seen that."""
@@ -241,7 +278,7 @@ class RequestHandler:
 
     def _positions_good_for(self, request: HttpRequest) -> float | None:
         """How old positions in the answer may be, in seconds; None: as the last cycle saw them."""
-        if request.endpoint == schema.METRICS or request.detailed or request.asks_members:
+        if request.detailed or request.asks_members:
             return _FOR_METRICS
         near = request.endpoint == schema.STATUS and failover_requests.handover_near(self._published_state.last_view)
         return _FOR_HANDOVER if near else None

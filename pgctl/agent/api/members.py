@@ -49,7 +49,8 @@ NO_ANSWERS = Heard()
 class Members:
     """One thread uses it, for all requests."""
 
-    def __init__(self, client: MemberClient, clock: Clock) -> None:
+    def __init__(self, client: MemberClient, clock: Clock, path: str = schema.DETAILED) -> None:
+        self._path = path
         self._client = client
         self._clock = clock
         self._heard = NO_ANSWERS
@@ -64,7 +65,7 @@ class Members:
         began, last = self._clock.now(), self._heard
         others = {str(member.name): member for member in with_silent(cluster) if member.name != me}
         urls = [(name, member.api_url) for name, member in others.items() if member.api_url]
-        answers = self._client.status(urls, budget=_PATIENCE, path=schema.DETAILED)
+        answers = self._client.status(urls, budget=_PATIENCE, path=self._path)
         statuses = {status.name: replace(status, live=True) for status in answers}
         silent = [name for name in others if name not in statuses or not answered(statuses[name])]
         known = last if began - last.at < _WATCHED else NO_ANSWERS

@@ -106,6 +106,11 @@ class HttpRequest:
         return min(wait or 0.0, _LONGEST_TRIALS)
 
     @cached_property
+    def wants_catalogs(self) -> bool:
+        """Whether the details need a new reading of the catalogs."""
+        return self.detailed and parse_bool(self.query.get("catalogs")) is not False
+
+    @cached_property
     def asks_for_primary(self) -> bool:
         """A health check that only the primary passes."""
         return self.is_health_check and api_health.check(self.path) == "primary"
@@ -143,6 +148,18 @@ def _health(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
     except api_health.BadQuery as error:
         return Reply(400, str(error))
     return _json(200 if good else 503, body)
+
+
+def check_status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> int:
+    """Returns the status with which a health check would be answered, and saves the cost of its body."""
+    if request.endpoint in _READERS:
+        return _READERS[request.endpoint](request, snapshot, now).status
+    try:
+        return (
+            200 if api_health.healthy(request.path, request.query, snapshot, api_status.summary(snapshot, now), now) else 503
+        )
+    except api_health.BadQuery:
+        return 400
 
 
 def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:

@@ -78,16 +78,22 @@ def state(snapshot: AgentSnapshot, now: Instant) -> str:
     return member_key.state(snapshot.view)
 
 
+def summary(snapshot: AgentSnapshot, now: Instant) -> dict[str, object]:
+    """Returns the beginning of the status body, which is all that a health check depends on."""
+    server = snapshot.view.server
+    body: dict[str, object] = {"state": state(snapshot, now), "role": role(snapshot, now)}
+    if answering(server):
+        body |= _server(server)
+    return body | _cluster(snapshot, now)
+
+
 def status(snapshot: AgentSnapshot, now: Instant, *, detailed: bool = False, current: bool = False) -> dict[str, object]:
     """The body of `/patroni` and of every health check.
 
     `detailed`: for people who look at the cluster. `current`: the WAL positions were read for this answer.
     """
     view, server = snapshot.view, snapshot.view.server
-    body: dict[str, object] = {"state": state(snapshot, now), "role": role(snapshot, now)}
-    if answering(server):
-        body |= _server(server)
-    body |= _cluster(snapshot, now)
+    body = summary(snapshot, now)
     own = candidates.own_status(view)
     tags = dict(view.host.tags.published) | ({"nofailover": True} if own.withdrawn else {})
     if tags:

@@ -1,0 +1,67 @@
+"""Holds a health check of HAProxy until its answer would be news, so that HAProxy follows a change at once and seldom asks.
+
+HAProxy says in each check what it believes of this member (`http-check send-state`). A check with the parameter `wait` is
+answered as soon as the truth differs from that, or else after that time. The agent remembers nothing about HAProxy, so
+either may restart, and no change can be missed between two checks.
+
+Source: HAProxy 2.6, Configuration Manual, "http-check send-state".
+"""
+
+from contextlib import suppress
+from functools import partial
+
+from pgctl.agent.api import routes, waits
+from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.validation.request import Refused
+from pgctl.agent.api.waits import Steps
+from pgctl.agent.shared.published_state import PublishedState
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant, parse_seconds
+
+HEADER = "x-haproxy-server-state"
+_LONGEST = 60.0
+_LOOK_EVERY = 1.0
+"""Seconds between two looks at what changes without a cycle, such as a shutdown that somebody began by hand."""
+_STATUS = {"UP": 200, "NOLB": 503}
+"""The answers that confirm a settled state. One such as "UP 4/6" follows a failed check, and needs quick answers."""
+
+
+def believed_status(header: str) -> int | None:
+    """Returns the answer that would tell HAProxy nothing new, or None if any answer would."""
+    state = header.partition(";")[0].strip()
+    return 503 if state.startswith("DOWN") else _STATUS.get(state)
+
+
+class HeldChecks:
+    """Only the server's thread uses it."""
+
+    def __init__(self, published_state: PublishedState, clock: Clock) -> None:
+        self._published_state = published_state
+        self._clock = clock
+        self._view = published_state.last_view
+        self._next_look = Instant(0)
+        self._statuses: dict[object, int] = {}
+        """The answers for `_view`, until `_next_look`. All hosts ask the same, so more of them cost hardly more."""
+
+    def hold(self, request: HttpRequest, header: str) -> Steps[None]:
+        """Returns when the check is to be answered. Raises Refused if its `wait` is no duration."""
+        try:
+            until = self._clock.now() + min(_LONGEST, parse_seconds(request.query["wait"]))
+        except ValueError as error:
+            raise Refused(400, f"wait: {error}") from error
+        believed = believed_status(header)
+        while self._clock.now() < until and self._recent_status(request) == believed:
+            after_view = partial(self._published_state.after_view, self._view)
+            with suppress(TimeoutError):
+                yield from waits.delivery(after_view, Instant(min(until, self._next_look)))
+
+    def _recent_status(self, request: HttpRequest) -> int:
+        view, now = self._published_state.last_view, self._clock.now()
+        if view is not self._view or now >= self._next_look:
+            self._view = view
+            self._next_look = Instant(now + _LOOK_EVERY)
+            self._statuses.clear()
+        question = (request.path, *request.query.items())
+        if question not in self._statuses:
+            self._statuses[question] = routes.check_status(request, self._published_state.read(), now)
+        return self._statuses[question]
