@@ -8,6 +8,7 @@ import os
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import lru_cache
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
@@ -23,7 +24,7 @@ from pgctl.setup import configuration, host, next_host
 from pgctl.setup.cli import hosts
 from pgctl.setup.proxy import access, programs, services, standing
 from pgctl.setup.proxy.programs import Site
-from pgctl.setup.proxy.takeover import Takeover
+from pgctl.setup.proxy.takeover import CheckResults, Takeover
 
 _POLL_INTERVAL = Seconds(5.0)
 """Also how soon a renewed certificate is noticed, and a failure is tried again."""
@@ -56,6 +57,7 @@ def change(context: CommandContext, cluster: Cluster, changed: Callable[[Proxy],
             raise OutcomeUnknown("the setting proxy could not be changed", hint="Run the same command again.")
 
 
+@lru_cache(maxsize=1)  # `follow` asks every few seconds, and YAML is slow to parse
 def identity(text: str) -> tuple[str, str]:
     """This member's name and address. Raises ConfigError."""
     place = addresses.split(str(configuration.section(text, "postgresql").get("connect_address")), 5432)
@@ -129,12 +131,13 @@ def follow(context: CommandContext) -> None:
 def _watch_primary(context: CommandContext, may_be_root: threading.Lock) -> None:
     """Has its own thread, because the DCS is slowest when a host is lost. Root must not open the owner's socket."""
     takeover = Takeover(programs.MASTER_SOCKET)
+    results = CheckResults(programs.WAKE_PORT, context.clock)
     while True:
+        results.wait()
         with may_be_root:
-            pause, done = takeover.poll()
+            done = takeover.poll()
         if done:
             context.print_message(done)
-        context.clock.sleep(pause)
 
 
 def _enter(context: CommandContext, cluster: Cluster, text: str) -> Cluster:

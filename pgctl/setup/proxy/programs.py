@@ -32,6 +32,8 @@ DIRECTORY = "/etc/pgctl-proxy"
 _SOCKETS = "/run/pgctl-haproxy"
 MASTER_SOCKET = f"{_SOCKETS}/master"
 """As in pgctl-haproxy.service."""
+WAKE_PORT = HEALTH_PORT
+"""UDP, on the loopback: HAProxy logs the results of its checks there, which wakes `takeover`."""
 _HEAD = "# Written by pgctl-proxy.service from the cluster's setting `proxy`. Changes here are lost.\n"
 
 
@@ -112,25 +114,20 @@ def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
     def bind(port: int) -> str:
         return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if site.has_ipv6 else "")
 
-    def servers(options: str) -> str:
-        places = {name: addresses.join(host, MEMBER_PORT) for name, host in proxy.hosts.items()}
+    def servers(port: int, options: str) -> str:
+        places = {name: addresses.join(host, port) for name, host in proxy.hosts.items()}
         return "\n    ".join(f"server {name} {place} {options.format(name)}" for name, place in places.items())
 
     hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
-    # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
-    checked = servers(f"check port {site.rest_port} check-ssl rise 1 tcp-ut 30s")
     clients = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
     tcp-request connection set-dst str({own}) if here
     tcp-request connection set-src str({own}) if here"""
-    settled = """\
-tcp-request inspect-delay 1s
-    tcp-request content accept if { nbsrv(primary) eq 1 } || WAIT_END"""
-    waiting = f"""\
-timeout connect 250ms
-    retries 120
-    server _waiting {_SOCKETS}/waiting backup"""  # no member has such a name
+    awaited = "\n    ".join(
+        f"server {name} {_SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in proxy.hosts
+    )
+    # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
     return f"""\
 {_HEAD}global
     max-spread-checks 1ms
@@ -140,7 +137,6 @@ defaults
     mode tcp
     option redispatch 1
     timeout connect 1s
-    timeout check 1s
     # Sessions may be idle for as long as HAProxy can count. Keepalives find those whose other end is gone.
     timeout client 24d
     timeout server 24d
@@ -152,13 +148,33 @@ defaults
     srvtcpka-idle 2s
     srvtcpka-intvl 1s
 
+# --- Which member has which role. An agent holds each check until the answer changes, or for {_HELD} s. ---
+
+backend is_primary
+    option httpchk OPTIONS /primary?wait={_HELD}s
+    {_HELD_CHECK}
+    # Each result that differs from the last one wakes pgctl-proxy.service.
+    log 127.0.0.1:{WAKE_PORT} daemon
+    option log-health-checks
+    # A member is given up five seconds after its host was lost, or a good two after its agent ended, but not when that
+    # is slow. pgctl-proxy.service does so sooner once another member is the primary.
+    timeout connect 250ms
+    default-server ssl {ca} crt {layout.certificate} inter 250ms fastinter 450ms downinter 250ms rise 1 fall 6
+    {servers(site.rest_port, "check tcp-ut 1s")}
+
+backend is_standby
+    option httpchk OPTIONS {READ_CHECK}&wait={_HELD}s
+    {_HELD_CHECK}
+    default-server ssl {ca} crt {layout.certificate} inter 1s rise 1 fall 3
+    {servers(site.rest_port, "check tcp-ut 1s")}
+
+# --- The way of clients. ---
+
 frontend write
     {bind(WRITE_PORT)}
     # A client on this host counts as coming from this host's address, as it would without the proxy.
     {clients}
-    # After a start or a reload all servers count as up until they are checked.
-    {settled}
-    default_backend primary
+    {_TO_PRIMARY}
 
 frontend read
     {bind(READ_PORT)}
@@ -169,49 +185,47 @@ frontend pooler
     bind {_SOCKETS}/.s.PGSQL.{WRITE_PORT} mode 600
     tcp-request connection set-dst str({access.POOLER_SOURCE})
     tcp-request connection set-src str({access.POOLER_SOURCE})
-    {settled}
-    default_backend pooled
+    {_TO_PRIMARY}
+
+# Clients come here when they have waited for a primary, and readers while no standby is fit for them.
+frontend again
+    bind {_SOCKETS}/primary mode 600 accept-proxy
+    use_backend pooled if {{ src {access.POOLER_SOURCE} }}
+    default_backend primary
+
+# Without a primary a new client waits here, for 30 s. HAProxy tries again after each `timeout connect`.
+backend waiting
+    timeout connect 50ms
+    retries 600
+    {awaited}
+    {_NOBODY}
 
 backend primary
-    option httpchk OPTIONS /primary
-    # One "no" keeps new clients away (L7OKC). Sessions end only after five seconds without any answer (fall), not when
-    # an agent is slow. Agents wait for checks that are this frequent. No check watches sessions from before a reload:
-    # tcp-ut ends them. pgctl-proxy.service ends all of them sooner once another member is the primary.
-    http-check expect error-status L7OKC status 200
-    {hop} inter 250ms fall 10
+    # No client waits long for a lost host.
+    timeout connect 250ms
+    retries 120
+    {hop}
     # In these versions the option can leave a client hanging that still waits for the server.
 .if version_before(2.7) || version_atleast(3.2)
     default-server on-marked-down shutdown-sessions
 .endif
-    {checked}
-    # Without a primary a new client waits: this server never answers, and is tried again after each timeout, which is
-    # short so that no client waits long for a lost host.
-    {waiting}
+    # No check watches sessions from before a reload: tcp-ut ends them.
+    {servers(MEMBER_PORT, "track is_primary/{} tcp-ut 30s")}
+    {_NOBODY} no-ssl
 
 backend pooled
-    # PgBouncer does not see the network, so a silent primary is noticed here.
+    timeout connect 250ms
+    retries 120
     {hop}
-    {servers("track primary/{} tcp-ut 5s")}
-    {waiting}
-
-# It must let the handshake time out: after an immediate error HAProxy uses up all retries at once.
-frontend waiting
-    bind {_SOCKETS}/waiting mode 600
-    tcp-request inspect-delay 1s
-    tcp-request content reject if WAIT_END
+    # PgBouncer does not see the network, so a silent primary is noticed here.
+    {servers(MEMBER_PORT, "track is_primary/{} tcp-ut 5s")}
+    {_NOBODY} no-ssl
 
 backend standbys
 {READ_BALANCE}
-    option httpchk OPTIONS {READ_CHECK}
-    http-check expect error-status L7OKC status 200
     server _primary {_SOCKETS}/primary send-proxy-v2 backup
-    {hop} inter 1s fall 3 on-marked-down shutdown-sessions
-    {checked}
-
-# Readers come here while no standby is fit for them.
-frontend no_standby
-    bind {_SOCKETS}/primary mode 600 accept-proxy
-    default_backend primary
+    {hop} on-marked-down shutdown-sessions
+    {servers(MEMBER_PORT, "track is_standby/{} tcp-ut 30s")}
 
 # From the HAProxy of any host to this host's server, which sees the client's own address.
 frontend member
@@ -236,12 +250,33 @@ frontend health
 {_POOLER_CHECK if proxy.pooler else ""}"""
 
 
+_HELD = 20
+_HELD_CHECK = f"""\
+http-check send-state
+    # One "no" keeps new clients away, and ends no session (L7OKC).
+    http-check expect error-status L7OKC status 200
+    timeout check {_HELD + 2}s
+    # The kernel notices within two seconds that the host of a held check is lost.
+    srvtcpka-idle 1s"""
+
+_TO_PRIMARY = f"""\
+# After a start or a reload all servers count as up until they are checked.
+    tcp-request inspect-delay 1s
+    tcp-request content accept if {{ nbsrv(is_primary) le 1 }} || WAIT_END
+    use_backend waiting if {{ nbsrv(is_primary) eq 0 }}
+    use_backend pooled if {{ src {access.POOLER_SOURCE} }}
+    default_backend primary"""
+
+_NOBODY = f"server _nobody 127.0.0.50:{MEMBER_PORT} backup"
+"""Nothing listens there, so a client that is sent to it tries again after a pause. No member has such a name."""
+
 _POOLER_CHECK = f"""\
     monitor fail if {{ nbsrv(pgbouncer) eq 0 }}
 
 backend pgbouncer
     # It declines a GSSENCRequest, without a login.
     option tcp-check
+    timeout check 1s
     tcp-check send-binary 0000000804d21630
     tcp-check expect string N
     server pgbouncer 127.0.0.1:{POOLER_PORT} check inter 500ms fastinter 200ms rise 1 fall 2

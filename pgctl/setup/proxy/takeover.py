@@ -2,7 +2,8 @@
 
 Left alone, HAProxy drops a silent server after five seconds, so that a slow agent ends no session. Once another member holds
 the leader lock, that patience only keeps clients waiting for answers that never come. The evidence is HAProxy's own health
-checks: no DCS is needed, and no old reading of it can cut off a primary.
+checks: no DCS is needed, and no old reading of it can cut off a primary. HAProxy logs each new result to a socket, and only
+then is it asked.
 
 The commands go to HAProxy's master process, which also reaches the workers that still carry sessions from before a reload.
 Source: HAProxy 2.6, Management Guide, sections 9.1, 9.3 and 9.4.
@@ -11,41 +12,52 @@ Source: HAProxy 2.6, Management Guide, sections 9.1, 9.3 and 9.4.
 import csv
 import re
 import socket
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
+from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Seconds
 
-_STEADY, _ALERT = Seconds(0.5), Seconds(0.05)
-"""Between two polls with a primary, and without one. No failover is as fast as the first."""
+_UNWOKEN = 10.0
+"""Seconds between two polls while HAProxy logs nothing, in case a message was lost."""
+_DEAF = Seconds(0.1)
+"""Seconds between two polls if its messages cannot be received."""
 _ANSWER_WITHIN = 2.0
 _AT_ONCE = 50
 """Commands in one line, which must fit into HAProxy's buffer."""
+_ANSWERS = {"L7OK": True, "L7OKC": False}
 
 
 class Server(NamedTuple):
-    """A member in the backend `primary`."""
+    """A member in the backend `is_primary`."""
 
     name: str
     gets_clients: bool
-    is_primary: bool
-    """Its last check was answered with 200."""
+    is_primary: bool | None
+    """What it answered to its last check, or None if that got no answer. The next check may be held for many seconds."""
 
 
 def read_servers(statistics: str) -> tuple[Server, ...]:
     """From the answer to `show stat`. A check that is under way has "* " before the last one's result."""
     rows = csv.DictReader(statistics.removeprefix("# ").splitlines(), restval="")
     return tuple(
-        Server(row["svname"], row["status"].startswith("UP"), row["check_status"].removeprefix("* ") == "L7OK")
+        Server(row["svname"], row["status"].startswith("UP"), _ANSWERS.get(row["check_status"].removeprefix("* ")))
         for row in rows
-        if row.get("pxname") == "primary" and row["check_status"]
+        if row.get("pxname") == "is_primary" and row["check_status"]
     )
 
 
-def sole_primary(servers: Sequence[Server]) -> str | None:
-    """None also while two claim to be the primary: one of them is about to learn better."""
-    names = [each.name for each in servers if each.is_primary]
-    return names[0] if len(names) == 1 else None
+def present_primary(servers: Sequence[Server], earlier: Collection[str]) -> str | None:
+    """Returns the member whose claim to be the primary counts, or None if there is none or that is in dispute.
+
+    `earlier` are those that were the primary and have not denied it since. The claim of a lost one stands until its held
+    check fails, so a new claim goes before theirs: only one member at a time can hold the leader lock.
+    """
+    claims = [each.name for each in servers if each.is_primary and each.gets_clients]
+    if len(claims) > 1:
+        claims = [name for name in claims if name not in earlier]
+    return claims[0] if len(claims) == 1 else None
 
 
 def stranded(sessions: str, former: Sequence[str]) -> list[str]:
@@ -58,30 +70,67 @@ def stranded(sessions: str, former: Sequence[str]) -> list[str]:
     return [session for session, server in found if server in former]
 
 
+class CheckResults:
+    """Waits for HAProxy's log messages on a UDP port of the loopback. Any local user can send there, so none is read."""
+
+    def __init__(self, port: int, clock: Clock) -> None:
+        self._port = port
+        self._clock = clock
+        self._socket: socket.socket | None = None
+
+    def wait(self) -> None:
+        """Returns when a check may have a new result."""
+        if self._socket is None:
+            self._listen()
+            return
+        self._socket.settimeout(_UNWOKEN)
+        with suppress(TimeoutError, BlockingIOError):
+            self._socket.recv(1)
+            self._socket.setblocking(False)
+            for _ in range(_AT_ONCE):  # one poll serves all that have arrived
+                self._socket.recv(1)
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+
+    def _listen(self) -> None:
+        listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        try:
+            listener.bind(("127.0.0.1", self._port))
+            self._socket = listener
+        except OSError:  # another program has the port
+            listener.close()
+            self._clock.sleep(_DEAF)
+
+
 class Takeover:
     """`path` is the socket of HAProxy's master process."""
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._primary: str | None = None
+        self._earlier: set[str] = set()
 
-    def poll(self) -> tuple[Seconds, str | None]:
-        """Returns when to poll again, and what was done, if anything. Without the socket HAProxy keeps its own pace."""
+    def poll(self) -> str | None:
+        """Returns what was done, if anything. Without the socket HAProxy keeps its own pace."""
         servers = self.servers()
-        primary = sole_primary(servers)
+        self._earlier -= {each.name for each in servers if each.is_primary is False}
+        primary = present_primary(servers, self._earlier)
         if primary is None:
-            return _ALERT if servers else _STEADY, None
+            return None
         try:
             done = self._drop_others(servers, primary) if primary != self._primary else None
         except OSError:
-            return _STEADY, None
+            return None
         self._primary = primary
-        return _STEADY, done
+        self._earlier.add(primary)
+        return done
 
     def servers(self) -> tuple[Server, ...]:
         """Empty while HAProxy does not answer."""
         try:
-            return read_servers(self._ask("@1 show stat primary 4 -1"))
+            return read_servers(self._ask("@1 show stat is_primary 4 -1"))
         except OSError:
             return ()
 
@@ -97,7 +146,7 @@ class Takeover:
         others = [each for each in servers if each.name != primary]
         down = [each.name for each in others if each.gets_clients]
         for name in down:
-            self._ask(f"@1 set server primary/{name} health down")
+            self._ask(f"@1 set server is_primary/{name} health down")
         closed = 0
         for worker in self.workers():
             sessions = stranded(self._ask(f"@!{worker} show sess"), [each.name for each in others])

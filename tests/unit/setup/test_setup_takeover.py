@@ -8,17 +8,23 @@ import signal
 import socket
 import subprocess
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from dataclasses import replace
 
 import pytest
 
 from pgctl.config.layout import Layout
+from pgctl.config.sections import RestSection
 from pgctl.model.values.proxy import Proxy
+from pgctl.primitives.clock import SystemClock
 from pgctl.setup import ca, host
 from pgctl.setup.proxy import programs, takeover
-from pgctl.setup.proxy.takeover import Server, Takeover
+from pgctl.setup.proxy.takeover import CheckResults, Server, Takeover
 from tests.balancer import HAPROXY, needs_haproxy
 from tests.contract.services import free_ports
+from tests.unit.agent import snapshots
+from tests.unit.agent.fakes import FakeClock
+from tests.unit.agent.test_api_server import Site as Agent
 from tests.unit.cli.fake_cluster import FakeAgent
 
 CONFIGURATION = """\
@@ -27,17 +33,20 @@ defaults
     timeout connect 1m
     timeout client 1h
     timeout server 1h
-listen primary
-    bind 127.0.0.1:{ports[0]}
+backend is_primary
     option httpchk GET /primary
     http-check expect error-status L7OKC status 200
     default-server check inter 20ms rise 1 fall 100000
-    server a 127.0.0.1:{server} port {a}
-    server b 127.0.0.1:{server} port {b}
+    server a 127.0.0.1:{a}
+    server b 127.0.0.1:{b}
+listen primary
+    bind 127.0.0.1:{ports[0]}
+    server a 127.0.0.1:{server} track is_primary/a #
+    server b 127.0.0.1:{server} track is_primary/b
 listen pooled
     bind 127.0.0.1:{ports[1]}
-    server a 127.0.0.1:{server} track primary/a
-    server b 127.0.0.1:{server} track primary/b
+    server a 127.0.0.1:{server} track is_primary/a
+    server b 127.0.0.1:{server} track is_primary/b
 """
 
 
@@ -49,9 +58,16 @@ def until(condition):
     return found
 
 
-@pytest.mark.parametrize(("claims", "primary"), [("", None), ("b", "b"), ("ab", None)])
-def test_only_an_undisputed_primary_displaces_the_others(claims, primary):
-    assert takeover.sole_primary([Server(name, True, name in claims) for name in "abc"]) == primary
+@pytest.mark.parametrize(
+    ("claims", "earlier", "primary"),
+    [("", "a", None), ("b", "", "b"), ("a", "a", "a"), ("ab", "a", "b"), ("ab", "", None), ("ab", "ab", None)],
+)
+def test_only_an_undisputed_or_a_new_primary_displaces_the_others(claims, earlier, primary):
+    assert takeover.present_primary([Server(name, True, name in claims) for name in "abc"], set(earlier)) == primary
+
+
+def test_the_old_claim_of_a_member_that_was_marked_down_does_not_count():
+    assert takeover.present_primary([Server("a", False, True), Server("b", False, False)], {"a"}) is None
 
 
 def start(stack, place, configuration):
@@ -71,18 +87,18 @@ def start(stack, place, configuration):
 
 @needs_haproxy
 def test_a_client_that_still_waits_for_the_lost_primary_gets_the_new_one(tmp_path):
-    silent = "port {a} ssl verify none\n    timeout connect 250ms\n    retries 1000\n    option redispatch 1"
+    silent = "ssl verify none\n    timeout connect 250ms\n    retries 1000\n    option redispatch 1"
     with ExitStack() as stack:
-        agents, ports, server, _, watch = start(stack, tmp_path, CONFIGURATION.replace("port {a}", silent))
+        agents, ports, server, _, watch = start(stack, tmp_path, CONFIGURATION.replace("#", silent))
         until(lambda: watch.servers() == (Server("a", True, True), Server("b", False, False)))
         client = stack.enter_context(socket.create_connection(("127.0.0.1", ports[0]), 60))
         client.sendall(b"hello")
         stack.enter_context(server.accept()[0])  # the handshake with a gets no answer
 
         agents["a"].close()
-        until(lambda: watch.servers() == (Server("a", True, False), Server("b", False, False)))
+        until(lambda: watch.servers() == (Server("a", True, None), Server("b", False, False)))
         agents["b"].answers["GET", "/primary"] = 200, ""
-        until(lambda: watch.poll()[1])
+        until(lambda: watch.poll())
         while (wire := stack.enter_context(server.accept()[0])).recv(5) != b"hello":
             pass
         wire.sendall(b"!")
@@ -109,37 +125,98 @@ def test_sessions_to_a_lost_primary_end_with_the_takeover_also_those_from_before
         clients += sessions()
 
         agents["a"].close()
-        until(lambda: watch.servers() == (Server("a", True, False), Server("b", False, False)))
-        assert watch.poll()[1] is None and select.select(clients, [], [], 0)[0] == [], "a slow agent ends no session"
+        until(lambda: watch.servers() == (Server("a", True, None), Server("b", False, False)))
+        assert watch.poll() is None and select.select(clients, [], [], 0)[0] == [], "a slow agent ends no session"
 
         agents["b"].answers["GET", "/primary"] = 200, ""
-        assert until(lambda: watch.poll()[1]).startswith("b is the primary")
+        assert until(lambda: watch.poll()).startswith("b is the primary")
         assert [each.recv(1) for each in clients] == [b""] * 4
-        assert watch.servers() == (Server("a", False, False), Server("b", True, True))
+        assert watch.servers() == (Server("a", False, None), Server("b", True, True))
+
+
+class Host:
+    """HAProxy with the file of `pgctl setup` on the host of a, and the real REST servers of a and b, which are standbys.
+
+    Only paths and ports differ. The agents' clocks stand still, so nothing but news ends a held check.
+    """
+
+    def __init__(self, stack, place):
+        layout, hosts = Layout(str(place), owner=getpass.getuser()), {"a": "127.0.0.1", "b": "127.0.0.2"}
+        host.Worker(layout).run([ca.create(layout), *ca.certify(layout, "a", "127.0.0.1")])
+        *self.ports, rest_port = free_ports(5)
+        self.agents = {}
+        for name, address in hosts.items():
+            section = RestSection(
+                listen_host=address, listen_port=rest_port, certfile=layout.certificate, keyfile=layout.key
+            )
+            self.agents[name] = agent = Agent(section, clock=FakeClock(SystemClock().now()))
+            stack.callback(agent.wakeup.close)
+            stack.callback(agent.server.stop)
+            self.follow(name)
+        self.server = stack.enter_context(socket.create_server(("127.0.0.50", 0)))
+        self.server.settimeout(60)
+        site = programs.Site("a", "127.0.0.1/8", "", False, self.server.getsockname()[1], ("postgres", ""), (), rest_port)
+        text = programs.files(programs.HAPROXY, Proxy(hosts), site, layout)[0].text.replace("0.0.0.0:", "127.0.0.1:")
+        text = re.sub(r"(?<=\d):500(\d)\b", lambda port: f":{self.ports[int(port[1])]}", text)
+        text = re.sub(r" source 0.*| source \[.*", "", text).replace("/run/pgctl-haproxy", str(place))  # these need root
+        (place / "cfg").write_text(f"{text}resolvers default\n")
+        self.results = stack.enter_context(closing(CheckResults(self.ports[3], SystemClock())))
+        self.results.wait()
+        self.takeover = Takeover(str(place / "m"))
+        haproxy = stack.enter_context(subprocess.Popen([HAPROXY, "-W", "-q", "-f", place / "cfg", "-S", place / "m"]))
+        stack.callback(haproxy.terminate)
+        until(lambda: self.getting_clients() == [False, False])
+
+    def getting_clients(self):
+        return [server.gets_clients for server in self.takeover.servers()]
+
+    def follow(self, name):
+        agent = self.agents[name]
+        agent.lease.give_up()
+        view = agent.published_state.last_view
+        agent.published_state.set_view(replace(view, server=snapshots.standby(), cluster=snapshots.cluster("b")))
+
+    def await_held_checks(self, name):
+        """Waits until the checks for both roles are held."""
+        connections = self.agents[name].server.connections
+        until(lambda: sum(each.wait.begin is not None for each in tuple(connections.values())) == 2)
+
+    def retries(self, backend):
+        return int(next(csv.DictReader(self.takeover._ask(f"@1 show stat {backend} 2 -1").splitlines()))["wretr"])
 
 
 @needs_haproxy
-def test_without_a_primary_a_new_client_is_held(tmp_path_factory):
-    place, ports = tmp_path_factory.mktemp("held"), free_ports(5)
-    layout, master = Layout(str(place), owner=getpass.getuser()), str(place / "m")
-    host.Worker(layout).run([ca.create(layout), *ca.certify(layout, "a", "127.0.0.1")])
-    site = programs.Site("a", "127.0.0.1/8", "", False, 5432, ("postgres", ""), (), rest_port=ports[4])
-    text = programs.files(programs.HAPROXY, Proxy({"a": "127.0.0.1"}), site, layout)[0].text
-    text = re.sub(r"(?:0\.0\.0\.0|127\.0\.0\.1):500(\d)", lambda found: f"127.0.0.1:{ports[int(found[1])]}", text)
-    text = re.sub(r" source .*", "", text).replace("/run/pgctl-haproxy", str(place))  # these need root
-    (place / "cfg").write_text(f"{text}resolvers default\n")
-
-    def retries():
-        with socket.socket(socket.AF_UNIX) as wire:
-            wire.connect(master)
-            wire.sendall(b"@1 show stat primary 2 -1\n")
-            wire.shutdown(socket.SHUT_WR)
-            with wire.makefile() as answer:
-                return int(next(csv.DictReader(answer))["wretr"])
-
+def test_without_a_primary_a_new_client_is_held_until_an_agent_reports_one(tmp_path_factory):
     with ExitStack() as stack:
-        stack.callback(stack.enter_context(subprocess.Popen([HAPROXY, "-W", "-f", place / "cfg", "-S", master])).terminate)
-        until(lambda: Takeover(master).servers() == (Server("a", False, False),))
-        client = stack.enter_context(socket.create_connection(("127.0.0.1", ports[0]), 60))
-        until(lambda: retries() >= 3)
-        assert select.select([client], [], [], 0)[0] == []
+        proxy = Host(stack, tmp_path_factory.mktemp("held"))
+        client = stack.enter_context(socket.create_connection(("127.0.0.1", proxy.ports[0]), 60))
+        client.sendall(b"hello")
+        until(lambda: proxy.retries("waiting") >= 3)
+        assert select.select([client, proxy.server], [], [], 0)[0] == []
+
+        proxy.await_held_checks("a")
+        proxy.agents["a"].lead()
+        assert stack.enter_context(proxy.server.accept()[0]).recv(5) == b"hello"
+
+
+@needs_haproxy
+def test_a_new_primary_displaces_one_whose_check_is_still_held(tmp_path_factory, monkeypatch):
+    monkeypatch.setattr(takeover, "_UNWOKEN", 1000)
+    with ExitStack() as stack:
+        proxy = Host(stack, tmp_path_factory.mktemp("held"))
+
+        def follow_until(condition):
+            while not condition():
+                proxy.results.wait()
+
+        proxy.agents["a"].lead()
+        follow_until(lambda: proxy.takeover.servers()[0] == Server("a", True, True))
+        assert proxy.takeover.poll() is None
+        client = stack.enter_context(socket.create_connection(("127.0.0.1", proxy.ports[0]), 60))
+        stack.enter_context(proxy.server.accept()[0])
+
+        proxy.await_held_checks("a")
+        proxy.agents["b"].lead()
+        follow_until(proxy.takeover.poll)
+        assert client.recv(1) == b""
+        assert proxy.getting_clients() == [False, True]
