@@ -44,6 +44,8 @@ class ClusterStore:
         self._store = store
         self._scope = scope
         self._settings = settings
+        self._last_parsed: tuple[object, Cluster] | None = None
+        """What was read last, and the cluster in it. The keys of an idle cluster do not change."""
         self.revision = Revision(0)
         """Where a watch may continue after the last reading."""
         self.renewed_after_readings = store.renewed_after_readings
@@ -56,17 +58,23 @@ class ClusterStore:
         With `journal` False the event history, the longest document, is omitted. Raises StoreUnreachable.
         """
         snapshot = self._store.snapshot(budget=budget)
+        source, last = (dict(snapshot.items), journal), self._last_parsed
+        cluster = last[1] if last is not None and last[0] == source else self._parse(snapshot, journal=journal)
+        self._last_parsed = source, cluster
+        self.revision = snapshot.revision
+        cluster = cluster._replace(pod_namespace=self._store.pod_namespace)
+        return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
+
+    def _parse(self, snapshot: Snapshot, *, journal: bool) -> Cluster:
+        """Returns the cluster in a snapshot, and notes its settings and errors."""
         text = _value(snapshot, keys.CONFIG)
         config = None if text is None else cluster_documents.read_config(text)
         self._settings, notes = settings_table.read(config, self._settings, _kept_by_leader(snapshot))
         if text is not None and config is None:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
-        self.notes, self.revision = (*notes, *malformed_documents(snapshot)), snapshot.revision
+        self.notes = (*notes, *malformed_documents(snapshot))
         cluster = build_cluster(self._scope, snapshot, self._settings, config, journal=journal)
-        cluster = cluster._replace(
-            kept=settings_table.kept(config or {}, self._settings), pod_namespace=self._store.pod_namespace
-        )
-        return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
+        return cluster._replace(kept=settings_table.kept(config or {}, self._settings))
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
         """Adds why the DCS refuses writes, if it does, and answers. That costs it as much as a write."""

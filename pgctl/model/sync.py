@@ -8,6 +8,7 @@ PostgreSQL waits for when more than n are connected. Source: PostgreSQL 15, 20.6
 
 import re
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import NamedTuple
 
 from pgctl.model.values.sql_names import quoted
@@ -49,6 +50,7 @@ def namesake(name: str, others: Iterable[str]) -> str | None:
     return next((other for other in others if other != name and cut(other) == cut(name)), None)
 
 
+@lru_cache(maxsize=256)  # each cycle and each verdict compares every member with every sender
 def is_shown_as(name: str, application_name: str) -> bool:
     """Whether a server may show the standby `name` as `application_name`.
 

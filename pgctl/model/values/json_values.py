@@ -9,6 +9,7 @@ import math
 import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
+from itertools import repeat
 from typing import Any, Final, TypeVar
 
 from pgctl.model.lsn import Lsn
@@ -67,7 +68,8 @@ def plain(value: object) -> object:
 
 def mapping(value: object) -> Mapping[str, object] | None:
     """`value` when it is an object with text keys."""
-    return value if isinstance(value, Mapping) and all(isinstance(key, str) for key in value) else None
+    # Every verdict asks this hundreds of times, and a generator would be slower.
+    return value if isinstance(value, (dict, Mapping)) and all(map(isinstance, value, repeat(str))) else None
 
 
 def fields(value: object) -> Mapping[str, object]:
