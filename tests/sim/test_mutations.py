@@ -17,7 +17,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.retries import Retries
-from pgctl.ha.types.effects import APPLIED, EffectOutcome, HoldLease, RefuseRequest, StartJob, WriteSync
+from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, HoldLease, RefuseRequest, StartJob, WriteSync
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
 from pgctl.model.failsafe import Ping, Promise
 from pgctl.model.server import Phase
@@ -166,8 +166,8 @@ def takes_any_answer_for_the_lock(monkeypatch):
     monkeypatch.setattr(leadership, "take", take)
 
 
-def releases_only_in_its_mind(monkeypatch):
-    monkeypatch.setattr(leadership, "release", lambda services, request, budget: services.lease.give_up() or APPLIED)
+def never_releases(monkeypatch):
+    monkeypatch.setattr(leadership, "release", lambda services, request, budget: Answer(EffectOutcome.REJECTED))
 
 
 def renews_only_in_its_mind(monkeypatch):
@@ -265,7 +265,7 @@ def closes_watchdog_first(monkeypatch):
 MUTATIONS = [
     (ignores_lease, late_start, "promoted only within the lease"),
     (takes_any_answer_for_the_lock, leases_ended_early, "only the key's holder is promoted"),
-    (releases_only_in_its_mind, failing_leader, "key released when start fails"),
+    (never_releases, failing_leader, "key released when start fails"),
     (renews_only_in_its_mind, cut_leaders, "lease never believed too long"),
     (starts_no_stop, planned, "requests come to an end"),
     (partial(compares_nothing, phase=Phase.STANDBY), late_candidate, "synchronous commits kept"),
