@@ -3,6 +3,7 @@
 The stories are those that the swarm tells, so `test_swarm` shows that they break nothing as long as the fix is there.
 """
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from pgctl.agent.driver import Driver
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.dcs.endpoints import Endpoints
-from pgctl.ha import irreversible
+from pgctl.ha import irreversible, lease_renewal
 from pgctl.ha.failover import request, takeover
 from pgctl.model import request_conflicts
 from tests.sim import swarm
@@ -23,6 +24,10 @@ pytestmark = pytest.mark.sim
 
 
 def has_no_patience_with_a_slow_dcs(monkeypatch):
+    def budget(pulse, margin, budget=lease_renewal.budget):
+        return budget(replace(pulse, deadline=max(pulse.deadline, pulse.now + 0.001)), margin)
+
+    monkeypatch.setattr(lease_renewal, "budget", budget)
     monkeypatch.setattr(Driver, "_lease_lasts", lambda self: self._services.lease.read().held)
     monkeypatch.setattr(Endpoints, "_patience", property(lambda self: {}, lambda self, value: None), raising=False)
 
