@@ -1,4 +1,4 @@
-"""One cycle as a generator: it yields a request and is sent the answer, from the agent's driver or the simulator's.
+"""One cycle as a generator: it yields a request and is sent the answer by the agent's driver.
 
 It reads the DCS, the server, and what else this view needs; then it decides, and yields the effects one by one. An effect
 that is rejected, or whose outcome is unknown, ends the cycle.

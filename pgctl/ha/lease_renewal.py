@@ -1,4 +1,4 @@
-"""When to renew the lease: a generator that knows neither DCS nor clock, driven by the agent's thread or a simulator.
+"""When to renew the lease: a generator that knows neither DCS nor clock, driven by a thread of the agent.
 
 Invariant. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for a TTL, so a stuck
 leader loses the leader lock within two. A follower's lease carries only its member key, and is always renewed. This module
