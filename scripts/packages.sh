@@ -29,6 +29,7 @@ from_debian() {
         need_etcd; need_zookeeper; need_balancers; need_backups
         browser >/dev/null || need_browser
         command -v patchelf >/dev/null || echo patchelf
+        command -v apprise >/dev/null || echo apprise
         command -v php >/dev/null || echo php-cli php-pgsql
     )
     # shellcheck disable=SC2086
