@@ -48,7 +48,7 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
     """Whether clients could not reach it: by the settings, or by the probe of its own agent or the leader's."""
     proxy = cluster.settings.proxy
-    probes = (inspection.of(each).proxy for each in (member, leader) if each is not None)
+    probes = (inspection.proxy_probe(each) for each in (member, leader) if each is not None)
     probed = member.hazard == Hazard.PROXY or any(probe is not None and member.name in probe.unreached for probe in probes)
     return proxy is not None and bool(proxy.hosts) and (member.name not in proxy.hosts or probed)
 

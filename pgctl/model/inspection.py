@@ -79,15 +79,20 @@ def to_mapping(found: Inspection) -> dict[str, object]:
     return published
 
 
+def proxy_probe(answer: PeerStatus) -> ProxyProbe | None:
+    """Returns that part of `of` alone. A verdict needs it for every pair of members."""
+    proxy = json_values.fields(json_values.fields(answer.body.get("pgctl")).get("proxy"))
+    failures = (json_values.texts(proxy.get(key)) for key in ProxyProbe._fields[1:])
+    return ProxyProbe(json_values.text(proxy.get("leader")) or "", *failures) if proxy else None
+
+
 def of(answer: PeerStatus) -> Inspection:
     """What a member has published."""
     own = json_values.fields(answer.body.get("pgctl"))
-    proxy = json_values.fields(own.get("proxy"))
-    failures = (json_values.texts(proxy.get(key)) for key in ProxyProbe._fields[1:])
     return Inspection(
         tuple(json_values.record(Subscription, each) for each in json_values.rows(own.get("async_subscriptions"))),
         {name: str(version) for name, version in json_values.fields(own.get("collations")).items()},
-        ProxyProbe(json_values.text(proxy.get("leader")) or "", *failures) if proxy else None,
+        proxy_probe(answer),
         json_values.text(own.get("installed")) or "",
         json_values.flag(own.get("new_binaries")),
         json_values.texts(own.get("unlogged_tables")),

@@ -12,7 +12,7 @@ _PORTS = (WRITE_PORT, POOLER_PORT)
 
 def _dead(reading: Reading, port: int) -> Mapping[str, list[str]]:
     """Address → who has probed it, if that port has led none of them to the present leader."""
-    probes = {each.name: inspection.of(each).proxy for each in reading.answers}
+    probes = {each.name: inspection.proxy_probe(each) for each in reading.answers}
     current = {name: probe for name, probe in probes.items() if probe and probe.leader == reading.last_leader}
     found = [probe.dead if port == WRITE_PORT else probe.dead_poolers for probe in current.values()]
     return {address: list(current) for dead in found for address in dead if all(address in each for each in found)}

@@ -5,12 +5,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
+from functools import cached_property
 from typing import NamedTuple
 
 from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
-from pgctl.model import data_assessment, election, failover_outcome, health
+from pgctl.model import data_assessment, diagnosis, election, failover_outcome, health
 from pgctl.model.cluster import Cluster
+from pgctl.model.diagnosis import Diagnosis
 from pgctl.model.failover_outcome import Outcome
 from pgctl.model.member import Member
 from pgctl.model.peer_status import PeerStatus
@@ -82,7 +84,7 @@ class LocalAgent:
     """Member → parameter → its value, and whether another file than the agent's sets it."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Reading:
     """Everything that was read. `answers` has each member that was asked, also those that did not answer."""
 
@@ -102,7 +104,7 @@ class Reading:
     own_etcd: bool = False
     """The DCS that does not answer is the etcd that `pgctl setup` runs."""
 
-    @property
+    @cached_property
     def by_name(self) -> Mapping[str, PeerStatus]:
         return {answer.name: answer for answer in self.answers}
 
@@ -115,7 +117,12 @@ class Reading:
         """The leader, or the last one if there is none; empty if that is unknown."""
         return health.last_leader(self.known) if self.known else ""
 
-    @property
+    @cached_property
+    def diagnoses(self) -> Mapping[str, Diagnosis]:
+        """What each member has found unsound."""
+        return {answer.name: diagnosis.of(answer) for answer in self.answers}
+
+    @cached_property
     def statuses(self) -> Mapping[str, PeerStatus]:
         """Each member's answer. Its key in the DCS stands in if it was not asked, or cannot be asked from here."""
         cut_off = not any(answer.body for answer in self.answers)

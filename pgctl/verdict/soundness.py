@@ -4,7 +4,7 @@ import json
 import shlex
 from collections.abc import Iterator
 
-from pgctl.model import diagnosis, inspection, quotes
+from pgctl.model import inspection, quotes
 from pgctl.model.diagnosis import Diagnosis, Edit, Limit
 from pgctl.model.member import State
 from pgctl.model.quotes import Subject
@@ -25,7 +25,7 @@ _WHO_USES = {
 
 def _diagnoses(reading: Reading) -> Iterator[tuple[str, Diagnosis]]:
     """Yields each running member's name and diagnosis. That of a server that is down is out of date."""
-    return ((answer.name, diagnosis.of(answer)) for answer in reading.answers if answer.state == State.RUNNING)
+    return ((name, own) for name, own in reading.diagnoses.items() if reading.by_name[name].state == State.RUNNING)
 
 
 def crashes(reading: Reading) -> Iterator[Fact]:
@@ -115,7 +115,7 @@ def _limit_fix(reading: Reading, name: str, limit: Limit) -> str:
 def volumes(reading: Reading) -> Iterator[Fact]:
     """Reports what `members.disks` does not: volumes of tablespaces and logs, and the inodes of all."""
     for answer in reading.answers:
-        for volume in diagnosis.of(answer).volumes:
+        for volume in reading.diagnoses[answer.name].volumes:
             remedy = f"on its host, make the file system of {volume.path} larger, or remove what is not needed there"
             if volume.place not in ("data", "pg_wal") and volume.total and volume.free / volume.total <= NO_SPACE:
                 problem = f"{answer.name} has {show_bytes(volume.free)} left for its {volume.place} in {volume.path}"
