@@ -93,9 +93,10 @@ class Inspector:
     def _renew(self) -> None:
         """Runs in a thread of the REST API, so that `pgctl status` shows a subscription as it is now."""
         published = self._services.published_state
+        self._publish()  # the request may wait neither for the catalogs nor for the end of its trials
         if published.last_view.server.phase is Phase.PRIMARY:
             self._read_catalogs(published.last_view, _ASKED)
-        self._publish()
+            self._publish()
 
     def _read_catalogs(self, view: View, good_for: float) -> None:
         """Keeps the last findings while the server cannot be asked, or should not be: a failure is no good news.

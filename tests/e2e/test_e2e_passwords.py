@@ -38,7 +38,8 @@ def forget_old(document: dict[str, object]) -> None:
 def break_sessions(cluster: Cluster) -> None:
     """Those of the agents and of the standby. They come back, so each was let in."""
     leader = cluster.wait_leader()
-    ours = "FROM pg_stat_activity WHERE application_name = 'pgctl heartbeat' OR backend_type = 'walsender'"
+    standbys = "backend_type = 'walsender' AND application_name <> 'pgctl replication'"  # that one is an agent's trial
+    ours = f"FROM pg_stat_activity WHERE application_name = 'pgctl heartbeat' OR {standbys}"
     before = {(name, *row) for name in cluster.names for row in cluster.query(name, f"SELECT pid {ours}")}
     assert len(before) == 2 * len(cluster.names) - 1
     for name in cluster.names:

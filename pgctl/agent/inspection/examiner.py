@@ -81,10 +81,11 @@ class Examiner:
         self._quotes = self._log.poll(view)
         if not is_askable(view):
             return
+        self._soundness.check_edits(self._services.server, view)
         clock, postmaster = self._services.clock, view.server.postmaster
         has_new_suspects = not {*self._log.suspect_pages} <= {*self._soundness.diagnosis.damaged_pages}
         if everything or has_new_suspects or self._own_schedule.is_due(postmaster, clock.now()):
-            self._examine_own_server(view)
+            self._examine_own_server()
             self._own_schedule.done(postmaster, clock.now() + _OWN_EVERY)
         if cluster is None:
             return
@@ -95,9 +96,9 @@ class Examiner:
             self._try_others(view, others)
             self._login_schedule.done(circumstances, clock.now() + _pause(before, self._trials.failed_logins))
 
-    def _examine_own_server(self, view: View) -> None:
+    def _examine_own_server(self) -> None:
         instance = self._services.server.configured()
-        self._soundness.check_files(instance, view)
+        self._soundness.check_files(instance)
         deadline = instance.after(_DATABASES_WITHIN)
         names = None
         with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=_QUERY_WITHIN) as conn:

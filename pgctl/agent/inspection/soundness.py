@@ -9,6 +9,7 @@ from pgctl.postgresql import data_check
 from pgctl.postgresql.config import edits, parameters
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.messages import tail
+from pgctl.postgresql.server import Server
 from pgctl.postgresql.sql import inspection
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
@@ -22,6 +23,7 @@ class Soundness:
 
     def __init__(self) -> None:
         self.diagnosis = Diagnosis()
+        self._stamp: object = None
         self._counted: tuple[ChecksumFailures, ...] = ()
         self._repaired: tuple[ChecksumFailures, ...] = ()
         """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
@@ -46,9 +48,15 @@ class Soundness:
         sound = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page))
         self.diagnosis = self.diagnosis._replace(sound_pages=sound)
 
-    def check_files(self, instance: Instance, view: View) -> None:
+    def check_files(self, instance: Instance) -> None:
         volumes = data_check.volumes(instance, tail.files(instance))
         self.diagnosis = self.diagnosis._replace(obstacles=data_check.obstacles(instance.data_dir), volumes=volumes)
-        if (conf := view.memory.conf) is not None:
+
+    def check_edits(self, server: Server, view: View) -> None:
+        """Looks for changes by hand if a file has changed. They may be overwritten soon, so every poll does that."""
+        stamp, conf = edits.stamp(), view.memory.conf
+        if stamp != self._stamp and conf is not None:
             with suppress(ServerError):
-                self.diagnosis = self.diagnosis._replace(edits=tuple(edits.find(instance, parameters.role_of(conf))))
+                changes = tuple(edits.find(server.configured(), parameters.role_of(conf)))
+                self.diagnosis = self.diagnosis._replace(edits=changes)
+                self._stamp = None if changes else stamp  # an edit may also end without a write, by new settings

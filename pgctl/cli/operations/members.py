@@ -37,7 +37,7 @@ SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutc
 NO_ADDRESS = "the address of its API is not known: look at pgctl-agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
 _POLL_INTERVAL = 1.0
-_TRIALS_TIMEOUT = 6.0
+_TRIALS_TIMEOUT = 9.0
 LONGEST = 7 * 86400.0
 """Seconds to wait for a clone or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
 _NO_PROGRESS_TIMEOUT = 90.0

@@ -42,6 +42,16 @@ def forget(path: Path) -> None:
     _written.pop(path, None)
 
 
+def stamp() -> tuple[tuple[int, int], ...]:
+    """Returns a value that changes with any of the files, and is cheap enough for every poll."""
+    stamps = []
+    for path in tuple(_written):
+        with suppress(OSError):
+            status = path.stat()
+            stamps.append((status.st_mtime_ns, status.st_size))
+    return tuple(stamps)
+
+
 def find(instance: Instance, role: str) -> Iterator[Edit]:
     """Yields an edit for each file whose settings are not those that the agent has written. Comments do not count."""
     by_key = {f"pg_{kind}": paths.lines(instance, kind) for kind in ("hba", "ident")} | {"parameters": paths.main(instance)}

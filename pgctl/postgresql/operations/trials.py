@@ -106,7 +106,9 @@ def _sqlstate(error: ServerError) -> str:
 
 
 def _said(error: ServerError) -> str:
-    """Returns the server's own words if it has refused the session, without libpq's account of the address."""
+    """Returns the error with the server's detail and hint, and without libpq's account of the address."""
+    message = str(error)
     if isinstance(error, SessionRefused):
-        return error.detail.partition(" failed: ")[2] or error.detail
-    return str(error)
+        message = error.detail.partition(" failed: ")[2] or error.detail
+    remarks = (line for line in str(error.__cause__).splitlines() if line.startswith(("DETAIL:", "HINT:")))
+    return " ".join((message, *dict.fromkeys(remarks)))

@@ -15,7 +15,7 @@ import pytest
 
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.primitives.errors import ConfigError, NoReply, NotSent
-from pgctl.primitives.net import Http, Tls, basic, json_body, responds
+from pgctl.primitives.net import Http, Tls, basic, is_own_address, json_body, responds
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, FakeClock, eventually
 
@@ -531,3 +531,8 @@ def test_a_program_that_hangs_does_not_respond() -> None:
         port = hanging.getsockname()[1]
         assert not responds("127.0.0.1", port, b"hello", Seconds(0.2))
     assert not responds("127.0.0.1", port, b"hello", Seconds(0.2)), "nobody is there"
+
+
+def test_an_address_of_this_host_is_known_as_its_own() -> None:
+    """The other one is reached over loopback too, but is on no interface."""
+    assert is_own_address("127.0.0.1") and not is_own_address("127.0.0.2")
