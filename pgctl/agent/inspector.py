@@ -39,6 +39,7 @@ class Inspector:
         self._examiner = Examiner(services)
         self._examining = threading.Lock()
         self._repeated_at = -_TRIALS_GOOD_FOR
+        self._is_repeating = False
         self._catalogs = Inspection()
         self._read: tuple[Postmaster | None, float] = None, 0.0
         self._hazard = ""
@@ -61,10 +62,17 @@ class Inspector:
 
     def _repeat_trials(self) -> None:
         """Runs in a thread of the REST API, so that `pgctl status` and a switchover know what works now."""
-        with self._examining:
-            if self._services.clock.now() - self._repeated_at >= _TRIALS_GOOD_FOR:
+        if self._services.clock.now() - self._repeated_at < _TRIALS_GOOD_FOR:
+            return
+        self._is_repeating = True
+        try:
+            self._publish()
+            with self._examining:
                 self._examine(requested=True)
-                self._repeated_at = self._services.clock.now()
+        finally:
+            self._repeated_at = self._services.clock.now()
+            self._is_repeating = False
+            self._publish()
 
     def _examine(self, *, requested: bool) -> None:
         published = self._services.published_state
@@ -85,6 +93,7 @@ class Inspector:
         postmaster = published.last_view.server.postmaster
         published.inspection = self._findings()._replace(
             hazard=self._hazard,
+            trials_under_way=self._is_repeating,
             installed=updates.installed_version(),
             new_binaries=postmaster is not None and updates.is_replaced(postmaster.pid),
             holds_address=all(self._held_address) and _holds_address(published.last_view.last_read),

@@ -52,6 +52,8 @@ class Inspection(NamedTuple):
     """Those of `diagnosis`, which are in every status so that the other members can look for a sound copy."""
     holds_address: bool = False
     """The virtual address is on an interface of its host."""
+    trials_under_way: bool = False
+    """Somebody has asked for new trials, and `failures` are still those of the last ones."""
     diagnosis: Diagnosis = Diagnosis()
     """What only the detailed status has. `to_mapping` and `of` leave it out."""
 
@@ -72,6 +74,7 @@ def to_mapping(found: Inspection) -> dict[str, object]:
         "hazard": found.hazard,
         "damaged_pages": [page._asdict() for page in found.damaged_pages],
         "holds_address": found.holds_address,
+        "trials_under_way": found.trials_under_way,
     }
     published = {name: value for name, value in fields.items() if value}
     if found.failures is not None:
@@ -100,4 +103,5 @@ def of(answer: PeerStatus) -> Inspection:
         trials.of(answer),
         tuple(json_values.record(Page, row) for row in json_values.rows(own.get("damaged_pages"))),
         json_values.flag(own.get("holds_address")),
+        json_values.flag(own.get("trials_under_way")),
     )

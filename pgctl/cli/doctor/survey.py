@@ -1,12 +1,14 @@
 """Reads all that the verdict needs: the DCS, every member at once, and etcd's members. Changes nothing."""
 
+from collections.abc import Mapping
 from datetime import UTC, datetime
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
 from pgctl.cli.views import without_store
-from pgctl.model import health
+from pgctl.model import health, inspection
 from pgctl.model.cluster import Cluster
+from pgctl.model.peer_status import PeerStatus
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
@@ -14,6 +16,8 @@ from pgctl.verdict import judge
 from pgctl.verdict.judge import Verdict
 from pgctl.verdict.reading import Reading
 
+_SLOW_TRIALS = 4.5
+"""Seconds. An answer that comes much later would look like one from a host whose clock is ahead."""
 _KNOCK = Seconds(0.5)
 """Time for a server to accept a connection."""
 
@@ -34,12 +38,26 @@ def with_answers(context: CommandContext, cluster: Cluster, within: float = 3.0,
     answers = context.client.status(
         api_urls, budget=budget, path=schema.with_trials(budget / 2) if trials else schema.DETAILED
     )
+    if trials and any(inspection.of(answer).trials_under_way for answer in answers):  # old outcomes are no good news
+        now = datetime.fromtimestamp(context.clock.wall(), UTC)
+        answers = _after_trials(context, dict(api_urls), answers)
     leader, answered = cluster.leader_member, {answer.name for answer in answers if answer.body}
     hidden = leader is not None and bool(answered) and leader.name not in answered
     listening = leader is not None and hidden and context.client.listens(leader.conn_url or "", _KNOCK)
     etcd = context.own_etcd
     votes = own_hosts.votes().read(context, etcd) if etcd else ()
     return Reading(cluster.scope, now, cluster, None, answers, None, votes, listening)
+
+
+def _after_trials(
+    context: CommandContext, api_urls: Mapping[str, str], answers: tuple[PeerStatus, ...]
+) -> tuple[PeerStatus, ...]:
+    """Asks once more, and waits longer for the trials. A member that has not answered is not waited for again."""
+    budget = context.budget(_SLOW_TRIALS)
+    urls = [(answer.name, api_urls[answer.name]) for answer in answers if answer.body]
+    again = context.client.status(urls, budget=budget, path=schema.with_trials(budget * 2 / 3))
+    by_name = {answer.name: answer for answer in again if answer.body}
+    return tuple(by_name.get(answer.name, answer) for answer in answers)
 
 
 def verdict(context: CommandContext, cluster: Cluster, *, quick: bool = False) -> Verdict:

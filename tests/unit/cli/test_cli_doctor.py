@@ -330,3 +330,11 @@ def test_the_end_of_a_certificate_is_read(tmp_path: Path) -> None:
     assert [round((end - now) / timedelta(days=1)) for end in certificates.ends(text)] == [10, 20000]
     with pytest.raises(ValueError):
         certificates.ends("-----BEGIN CERTIFICATE-----\nMAMCAQE=\n-----END CERTIFICATE-----")
+
+
+def test_a_member_whose_trials_have_not_ended_is_asked_again(prod: FakeCluster) -> None:
+    status, body = prod.agent("b").answers["GET", "/patroni"]
+    failure = {"trial": "database", "target": "shop", "message": "FATAL: no such locale"}
+    own = iter(({"failed_trials": [], "trials_under_way": True}, {"failed_trials": [failure]}))
+    prod.agent("b").answers["GET", "/patroni"] = lambda _: (status, {**body, "pgctl": next(own)})
+    assert found(prod)["database b"]["cause"] == "FATAL: no such locale"
