@@ -74,7 +74,8 @@ def loop_stuck(pulse: LeaseStatus) -> bool:
 def pause(pulse: LeaseStatus) -> float:
     """Seconds until the next renewal, after an answer. The cycle replaces a lease that has ended."""
     share = 1 / 4 if not pulse.after_readings else 9 / 20 if pulse.leading else 1 / 2
-    return max(SHORTEST, pulse.duration * share - pulse.took)
+    # A renewal that is put off until a reading must leave time for two requests, and for a second attempt.
+    return max(SHORTEST, pulse.duration / 4 - pulse.took, pulse.duration * share - 4 * pulse.took)
 
 
 def due_after_cycle(pulse: LeaseStatus, last: LeaseStatus) -> bool:
@@ -98,5 +99,5 @@ def budget(pulse: LeaseStatus, margin: float) -> Seconds:
     longest = max(SHORTEST, pulse.duration / 5)
     if not pulse.leading or pulse.now >= pulse.deadline:
         return Seconds(longest)
-    least = max(margin / 2, min(2 * pulse.took, 0.9 * margin))
+    least = max(margin / 2, min(3 * pulse.took, 0.9 * margin))
     return Seconds(min(longest, max(least, (pulse.deadline - pulse.now - 2 * margin) / 2)))

@@ -268,8 +268,8 @@ def test_a_renewal_pings_the_watchdog_and_the_leader_lock_ends_before_the_reset(
 
 def test_after_a_slow_renewal_the_next_one_begins_earlier_and_gets_longer():
     quick = LeaseStatus(Instant(100), 9, True, Instant(104.5), Instant(100), after_readings=True)
-    slow = replace(quick, took=0.9)
-    assert lease_renewal.pause(quick) - lease_renewal.pause(slow) == pytest.approx(0.9)
+    slow = replace(quick, took=0.45)
+    assert lease_renewal.pause(quick) - lease_renewal.pause(slow) == pytest.approx(4 * 0.45)
     assert lease_renewal.budget(quick, 1.5) < 0.9 < lease_renewal.budget(slow, 1.5) < 1.5, (
         "the fence needs a tick in each margin"
     )
