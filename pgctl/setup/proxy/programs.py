@@ -128,6 +128,15 @@ acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
         f"server {name} {_SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in proxy.hosts
     )
     # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
+    to_primary = f"""\
+{hop}
+    # In these versions the option can leave a client hanging that still waits for the server.
+.if version_before(2.7) || version_atleast(3.2)
+    default-server on-marked-down shutdown-sessions
+.endif
+    # No check watches sessions from before a reload: tcp-ut ends them.
+    {servers(MEMBER_PORT, "track is_primary/{} tcp-ut 30s")}
+    {_NOBODY} no-ssl"""
     return f"""\
 {_HEAD}global
     max-spread-checks 1ms
@@ -191,7 +200,7 @@ frontend pooler
 frontend again
     bind {_SOCKETS}/primary mode 600 accept-proxy
     use_backend pooled if {{ src {access.POOLER_SOURCE} }}
-    default_backend primary
+    default_backend awaited
 
 # Without a primary a new client waits here, for 30 s. HAProxy tries again after each `timeout connect`.
 backend waiting
@@ -204,14 +213,13 @@ backend primary
     # No client waits long for a lost host.
     timeout connect 250ms
     retries 120
-    {hop}
-    # In these versions the option can leave a client hanging that still waits for the server.
-.if version_before(2.7) || version_atleast(3.2)
-    default-server on-marked-down shutdown-sessions
-.endif
-    # No check watches sessions from before a reload: tcp-ut ends them.
-    {servers(MEMBER_PORT, "track is_primary/{} tcp-ut 30s")}
-    {_NOBODY} no-ssl
+    {to_primary}
+
+backend awaited
+    # All who have waited come at once. With a short timeout none of their TLS handshakes might end, however often they try.
+    timeout connect 3s
+    retries 10
+    {to_primary}
 
 backend pooled
     timeout connect 250ms

@@ -66,7 +66,7 @@ def stranded(sessions: str, former: Sequence[str]) -> list[str]:
     One that is still connecting (a state below 8) is spared: its next attempt finds the new primary, and HAProxy 3.0 would
     leave its client hanging.
     """
-    found = re.findall(r"(?m)^(0x[0-9a-f]+): .* be=(?:primary|pooled) srv=(\S+)(?!\S|.* scb=\[[0-7],)", sessions)
+    found = re.findall(r"(?m)^(0x[0-9a-f]+): .* be=(?:primary|awaited|pooled) srv=(\S+)(?!\S|.* scb=\[[0-7],)", sessions)
     return [session for session, server in found if server in former]
 
 

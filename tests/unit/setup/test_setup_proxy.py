@@ -153,7 +153,7 @@ def test_each_connection_to_a_member_has_its_own_user_timeout(layout):
     """HAProxy 2.6 ignores one in default-server, and a statement to a lost host then waits for a quarter of an hour."""
     (file,) = programs.files(programs.HAPROXY, THREE, SITE, layout)
     lines = [line for line in file.text.splitlines() if line.startswith("    server db3 192.0.2.3:5002 ")]
-    assert [line.partition(" tcp-ut ")[2] for line in lines] == ["30s", "5s", "30s"]
+    assert [line.partition(" tcp-ut ")[2] for line in lines] == ["30s", "30s", "5s", "30s"]
 
 
 @needs_haproxy

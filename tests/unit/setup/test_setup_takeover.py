@@ -31,6 +31,7 @@ CONFIGURATION = """\
 resolvers default
 defaults
     timeout connect 1m
+    timeout check 1m
     timeout client 1h
     timeout server 1h
 backend is_primary
