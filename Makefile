@@ -103,7 +103,7 @@ fuzz: venv
 
 bench:
 	@$(if $(PEER),(. scripts/lib.sh; command -v wrk >/dev/null || install_packages wrk) && PGCTL_PATRONI=$$(scripts/peer.sh) && export PGCTL_PATRONI &&) scripts/run.sh python -m bench$(if $(PEER),.peer) $(BENCH_ARGS)
-	@$(if $(PEER)$(BENCH_ARGS),,if [ "$$(id -u)" = 0 ]; then IP=4 scripts/hosts-test.sh downtime; else echo 'lost hosts were not measured: that needs root'; fi)
+	@$(if $(PEER)$(BENCH_ARGS),,if [ "$$(id -u)" = 0 ]; then IP=4 scripts/hosts-test.sh cost downtime; else echo 'idle and lost hosts were not measured: that needs root'; fi)
 
 services:
 	@scripts/packages.sh $(SERVICES)

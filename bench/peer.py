@@ -5,6 +5,7 @@ BENCH_ARGS="switchover list" plays these rows alone. `docs/reference/performance
 """
 
 import argparse
+import json
 import os
 import platform
 import re
@@ -35,7 +36,7 @@ SETTINGS: Mapping[str, Mapping[str, object]] = {
 }
 PATIENCE = 180.0
 """Seconds until a cluster of either kind is whole again."""
-SETTLED, IDLE, ALONE = 20.0, 30.0, 45.0
+SETTLED, IDLE, ALONE = 20.0, 60.0, 45.0
 """Seconds in which a new cluster comes to rest, for which idle agents are watched then, and for which an agent that was
 killed or frozen is left alone."""
 _MILLISECONDS = {"us": 0.001, "ms": 1.0, "s": 1000.0}
@@ -124,9 +125,22 @@ def idle(peer: Peer, _: int) -> Numbers:
     return ([(now - then) / 1000 * 60 / IDLE for now, then in zip(after, before, strict=True)],)
 
 
-def health_checks(peer: Peer, _: int) -> Numbers:
+def idle_at_equal_settings(peer: Peer, times: int) -> Numbers:
+    """As `idle`, while either kind has the settings of Patroni. The cluster has its own again afterwards."""
+
+    def use(settings: Mapping[str, object]) -> None:
+        changes = (f"--set={name}={json.dumps(settings[name])}" for name in SETTINGS[PATRONI])
+        peer.order("edit-config", *changes)
+
+    use(SETTINGS[PATRONI])
+    numbers = idle(peer, times)
+    use(SETTINGS[peer.kind])
+    return numbers
+
+
+def requests(path: str, peer: Peer, _: int) -> Numbers:
     """What the leader answers on 16 connections: requests a second, and milliseconds that 99 of 100 keep."""
-    address = f"http://127.0.0.1:{peer.plan.node(peer.wait_leader()).rest_port}/primary"
+    address = f"http://127.0.0.1:{peer.plan.node(peer.wait_leader()).rest_port}{path}"
     run = ["wrk", "--latency", "-t", "1", "-c", "16", "-d", "5", address]
     told = subprocess.run(run, capture_output=True, text=True, check=True).stdout
     rate, slow = re.search(r"Requests/sec:\s+(\S+)", told), re.search(r"99%\s+([\d.]+)(us|ms|s)", told)
@@ -147,6 +161,10 @@ def _without(harm: str) -> tuple[str]:
     return (f"{harm}: longest time without a write, s",)
 
 
+def _answers(path: str) -> tuple[str, str]:
+    return f"`GET {path}`: answers a second", f"`GET {path}`: 99 of 100 within, ms"
+
+
 def _alone(how: str) -> tuple[str, str]:
     left = f"agent {how}, and left so for {ALONE:.0f} s"
     return f"{left}: two writable servers, s", f"{left}: acknowledged writes lost"
@@ -155,7 +173,9 @@ def _alone(how: str) -> tuple[str, str]:
 ROWS: Mapping[str, Row] = {
     "memory": Row(memory, ("memory of an agent, with its fence, MiB",)),
     "idle": Row(idle, ("processor time of an idle agent in a minute, s",)),
-    "checks": Row(health_checks, ("`GET /primary`: answers a second", "`GET /primary`: 99 of 100 within, ms")),
+    "equal": Row(idle_at_equal_settings, ("the same, with Patroni's settings in both, s",)),
+    "checks": Row(partial(requests, "/primary"), _answers("/primary")),
+    "metrics": Row(partial(requests, "/metrics"), _answers("/metrics")),
     "list": Row(partial(command, "list"), ("`list`, ms",)),
     "help": Row(partial(command, "--help"), ("`--help`, ms",)),
     "switchover": Row(partial(outages, switch), _without("switchover")),

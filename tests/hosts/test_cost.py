@@ -1,0 +1,60 @@
+"""Measures what an idle host costs, and what the proxies add to a switchover: see bench/idle_host.py and bench/address.py.
+
+The cluster is first as the README installs it, then has all that docs/guide/production.md adds, and then two more hosts.
+ROUNDS=5 is the number of switchovers.
+"""
+
+import json
+import os
+import statistics
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from bench import idle_host, report
+from tests.hosts.machines import PROXIES, password_in
+
+_SETTLED = 20
+"""Seconds in which a cluster comes to rest after a change."""
+_WEBHOOK = "http://127.0.0.1:9/"
+"""A healthy cluster sends nothing, so nothing needs to listen."""
+
+
+def measure_idle(hosts, title):
+    next(iter(hosts)).await_healthy(etcd="etcd")
+    time.sleep(_SETTLED)
+    program = Path(idle_host.__file__).read_bytes()
+    with ThreadPoolExecutor() as threads:
+        shares = list(threads.map(lambda host: json.loads(host.run("python3 -", stdin=program)), hosts))
+    report.head(f"idle hosts, {title}")
+    for unit in shares[0]:
+        if any(each[unit] for each in shares):
+            report.row(f"pgctl-{unit}", [each[unit] for each in shares], unit="% of a core")
+    totals = [sum(each.values()) for each in shares]
+    report.row("agent and proxies", totals, unit="% of a core")
+    report.fact("their mean", f"{statistics.mean(totals):.2f} % of a core")
+
+
+def test_the_cost_of_idle_hosts_and_of_the_proxies_in_a_switchover(hosts):
+    db1, db2, db3, db4, db5 = hosts.boot(5, one_network=True)
+    three = (db1, db2, db3)
+    hosts.set_up()
+    measure_idle(three, "three, as installed")
+
+    hosts.install_packages(f"{PROXIES} pgbackrest")
+    virtual = hosts.address(50)
+    password = password_in(db1.run(f"pgctl setup --yes --virtual-address {virtual} --pooler --database shop"))
+    db1.run(f"pgctl edit-config --force -q -s restore_test_interval=0 -s notify.url={_WEBHOOK}")
+    db1.run("install -d -o postgres /srv/backups && pgctl backup enable /srv/backups")
+    measure_idle(three, "three, with address, pooler, backups and alerts")
+
+    db1.sql("create table rows (n bigint); grant all on rows to shop", "shop")
+    options = f"--hosts {' '.join(host.address for host in three)} --virtual-address {virtual}"
+    options += f" --count {os.environ.get('ROUNDS') or 5}"
+    # Each of its waits has a deadline.
+    assert hosts.spawn(f"PGPASSWORD={password} {sys.executable} -u -m bench.address {options}").wait() == 0
+
+    for host in (db4, db5):
+        host.join(db1.new_token())
+    measure_idle(hosts, "five, with the same")
