@@ -58,7 +58,7 @@ part_etcd() { with etcd "$1" -k etcd tests/contract tests/e2e/test_e2e_stores.py
 # shellcheck disable=SC2046
 part_pgbackrest() { need_emulators && with pgbackrest "$1" $(grep -l 'which("pgbackrest")' tests/e2e/test_*.py); }
 part_haproxy() { with haproxy "$1" tests/unit/setup/test_setup_takeover.py tests/e2e/test_e2e_haproxy.py tests/e2e/test_e2e_pgbouncer.py; }
-part_pgbouncer() { with pgbouncer "$1" tests/e2e/test_e2e_pgbouncer.py; }
+part_pgbouncer() { with pgbouncer "$1" tests/e2e/test_e2e_pgbouncer.py tests/e2e/test_e2e_drivers.py; }
 
 # In a copy of the checkout, which gets a virtual environment of its own.
 part_python() (
