@@ -28,7 +28,7 @@ def of(world: Any) -> tuple[frozenset[str] | None, frozenset[str]]:
 
 
 def last_copies(world: Any, log: list[int]) -> int:
-    """How many acknowledged commits of a discarded log are on no host that is up. Those that a promotion gave up are left
+    """How many acknowledged commits of a discarded log are on no host that is up. Those that a failover gave up are left
     out: the latest primary never had them.
     """
     running = (server for server in world.servers.values() if not server.vanished)
@@ -36,7 +36,7 @@ def last_copies(world: Any, log: list[int]) -> int:
     latest = next((event for event in reversed(world.record.events) if isinstance(event, WritesBegan)), None)
     if not only_here or latest is None or Mode.STANDBY in world.record.modes:
         return 0
-    since = {number for at, number, _ in world.record.acknowledged if at >= latest.at}
+    since = {number for at, number, member in world.record.acknowledged if at >= latest.at and member == latest.member}
     acknowledged = {number for _, number, _ in world.record.acknowledged}
     return len(only_here & acknowledged & since.union(latest.log))
 
