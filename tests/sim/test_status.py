@@ -28,7 +28,7 @@ def plan(seed: int) -> Plan:
         Act(rng.uniform(2, 14), kind, member, lost.at + lost.lasts, rng.choice(NAMES))
         for kind, member in rng.sample(troubles, rng.randint(0, 2))
     )
-    return replace(drawn, acts=(*sorted(before, key=lambda act: act.at), lost), asks_status=True)
+    return replace(drawn, members=NAMES, voters=(), acts=(*sorted(before, key=lambda act: act.at), lost), asks_status=True)
 
 
 @pytest.mark.sim

@@ -13,8 +13,8 @@ from tests.sim.modes import Mode, drawable
 from tests.sim.postgres_model import Server
 from tests.sim.shrink import shorter
 
-SEEDS = range(2 * len(swarm.STORIES))
-"""Each story once, and as many histories without one."""
+SEEDS = range(20)
+"""The even ones tell each story."""
 
 
 @pytest.mark.sim
@@ -36,6 +36,7 @@ def test_the_seeds_play_what_setup_makes_and_other_combinations():
     assert sum((plan.mode, plan.beside) == (Mode.SYNCHRONOUS, (Mode.FAILSAFE,)) for plan in plans) >= 5
     assert any(plan.mode is Mode.QUORUM and {Mode.STRICT, Mode.FAILSAFE} <= {*plan.beside} for plan in plans)
     assert {(len(plan.members), len(plan.voters)) for plan in plans} == {(3, 0), (5, 5), (2, 3)}
+    assert len(SEEDS) >= 2 * len(swarm.STORIES)
     assert {act.kind for plan in plans for act in plan.acts} <= drawable(Mode.SWARM)
 
 
