@@ -197,21 +197,19 @@ class RequestHandler:
 
     def _scrape(self, request: HttpRequest) -> Steps[Reply]:
         """Answers `/metrics`. Scrapes that share WAL positions also share their text, whose verdict is costly."""
-        if reply := self._last_metrics():
-            return reply
+        last, arrived = self._scraped, self.clock.now()
+        recent = last is not None and arrived - min(last.at, self._asked_at) < _FOR_METRICS
+        if last is not None and recent and last.snapshot == self._published_state.read():
+            return last.reply
         yield from self._with_positions(request, _FOR_METRICS)
-        return (yield from self._in("documents", lambda: self._last_metrics() or self._render_metrics()))
+        return (yield from self._in("documents", partial(self._metrics_after, self.clock.now())))
 
-    def _last_metrics(self) -> Reply | None:
-        """Returns the last answer if it and its positions are recent, and nothing else was published since."""
-        last = self._scraped
-        if last is None or self.clock.now() - min(last.at, self._asked_at) >= _FOR_METRICS:
-            return None
-        return last.reply if last.snapshot == self._published_state.read() else None
-
-    def _render_metrics(self) -> Reply:
-        snapshot, now = self._published_state.read(), self.clock.now()
-        self._scraped = _Scrape(now, snapshot, Reply(200, metrics.render(snapshot, now), metrics.TYPE))
+    def _metrics_after(self, moment: Instant) -> Reply:
+        """Returns metrics that were read after that moment. One text serves all scrapes that have waited for it."""
+        if self._scraped is None or self._scraped.at <= moment:
+            now = self.clock.now()
+            snapshot = self._published_state.read()
+            self._scraped = _Scrape(now, snapshot, Reply(200, metrics.render(snapshot, now), metrics.TYPE))
         return self._scraped.reply
 
     def _await_primary(self) -> Steps[None]:

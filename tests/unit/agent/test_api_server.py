@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import resource
 import select
 import shutil
@@ -921,6 +922,18 @@ def test_an_unexpected_error_is_answered_and_logged(timed: Site, caplog: pytest.
 def test_metrics_of_a_server_that_was_promoted_meanwhile_wait_for_the_cycle(site: Site) -> None:
     site.services.server.positions = lambda _: Positions(Phase.STANDBY, start_time(), Lsn(7))
     assert position(site.send(METRICS)) == snapshots.END
+
+
+def test_scrapes_share_a_text_only_while_nothing_changes(timed: Site) -> None:
+    timed.services.server.positions = lambda _: Positions(Phase.PRIMARY, start_time(), snapshots.END)
+    lease_left = re.compile(rb"\npgctl_lease_seconds_left\S* (\S+)")
+    first = lease_left.search(timed.send(METRICS))[1]
+    timed.pass_time(0.05)
+    assert lease_left.search(timed.send(METRICS))[1] == first
+    timed.pass_time(1)
+    assert lease_left.search(timed.send(METRICS))[1] != first
+    timed.lease.give_up()
+    assert lease_left.search(timed.send(METRICS))[1] == b"0.0"
 
 
 def received(site: Site) -> int:
