@@ -1,7 +1,7 @@
 """What PostgreSQL or one of its programs said when it failed, as an agent publishes it and as people read it. Pure."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import NamedTuple
@@ -19,6 +19,8 @@ _ASSIGNED_SECRET = rf"(?i)((?:pass(?:word|wd|phrase)?|secrets?|token|key|key[-_]
 _PASSWORD_IN_URL = r"(://[^\s:/@]*:)[^\s@]+(?=@)"
 _RECENT = 60.0
 """Seconds. If a message has not been repeated for longer, the time of its last repetition is shown too."""
+_ONE_ATTEMPT = 8.0
+"""Seconds. The messages of one attempt are read within two polls."""
 _LATEST_TIME = 2.0**35
 
 
@@ -70,6 +72,12 @@ def of(answer: PeerStatus | None, *subjects: Subject) -> tuple[Quote, ...]:
     own = json_values.fields(answer.body.get("pgctl")) if answer else {}
     published = (json_values.record(Quote, row) for row in json_values.rows(own.get("quotes")))
     return tuple(quote for quote in published if quote.subject in subjects and quote.message)
+
+
+def of_last_attempt(quotes: Sequence[Quote]) -> list[Quote]:
+    """Returns the quotes that were repeated last. The others belong to an earlier trouble, which may be over."""
+    newest = max((quote.last for quote in quotes), default=0.0)
+    return [quote for quote in quotes if newest - quote.last <= _ONE_ATTEMPT]
 
 
 def show(quotes: Iterable[Quote], now: datetime) -> str:

@@ -70,7 +70,7 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
     tried = (
         each for each in trials.of(answer) or () if (each.trial, each.target) == (Trial.REPLICATION, cluster.leader_name)
     )
-    return quotes.show(logged, reading.now) or next((failure.message for failure in tried), "")
+    return quotes.show(quotes.of_last_attempt(logged), reading.now) or next((failure.message for failure in tried), "")
 
 
 def _without_leader(cluster: Cluster, reading: Reading) -> str:

@@ -22,6 +22,7 @@ _LEVELS = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
 _CHILD = r'(?:%s|[\w -]+(?: "[^"]*")?) \(PID \S+\)'
 _KILLED = rf"{_CHILD} was terminated by signal"
 _EXITED = rf"{_CHILD} exited with exit code"
+_POSTMASTER_ENDS = "database system is shut down"
 _ARCHIVER = r"archive command (?:failed|was terminated|exited)"
 _TROUBLE = r"could not|cannot|invalid|incorrect|unexpected|out-of-sequence|new timeline|WAL file is|hot standby is not"
 """How a message below FATAL begins if it reports a failure."""
@@ -44,6 +45,7 @@ def pick(entries: Sequence[Entry], language: Language, secrets: Sequence[str] = 
     originals = [language.original(entry.message) for entry in candidates]
     exits = (entry.message for entry, original in zip(candidates, originals, strict=True) if re.match(_EXITED, original))
     ended = {int(pid) for message in exits for pid in re.findall(r"PID:? ?(\d{1,9})", message)}
+    ended |= {entry.pid for entry, original in zip(candidates, originals, strict=True) if original == _POSTMASTER_ENDS} - {0}
     for entry, original in zip(candidates, originals, strict=True):
         subject = _subject(entry, original, has_ended=entry.pid in ended)
         if subject is None:
@@ -79,7 +81,8 @@ def _subject(entry: Entry, original: str, *, has_ended: bool) -> Subject | None:
         return None
     of_replication = re.search(_OF_REPLICATION, re.sub(r'".*"', "", original)) is not None
     if entry.severity == "FATAL":
-        is_own = bool(entry.process) or entry.of_session is False or has_ended or of_replication
+        of_wal_file = "pg_wal/" in entry.message and re.match(_TROUBLE, original) is not None
+        is_own = bool(entry.process) or entry.of_session is False or has_ended or of_replication or of_wal_file
         return Subject.SERVER if is_own else None
     is_own = bool(entry.process) or (of_replication and entry.severity != "ERROR")
     return Subject.SERVER if is_own and re.match(_TROUBLE, original) else None

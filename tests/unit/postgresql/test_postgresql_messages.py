@@ -69,6 +69,16 @@ def test_a_message_that_nobody_has_listed_is_quoted_if_the_postmaster_names_its_
     assert picked(text) == [Quote("server", 'FATAL: directory "/fast" does not exist', "", "Create this directory.")]
 
 
+def test_the_postmasters_own_last_word_is_quoted():
+    text = log((1, 'FATAL:  could not open directory "pg_notify"'), (1, "LOG:  database system is shut down"))
+    assert picked(text) == [Quote("server", 'FATAL: could not open directory "pg_notify"')]
+
+
+def test_a_receiver_that_cannot_write_is_quoted():
+    text = log((7, 'FATAL:  could not create file "pg_wal/xlogtemp.7"'), (9, 'FATAL:  role "pg_wal/" does not exist'))
+    assert picked(text) == [Quote("server", 'FATAL: could not create file "pg_wal/xlogtemp.7"')]
+
+
 def test_what_a_sound_server_logs_is_no_complaint():
     text = log(
         (7, "LOG:  invalid record length at 0/3000060: wanted 24, got 0"),

@@ -54,6 +54,12 @@ def test_a_failed_clone_is_quoted_once_and_its_hint_is_the_fix():
     assert finding.cause == f"{SINCE}, 4 times: pg_basebackup failed: could not open lost+found"
 
 
+def test_the_message_of_an_earlier_trouble_is_not_quoted_beside_a_new_one():
+    panic = {"subject": "crash", "message": "PANIC: wrong magic", "first": THEN + 20, "last": THEN + 20}
+    (finding,) = findings(site.changed(healthy(), "c", state="start failed"), c={"quotes": [REFUSED, panic]})
+    assert finding.cause.endswith("PANIC: wrong magic") and len(finding.cause_lines) == 1
+
+
 def test_a_quote_of_any_content_stays_one_line_each():
     odd = {"subject": "server", "message": "FATAL: a\nerror: b", "first": 1e300, "last": 1e300, "times": "x", "detail": 7}
     (finding,) = findings(site.changed(healthy(), "c", replication_state=None), c={"quotes": [odd, 5]})
