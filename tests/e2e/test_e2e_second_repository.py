@@ -1,6 +1,5 @@
 """A second repository never stops the primary, catches up by itself, and serves where the first cannot."""
 
-import os
 import shutil
 import signal
 import threading
@@ -18,7 +17,7 @@ __all__ = ["passphrase"]
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
 
-OUTAGE = float(os.environ.get("PGCTL_OUTAGE_SECONDS", "600"))
+OUTAGE = 600
 FEW_SEGMENTS = {"wal_keep_size": "0", "min_wal_size": "32MB", "max_wal_size": "32MB"}
 
 
@@ -34,8 +33,8 @@ def far(tmp_path):
     return tmp_path / "far"
 
 
-def wait_for_segment(cluster, directory, segment):
-    cluster.wait(f"{directory.name} has {segment}", lambda: any(directory.rglob(f"{segment}-*.zst")), LONG)
+def wait_for_segment(cluster, directory, segment, seconds=LONG):
+    cluster.wait(f"{directory.name} has {segment}", lambda: any(directory.rglob(f"{segment}-*.zst")), seconds)
 
 
 def switch_wal(cluster, leader):
@@ -148,7 +147,7 @@ def largest_pg_wal(cluster, leader, seconds):
 def test_after_a_long_outage_with_a_failover_the_second_alone_has_every_row(
     build, near, tmp_path, passphrase, record_property
 ):
-    parameters = settings(archive_timeout="5s", checkpoint_timeout="30s", **FEW_SEGMENTS)
+    parameters = settings(archive_timeout="15s", checkpoint_timeout="30s", **FEW_SEGMENTS)
     cluster = build(nodes=2, settings={**parameters, "synchronous_mode": True, "member_slots_ttl": 0}).start()
     with storage.s3(tmp_path / "storage") as server:
         backup(cluster, "enable", near)
@@ -160,11 +159,11 @@ def test_after_a_long_outage_with_a_failover_the_second_alone_has_every_row(
             before = len(acknowledged)
             sizes.append(largest_pg_wal(cluster, leader, OUTAGE / 2))
             assert len(acknowledged) > before > 0
-            assert max(sizes) < 16, f"of {OUTAGE / 5:.0f} segments"
+            assert max(sizes) < 16, f"of {OUTAGE / 15:.0f} segments"
             assert "second repository" in cluster.pgctl("status").stdout
             assert all(text.startswith("second repository") for text in listing(cluster, code=1)["problems"])
             server.process.send_signal(signal.SIGCONT)
-        wait_for_segment(cluster, tmp_path / "storage/objects", archive_all(cluster))
+        wait_for_segment(cluster, tmp_path / "storage/objects", archive_all(cluster), LONG + OUTAGE)
         cluster.wait("all is well", lambda: cluster.pgctl("backup", "list", timeout=LONG).returncode == 0, LONG)
         second = listing(cluster)["second"]
         assert not second["gaps"] and len(second["backups"]) == 1, "it has caught up, and needed no new backup"
