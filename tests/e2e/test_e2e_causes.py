@@ -10,6 +10,7 @@ from pathlib import Path
 import psycopg2
 import pytest
 import urllib3
+import yaml
 
 from tests import process
 from tests.e2e import editing
@@ -80,7 +81,9 @@ def test_the_api_refuses_a_switchover_by_new_trials_too(build):
     cluster.query(leader, "ALTER ROLE replicator NOREPLICATION")
     cluster.wait_replayed(leader)
     url = f"http://127.0.0.1:{cluster.plan.node(leader).rest_port}/switchover"
-    answer = urllib3.request("POST", url, json={"leader": leader, "candidate": standby}, timeout=60)
+    account = yaml.safe_load(Path(cluster.plan.ctl_file).read_text())["ctl"]["authentication"]
+    login = urllib3.make_headers(basic_auth=f"{account['username']}:{account['password']}")
+    answer = urllib3.request("POST", url, json={"leader": leader, "candidate": standby}, headers=login, timeout=60)
     assert (answer.status, cluster.leader()) == (412, leader)
     run_advice(cluster, await_finding(cluster, "replication-login")["remedy"])
     await_healthy(cluster)
@@ -145,7 +148,7 @@ def test_a_change_by_hand_is_kept_by_the_printed_command(build):
         edited.write("host all all 192.0.2.0/24 ldap ldapbindpasswd=s3cr3t\n")
     finding = await_finding(cluster, "hand-edit")
     assert "s3cr3t" not in json.dumps(finding)
-    run_advice(cluster, finding["remedy"].split("`")[-2])
+    run_advice(cluster, finding["remedy"].split("`")[-2], "--force")
     await_healthy(cluster)
 
 
