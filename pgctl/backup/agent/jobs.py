@@ -23,6 +23,9 @@ from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 
+restored_from: list[str] = []
+"""The archive of this agent's last restore, for the command: the result of a job is gone after one cycle."""
+
 
 def in_place(steps: Steps, job: Recover) -> str:
     """Without `job.line` the backup is restored already, and an interrupted replay continues."""
@@ -71,6 +74,7 @@ def _from_any_archive(steps: Steps, job: Recover, line: TimelineHistory, restore
         wanted = base_backup.prepare(instance, goal, source)
         log.info("restoring the backup %s from %s", wanted.backup.label, source)
         restore(wanted)
+        restored_from[:] = [str(source)]
         return source
 
     try:

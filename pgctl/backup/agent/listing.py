@@ -7,7 +7,7 @@ from dataclasses import replace
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.workers.long_commands import Document, LongCommands
 from pgctl.backup import repository
-from pgctl.backup.agent import dry_run
+from pgctl.backup.agent import dry_run, jobs
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.source import Source
@@ -28,6 +28,8 @@ _FIRST = 10.0
 def answer(runner: LongCommands, command: Command) -> Document:
     if command.body.get("links"):
         return _links(runner)
+    if command.body.get("used"):
+        return {"used": "".join(jobs.restored_from)}
     goal, check = command.body.get("goal"), command.body.get("check")
     if not isinstance(goal, Goal):
         return write_backups(read(runner.server, runner.stopped))

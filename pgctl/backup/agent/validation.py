@@ -44,11 +44,12 @@ def recover(change: ChangeRequest) -> AcceptedCommand:
 def backups(change: ChangeRequest) -> AcceptedCommand:
     """With `to` the answer names the timeline of that time. With `check` too, the recovery to it is checked instead.
 
-    With `links` the answer lists what in this member's data acts on other systems.
+    With `links` the answer lists what in this member's data acts on other systems. With `used` it names the archive
+    of the last restore.
     """
     body, view = body_of(change, required=False), change.snapshot.view
     if "to" not in body:
-        return accepted(change, {"links": flag(body, "links")}, BACKUPS_WITHIN)
+        return accepted(change, {name: flag(body, name) for name in ("links", "used")}, BACKUPS_WITHIN)
     cluster = cluster_of(change)
     goal = Goal(
         _target(change, body),

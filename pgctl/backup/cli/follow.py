@@ -119,13 +119,12 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
 
 
 def print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:
-    """With two repositories the member may have gone on to the other one. The result of its job says which has served."""
+    """With two repositories the member may have gone on to the other one, so it is asked which has served."""
     if not repository.in_use(cluster.settings, Ordinal.SECOND):
         return
-    (explanation,) = member_operations.explain(context, member)
-    job = json_values.fields(explanation.get("job"))
-    if job.get("name") == "recover" and job.get("ok"):
-        context.print_progress(member.name, str(job.get("progress")))
+    result = member_operations.call(context, member, "POST", schema.BACKUPS, {"used": True})
+    if used := json_values.text(json_values.fields(json_values.load(result.body)).get("used")):
+        context.print_progress(member.name, f"restored from {used}")
 
 
 def last_recovery(context: CommandContext, member: Member) -> str:
