@@ -359,15 +359,16 @@ class LocalServer:
     def _take_out_of_service(self, replacing: Replacement | None) -> None:
         """Empties the data directory. Its data are kept for the time of a clone, or else for good."""
         server = self.model
+        incomplete = server.incomplete
         if replacing is not None:
-            if server.incomplete:
+            if incomplete:
                 server.put_back_replaced()
             self.remove_replaced_data()
             server.replaced, server.replaced_end, server.cloning = server.snapshot(), replacing.wal_end, True
             server.replaced.incomplete = server.incomplete
         elif not self.node.mutation.sets_nothing_aside:
             server.set_aside.append(server.wal)
-        self._observer.removes_data()
+        self._observer.removes_data(incomplete=incomplete)
         server.empty()
 
     def clone(self, source: Upstream | None, conf: ServerConfig, *, replacing: Replacement | None = None) -> None:

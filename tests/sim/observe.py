@@ -246,8 +246,8 @@ class Observer:
         world = self._world
         world.note(LogDiscarded(world.now, self._node.name, spread.last_copies(world, log), self._node.loss_accepted))
 
-    def removes_data(self) -> None:
-        """The running job has moved the data out of the way of a clone."""
+    def removes_data(self, *, incomplete: bool) -> None:
+        """The running job has moved the data out of the way of a clone. `incomplete`: it found them unusable."""
         world, server, job = self._world, self._node.server, self._job
         self.gives_up_data()
         if job.loss_accepted:
@@ -257,7 +257,7 @@ class Observer:
         source = world.servers[job.source.name]
         followed = {source.timeline, *dict(source.switches)}
         diverged = source.wal[: len(server.wal)] != server.wal or server.timeline not in followed
-        diverged = diverged or server.incomplete or server.identifier != source.identifier
+        diverged = diverged or incomplete or server.identifier != source.identifier
         lost = 0 if server.unopened else len(set(server.wal) - elsewhere)
         leads = stored.holder(world.shared_store) == server.name
         world.note(DataRemoved(world.now, server.name, job.rule, leads, job.requested, diverged, lost))
