@@ -26,8 +26,10 @@ class Wire:
     def __init__(self, accepted: socket.socket, context: ssl.SSLContext | None, clock: Clock) -> None:
         """Raises OSError if the client is gone."""
         accepted.setblocking(False)
-        accepted.getpeername()  # `wrap_socket` would fail for a connection that was reset too, but leave it open
-        self.socket = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False) if context else accepted
+        self.socket = accepted
+        if context is not None:
+            accepted.getpeername()  # `wrap_socket` would fail for a connection that was reset too, but leave it open
+            self.socket = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False)
         self._clock = clock
         self._until = Instant(0)
         self._input = bytearray()
