@@ -27,7 +27,8 @@ class Obstacle(NamedTuple):
 
     def as_mapping(self) -> dict[str, object]:
         """The object in JSON and YAML."""
-        return {**self.finding._asdict(), "way": self.way}
+        fields = {name: value for name, value in self.finding._asdict().items() if name != "cause"}  # no server is quoted
+        return {**fields, "way": self.way}
 
 
 class Check(NamedTuple):
