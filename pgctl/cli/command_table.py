@@ -33,7 +33,7 @@ CONTROL = {
     "edit-config": ("control.edit_config:edit_config", "Change the cluster-wide settings."),
     "restart": ("control.restart:restart", "Restart the servers, the leader's last."),
     "reload": ("control.reload:reload", "Make members read their configuration files again."),
-    "reinit": ("control.reinit:reinit", "Delete a member's data and clone it again."),
+    "reinit": ("control.reinit:reinit", "Replace a member's data by a new clone."),
     "pause": ("control.pause:pause", "Turn automatic failover off (maintenance mode)."),
     "resume": ("control.pause:resume", "Turn automatic failover on again."),
     "flush": ("control.flush:flush", "Cancel a scheduled restart or switchover."),
