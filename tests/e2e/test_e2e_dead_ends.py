@@ -44,7 +44,7 @@ def test_no_standby_is_promoted_beside_a_primary_whose_lock_vanished_early(build
     cluster.wait_settled()
     cluster.signal_agent(leader, signal.SIGSTOP)
     cluster.end_lease(leader)
-    cluster.wait("the standby waits", lambda: "race.28" in cluster.log(standby))
+    cluster.wait("the standby waits", lambda: "race.27" in cluster.log(standby))
     assert cluster.writable(leader) and not cluster.writable(standby)
     cluster.lose_host(leader)
     assert cluster.wait_leader(other_than=leader) == standby

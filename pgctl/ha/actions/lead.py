@@ -6,7 +6,6 @@ server can accept writes, and disarmed only when it cannot. The leader lock is r
 
 from dataclasses import replace
 
-from pgctl.ha import early_loss, vacancy
 from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
@@ -369,13 +368,6 @@ def follow(view: ReadView) -> Plan:
 
 def unblock_replay(view: ReadView) -> Plan:
     return reconcile.add(follow_soon(view), EndReplayBlockers(), reason=holdups.show(view.server.replay_blockers))
-
-
-def wait_out_lease(view: ReadView) -> Plan:
-    """Asks the former leader again soon: after a release its answer ends the wait."""
-    wake_in = FETCHED if vacancy.duration(view) < 1.0 else SOON
-    reason = f"for {show_seconds(early_loss.time_to_wait(view))} more"
-    return replace(follow_soon(view), wake_in=wake_in, reason=reason)
 
 
 def follow_soon(view: ReadView) -> Plan:

@@ -180,21 +180,13 @@ def free_to_lead(view: ReadView) -> bool:
 
 
 @fact(
-    "the DCS has lost its keys, and the former leader may still accept writes",
+    "the DCS has lost the leader lock before its lease ended, and the former leader may still accept writes",
     "the lease of the former leader has ended",
 )
-def former_leader_may_accept_writes(view: View) -> bool:
-    return vacancy.may_accept_writes(view)
-
-
-@fact(
-    "the leader lock has vanished before its lease ended, and its holder may still accept writes",
-    "the leader lock has not vanished early, or its holder accepts no writes",
-)
-def lock_vanished_early(view: ReadView) -> bool:
-    """A member that takes no part in the election asks no other, and has nothing to wait for."""
+def former_leader_may_accept_writes(view: ReadView) -> bool:
+    """The DCS has lost all its keys, or that lease alone. A member that asks no other does not wait for the latter."""
     takes_part = view.peers is not None or asked_to_lead(view)
-    return takes_part and early_loss.time_to_wait(view) > 0
+    return vacancy.may_accept_writes(view) or (takes_part and early_loss.time_to_wait(view) > 0)
 
 
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)

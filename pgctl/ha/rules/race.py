@@ -19,15 +19,9 @@ RACE = (
     ),
     rule(
         "race.27",
-        "the DCS has lost its keys, and the former leader may still accept writes: wait until its lease ends",
+        "the DCS has lost the leader lock early, and the former leader may still accept writes: wait until its lease ends",
         [leadership.former_leader_may_accept_writes],
         lead.follow_soon,
-    ),
-    rule(
-        "race.28",
-        "the leader lock has vanished early, and its holder is not known to have stopped: wait until its lease ends",
-        [leadership.lock_vanished_early],
-        lead.wait_out_lease,
     ),
     rule(
         "race.30",
