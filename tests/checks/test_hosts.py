@@ -15,5 +15,5 @@ def test_each_part_runs_over_ipv4_and_three_also_over_ipv6():
 
     parts = set(output("scripts/hosts-test.sh", "--list").split())
     collected = output(sys.executable, "-m", "pytest", "--collect-only", "-q", "tests/hosts").replace("_", "-")
-    assert set(re.findall(r"test-([\w-]+)\.py::.*\[IPv4\]", collected)) == parts
-    assert set(re.findall(r"test-([\w-]+)\.py::.*\[IPv6\]", collected)) == {"address", "members", "quorum"}
+    assert set(re.findall(r"test-([\w-]+)\.py::.*\[IPv4\b", collected)) == parts
+    assert set(re.findall(r"test-([\w-]+)\.py::.*\[IPv6\b", collected)) == {"address", "members", "quorum"}

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.postgresql.operations import remove_data
 from tests import process
 from tests.e2e.editing import edit
 
@@ -190,14 +191,20 @@ def test_what_data_that_is_gone_left_in_other_places_keeps_no_copy_away(build, t
     assert list(tmp_path.glob("copied.left-*/PG_*"))
 
 
-@pytest.mark.xdist_group("small disk")
-def test_a_volume_of_its_own_is_not_set_aside(build):
-    """It cannot be renamed: what only this member has stays where it is, and is told, until somebody orders a copy."""
-    volume = os.environ.get("PGCTL_SMALL_DISK")
-    if not volume:
+@pytest.fixture
+def volume():
+    """The small disk, which is empty before and after. Name it before `build`, so that the cluster has stopped by then."""
+    path = os.environ.get("PGCTL_SMALL_DISK")
+    if not path:
         pytest.skip("needs a small disk, which `make test` as root mounts")
-    for left in Path(volume).iterdir():
-        shutil.rmtree(left)
+    remove_data.empty(Path(path), keep=frozenset())
+    yield path
+    remove_data.empty(Path(path), keep=frozenset())
+
+
+@pytest.mark.xdist_group("small disk")
+def test_a_volume_of_its_own_is_not_set_aside(volume, build):
+    """It cannot be renamed: what only this member has stays where it is, and is told, until somebody orders a copy."""
     cluster = build(nodes=2)
     small = {"min_wal_size": "32MB", "max_wal_size": "32MB", "wal_keep_size": "16MB"}
     settings = {**cluster.plan.dcs_settings, "postgresql": {"parameters": small, "use_pg_rewind": False}}

@@ -7,4 +7,4 @@ from pgctl.model.member import Member, MemberName
 
 def test_a_reinit_names_the_members_in_the_order_given() -> None:
     members = tuple(Member(MemberName(name)) for name in "bcdefgh")
-    assert "b, c, d, e, f, g, h" in forecast.of_reinit(Cluster("prod", members=members), members, {}).loss
+    assert "b, c, d, e, f, g, h" in forecast.of_reinit(Cluster("prod", members=members), members, {}, {}).loss

@@ -60,7 +60,7 @@ def test_a_standby_that_cannot_reconnect_after_an_update_is_restarted_and_not_cl
     prod.member("b", replication_state="in archive recovery")
     reports(prod, "b", version="1.0.0", new_binaries=replaced)
     said = " ".join(prod.run("status").stdout.split())
-    assert ("pgctl restart prod b" in said, "reinit" in said) == (replaced, not replaced), said
+    assert ("pgctl restart prod b" in said, "reinit" in said) == (replaced, False), said
 
 
 def test_an_agent_restarts_after_its_server_has_shown_that_the_binaries_start(prod: FakeCluster) -> None:
