@@ -72,6 +72,11 @@ def observe(view: View) -> LeaderLease:
     return known if leader is None or leader.revision == known.revision else LeaderLease(leader.revision)
 
 
+def doubted(view: ReadView) -> str | None:
+    """Returns the former leader if its lock has vanished early. Its answer can end the wait, so it must be asked."""
+    return view.recall(Vacancy).former_leader if view.recall(LeaderLease).vanished_at is not None else None
+
+
 def time_to_wait(view: View) -> float:
     """Seconds for which the former leader may still accept writes because its lock has vanished early."""
     vanished_at = view.recall(LeaderLease).vanished_at

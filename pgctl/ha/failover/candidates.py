@@ -9,7 +9,7 @@ WAL go first for two TTLs: a new agent may not acquire the lock in the first one
 
 from dataclasses import replace
 
-from pgctl.ha import emptied_dcs, vacancy
+from pgctl.ha import early_loss, emptied_dcs, vacancy
 from pgctl.ha.derived import derived
 from pgctl.ha.failover import crash_recovery, failsafe, serving
 from pgctl.ha.failover import request as failover_requests
@@ -56,7 +56,7 @@ def _matters(view: ReadView, member: Member) -> bool:
     """Whether to ask this member. An election with voters asks only them, unless the data here is in doubt."""
     request = view.cluster.failover_request
     named = request is not None and request.candidate == member.name
-    if named and request is not None and request.restored_to:
+    if (named and request is not None and request.restored_to) or member.name == early_loss.doubted(view):
         return True
     if not view.cluster.synchronous:
         return not member.tags.nofailover or _may_be_source(view, member) or member.name in emptied_dcs.voters(view)
