@@ -90,7 +90,7 @@ class Examiner:
         if cluster is None:
             return
         others = _possible_upstreams(view, cluster)
-        circumstances = postmaster, [(member.name, member.conn_url) for member in others]
+        circumstances = postmaster, [(member.name, member.conn_url) for member in others if member.state == State.RUNNING]
         if everything or self._login_schedule.is_due(circumstances, clock.now()):
             before = self._trials.failed_logins
             self._try_others(view, others)
@@ -110,11 +110,15 @@ class Examiner:
             self._has_tried = True
 
     def _try_others(self, view: View, others: list[Member]) -> None:
-        """The DCS lags behind, so a member is left out if its agent answers that its server does not run."""
+        """The DCS lags behind, so a member's agent says whether its server runs. Only for a silent one does the DCS."""
         instance = self._services.server.configured()
         urls = [(str(member.name), member.api_url or "") for member in others]
         answers = self._services.client.status(urls, budget=_MEMBERS_WITHIN) if urls else ()
-        running = (member for member, answer in zip(others, answers, strict=True) if answer.reachable or not answer.body)
+        running = (
+            member
+            for member, answer in zip(others, answers, strict=True)
+            if (answer.reachable if answer.body else member.state == State.RUNNING)
+        )
         targets = [target for member in running if (target := upstreams.upstream_of(view, member, slot=False))]
         self._trials.try_logins(instance, targets, rewind=view.server.can_rewind)
         self._soundness.check_others_pages(
@@ -133,5 +137,5 @@ def _possible_upstreams(view: View, cluster: Cluster) -> list[Member]:
     """Returns the leader and the members that could replace it. One that an upgrade or a recovery sets apart has none."""
     if cluster.upgrade.apart(view.me) or view.server.restored_to:
         return []
-    others = (member for member in cluster.members if member.name != view.me and member.state == State.RUNNING)
+    others = (member for member in cluster.members if member.name != view.me)
     return [member for member in others if member.name == cluster.leader_name or not member.tags.nofailover]
