@@ -35,6 +35,12 @@ class Finding(NamedTuple):
         return self.cause.split("\n") if self.cause else []
 
     @property
+    def one_line(self) -> str:
+        """The line that `list --check` shows: the problem and, if PostgreSQL has said why, that and what to do."""
+        said = "; ".join(line.strip() for line in self.cause_lines)
+        return f"{self.problem} ({said}): {self.remedy}" if said else self.problem
+
+    @property
     def summary(self) -> tuple[str, ...]:
         """The lines that `status` and an alert show: the problem, what PostgreSQL has said, and what to do."""
         return f"{self.severity}: {self.problem}", *(f"  {line}" for line in self.cause_lines), f"  do: {self.remedy}"

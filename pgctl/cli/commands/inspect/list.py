@@ -86,7 +86,7 @@ def show(
         _print_last_events(context, clusters)
     if check and sys.stderr and sys.stderr.isatty():  # cron would send a mail for each; JSON and YAML have them too
         _warn(context, clusters)
-    problems = [f"{verdict.scope}: {finding.problem}" for verdict in verdicts for finding in verdict.problems]
+    problems = [f"{verdict.scope}: {finding.one_line}" for verdict in verdicts for finding in verdict.problems]
     return _judge(problems if check else ()), clusters[0]
 
 
