@@ -224,10 +224,14 @@ class Cluster:
         self.kill_agent(name)
 
     def end_lease(self, name: str) -> None:
-        """Deletes the keys of a member whose host is lost, for a test that has no need to wait until they expire."""
-        self.raw_delete(f"members/{name}")
+        """Deletes the keys of a member whose host is lost, for a test that has no need to wait until they expire.
+
+        A lease takes both at once, so no agent may read a leader without a member key: it would not know whom to ask why
+        the lock has vanished early, and would wait for a ttl.
+        """
         if self.leader() == name:
             self.raw_delete("leader")
+        self.raw_delete(f"members/{name}")
 
     def kill_fence(self, name: str) -> None:
         for fence in fences(self.plan.path(name, "run")):
