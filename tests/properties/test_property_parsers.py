@@ -212,7 +212,7 @@ class Answering:
     def refusal(self, request: HttpRequest, requester: Requester) -> Steps[None]:
         yield from ()
 
-    def answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
+    def answer(self, request: HttpRequest, requester: Requester, balancer_state: str) -> Steps[Reply]:
         yield from ()
         return Reply(200, repr((request, requester)))
 
