@@ -89,6 +89,7 @@ def test_a_cluster_is_recovered_and_rebuilt(build, tmp_path, monkeypatch, passph
             cluster.start_agent(lost)
             cluster.wait_healthy(LONG)
             assert "pgBackRest" in (data_dir(cluster, lost) / "backup_label.old").read_text(), cluster.log(lost)
+            cluster.wait_settled()  # the leader chooses the tester, and is a cycle behind the DCS
             backup(cluster, "verify")
         done = cluster.pgctl("recover", "--to", moment, "--force", timeout=LONG)
         assert done.returncode == 0, done
