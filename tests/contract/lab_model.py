@@ -36,7 +36,7 @@ class ModelCommit:
 
 
 class ModelLab:
-    """Each member has an agent whose loop never runs. The test gives the orders in its place."""
+    """Each member has an agent whose loop never runs. The test makes the requests in its place."""
 
     def __init__(self) -> None:
         self.world = World(1)

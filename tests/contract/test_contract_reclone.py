@@ -1,4 +1,4 @@
-"""A real standby keeps its data until their replacement works, and its host's own files for good."""
+"""A real standby keeps its data until their replacement works, and always keeps its host's own files."""
 
 import os
 from dataclasses import replace

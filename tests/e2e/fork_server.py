@@ -1,4 +1,4 @@
-"""Starts pgctl's programs without importing them anew each time, which is most of what a short-lived agent costs.
+"""Starts pgctl's programs without importing them again each time, which is most of what a short-lived agent costs.
 
 A server imports a program's modules once and forks for each run. The child gets its own session, arguments, environment,
 working directory and output, calls the program's `main`, and exits as any Python program does. Nothing in it is patched.

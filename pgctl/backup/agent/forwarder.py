@@ -42,7 +42,7 @@ class Forwarder:
         return self._caught_up and self._clock.now() - self._complete_at < _CURRENT_WITHIN
 
     def _subject_in(self, view: View) -> tuple[str, str, int] | None:
-        """None unless this member is to forward. A primary that failsafe mode keeps without the DCS goes on with it."""
+        """None unless this member is to forward. A primary that failsafe mode keeps without the DCS continues to."""
         server = view.server
         if server.phase is not Phase.PRIMARY or server.history is None or not self._handle.location(view):
             return None

@@ -215,7 +215,7 @@ def _check(place: Instance) -> None:
 def clone(instance: Instance, source: Upstream | None) -> None:
     """The clone method `from_backup`. It leaves data that need only the WAL which the source has not archived yet.
 
-    It goes on to the second repository if the first cannot serve. Raises ServerError; the next method is then tried.
+    It tries the second repository if the first cannot serve. Raises ServerError; the next method is then tried.
     """
     if source is None or source.remote or "tablespace-mapping" in str(instance.options.section.get("basebackup")):
         raise ServerError("only a member of this cluster, with tablespaces where the leader has them, is restored")

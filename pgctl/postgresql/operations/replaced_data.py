@@ -200,7 +200,7 @@ def read(data_dir: Path) -> ReplacedData | None:
 
 
 def remove(data_dir: Path) -> None:
-    """Removes the sheltered data for good, if there are any. Raises ServerError."""
+    """Removes the sheltered data permanently, if there are any. Raises ServerError."""
     record = _read(data_dir)
     if record is None:
         return
