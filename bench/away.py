@@ -18,7 +18,7 @@ from tests.contract.proxy import Proxy, proxy
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import START, Cluster
 from tests.e2e.editing import edit
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer
 
 
@@ -51,15 +51,15 @@ class Seen(NamedTuple):
 
 
 def harmed(cluster: Cluster, harm: Callable[[], object], mend: Callable[[], object], seconds: float) -> Seen:
-    """What a client and a witness see while the store is harmed for so long."""
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    """Returns what a client and the detector of split brain see while the DCS is harmed for so long."""
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         time.sleep(1)
         harm()
         time.sleep(seconds)
         mend()
         cluster.heal()
         writer.wait_more(50)
-    return Seen(writer.gap(), len({(span.member, span.life) for span in witness.spans}) - 1, len(writer.lost()))
+    return Seen(writer.gap(), len({(span.member, span.life) for span in detector.spans}) - 1, len(writer.lost()))
 
 
 def main() -> None:

@@ -4,12 +4,12 @@ import signal
 
 from bench import lab, report
 from tests.e2e.cluster import Cluster
-from tests.e2e.witness import Overlap, Witness
+from tests.e2e.split_brain import Overlap, SplitBrainDetector
 
 
 def _round(cluster: Cluster, number: signal.Signals) -> tuple[float, tuple[Overlap, ...]]:
-    """Harms the leader's agent under the eyes of a witness; the outage, and the overlaps seen."""
-    with Witness(cluster) as witness:
+    """Harms the leader's agent and returns the outage, with the times in which two servers were writable."""
+    with SplitBrainDetector(cluster) as detector:
         leader = cluster.wait_leader()
 
         def harm() -> None:
@@ -17,7 +17,7 @@ def _round(cluster: Cluster, number: signal.Signals) -> tuple[float, tuple[Overl
             cluster.wait_leader(other_than=leader)
 
         gap, _ = lab.outage(cluster, harm)
-    return gap, witness.overlaps
+    return gap, detector.overlaps
 
 
 def main() -> None:

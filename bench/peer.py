@@ -27,7 +27,7 @@ from pgctl.model.settings import NEW_CLUSTER
 from tests.e2e import cluster as clusters
 from tests.e2e import patroni_peer
 from tests.e2e.patroni_peer import PATRONI, PGCTL, MixedCluster
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer
 
 SETTINGS: Mapping[str, Mapping[str, object]] = {
@@ -100,11 +100,11 @@ def lose_host(peer: Peer) -> None:
 
 def left_alone(number: signal.Signals, peer: Peer, _: int) -> Numbers:
     """The leader's agent harmed, and no operator there: seconds with two writable servers, and acknowledged writes lost."""
-    with Witness(peer) as witness, Writer(peer) as writer:
+    with SplitBrainDetector(peer) as detector, Writer(peer) as writer:
         peer.signal_agent(peer.wait_leader(), number)
         time.sleep(ALONE)
         peer.heal()
-    return [sum(overlap.seconds for overlap in witness.overlaps)], [float(len(writer.lost()))]
+    return [sum(overlap.seconds for overlap in detector.overlaps)], [float(len(writer.lost()))]
 
 
 def command(name: str, peer: Peer, times: int) -> Numbers:

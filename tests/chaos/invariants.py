@@ -8,7 +8,7 @@ from math import inf
 from pgctl.model.events import Event
 from tests.chaos.clients import Outage
 from tests.chaos.timing import Timer
-from tests.e2e.witness import Span, Witness, overlaps
+from tests.e2e.split_brain import Span, SplitBrainDetector, overlaps
 from tests.e2e.writer import Acknowledged
 
 REACHED = 10.0
@@ -19,8 +19,8 @@ CLOSE = 1.0
 """Seconds by which a reported downtime may differ from the measured one."""
 
 
-class Watch(Witness):
-    """A witness who also knows which rows each standby has shown: a new leader soon has others of higher numbers."""
+class Watch(SplitBrainDetector):
+    """This detector also notes which rows each standby has shown: a new leader soon has others of higher numbers."""
 
     look = "SELECT pg_is_in_recovery(), pg_postmaster_start_time()::text, (SELECT coalesce(max(id), 0) FROM load)"
 

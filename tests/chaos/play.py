@@ -46,7 +46,7 @@ def say(words: str) -> None:
 
 
 class Judge:
-    """Knows what clients and witnesses have seen of a cluster since `with`."""
+    """Knows what the clients and the detector of split brain have seen of a cluster since `with`."""
 
     def __init__(self, cluster: HostsCluster, *, synchronous: bool, fast: bool) -> None:
         self._cluster, self._synchronous, self._fast = cluster, synchronous, fast

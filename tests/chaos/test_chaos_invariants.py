@@ -13,7 +13,7 @@ from tests.chaos.clients import Outage
 from tests.chaos.invariants import Taken, Watch
 from tests.chaos.status import Status
 from tests.contract.pg_fixtures import PASSWORDS, member
-from tests.e2e.witness import Span
+from tests.e2e.split_brain import Span
 from tests.e2e.writer import TABLE, Acknowledged
 
 ROW = Acknowledged(7, 9.9, 10.0, "a")

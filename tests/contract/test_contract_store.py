@@ -263,8 +263,8 @@ def test_renew_and_hold_extend_from_now(backend: Backend) -> None:
 def test_a_key_outlives_its_first_ttl_if_renewed_lengthened_or_taken_over(backend: Backend) -> None:
     """One wait for all three: until a lease that was granted after theirs has expired."""
     ttl = Seconds(10)
-    scopes = ("renewed", "lengthened", "inherited", "witness")
-    renewed, lengthened, earlier, witness = map(backend.open, scopes)
+    scopes = ("renewed", "lengthened", "inherited", "expiring")
+    renewed, lengthened, earlier, expiring = map(backend.open, scopes)
     readers, restarted = [*map(backend.open, scopes)], backend.open("inherited")
 
     applied(lengthened.put("members/a", "1", ttl=ttl, budget=SOON))
@@ -280,7 +280,7 @@ def test_a_key_outlives_its_first_ttl_if_renewed_lengthened_or_taken_over(backen
 
     applied(renewed.hold("a", ttl=ttl, budget=SOON))
     values(readers[0])
-    applied(witness.hold("a", ttl=ttl, budget=SOON))
+    applied(expiring.hold("a", ttl=ttl, budget=SOON))
     while values(readers[3]):
         applied(renewed.renew(ttl=ttl, budget=SOON))
         time.sleep(0.2)

@@ -210,10 +210,10 @@ def test_a_server_that_keeps_crashing_is_reported_without_the_statement(build):
         with closing(cluster.connect(leader)) as session:
             session.cursor().execute("SELECT 's3cr3t'")
             backend = process.identify(session.get_backend_pid())
-            witness = cluster.connect(leader)
-            other = process.identify(witness.get_backend_pid())
+            bystander = cluster.connect(leader)
+            other = process.identify(bystander.get_backend_pid())
             process.send(backend, signal.SIGKILL)
             process.wait([other], cluster.clock, cluster.clock.now() + 60)
-            witness.close()
+            bystander.close()
         cluster.wait("it has recovered", lambda: cluster.writable(leader))
     assert "s3cr3t" not in json.dumps(await_finding(cluster, "crash", r"3 times: LOG: .* terminated by signal 9"))

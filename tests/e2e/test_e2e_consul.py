@@ -11,7 +11,7 @@ from tests.contract.services import wait_for
 from tests.contract.services_consul import Consul
 from tests.e2e import cluster as clusters
 from tests.e2e.served import Outside, ServedCluster
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("consul")]
@@ -52,7 +52,7 @@ def hosts(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[HostsWithC
 def test_a_new_start_of_the_consul_agent_beside_the_primary(hosts: HostsWithConsul) -> None:
     """It costs nothing, unless the lease depends on that agent's checks."""
     leader = hosts.wait_leader()
-    with Witness(hosts) as witness, Writer(hosts) as writer:
+    with SplitBrainDetector(hosts) as detector, Writer(hosts) as writer:
         writer.wait_more(10)
         leave(hosts.beside[leader])
         hosts.beside[leader].start()
@@ -60,14 +60,14 @@ def test_a_new_start_of_the_consul_agent_beside_the_primary(hosts: HostsWithCons
         hosts.wait_healthy()
         writer.wait_more(10)
     note("consul: its agent started again", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
     if "checks" not in hosts.options:
-        assert {span.member for span in witness.spans} == {leader}
+        assert {span.member for span in detector.spans} == {leader}
 
 
 def test_a_primary_whose_consul_agent_is_gone_is_replaced_once_it_has_stopped(hosts: HostsWithConsul) -> None:
     leader = hosts.wait_leader()
-    with Witness(hosts) as witness, Writer(hosts) as writer:
+    with SplitBrainDetector(hosts) as detector, Writer(hosts) as writer:
         writer.wait_more(10)
         leave(hosts.beside[leader])
         hosts.wait_leader(other_than=leader)
@@ -75,4 +75,4 @@ def test_a_primary_whose_consul_agent_is_gone_is_replaced_once_it_has_stopped(ho
         hosts.beside[leader].start()
         hosts.wait_healthy()
     note("consul: its agent gone", writer)
-    assert witness.overlaps == () and writer.lost() == ()
+    assert detector.overlaps == () and writer.lost() == ()

@@ -8,7 +8,7 @@ import json
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
@@ -26,20 +26,20 @@ def test_a_primary_that_is_not_waited_for_is_replaced_at_once(build) -> None:
     """primary_start_timeout 0: no start in place, and nobody waits for the lease to end."""
     cluster = build(settings={"primary_start_timeout": 0}).start()
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         crash(cluster, leader)
         assert cluster.wait_leader(other_than=leader) != leader
         writer.wait_more(20)
         cluster.wait_healthy()
     note("crash with primary_start_timeout 0", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 def test_a_primary_that_crashes_again_and_again_is_replaced(cluster: Cluster) -> None:
     """Twice it comes back in place; the third time somebody else leads."""
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         for _ in range(2):
             writer.wait_more(20)
             crash(cluster, leader)
@@ -52,17 +52,17 @@ def test_a_primary_that_crashes_again_and_again_is_replaced(cluster: Cluster) ->
         cluster.wait_healthy()
     note("three crashes", writer)
     assert "crashed 3 times" in cluster.log(leader)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 def test_a_primary_whose_key_is_another_s_stops_at_once(cluster: Cluster) -> None:
     """Without giving up a key that is not its own."""
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness:
+    with SplitBrainDetector(cluster) as detector:
         cluster.raw_put("leader", "nobody")
         cluster.wait("the primary stops", lambda: not cluster.writable(leader))
         assert cluster.raw_get("leader") == "nobody"
         cluster.raw_delete("leader")
         cluster.wait_leader()
         cluster.wait_healthy()
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()

@@ -16,7 +16,7 @@ from tests.contract.proxy import Proxy
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import QUICK, Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 from tests.signals import send
 
@@ -66,7 +66,7 @@ def test_the_primary_leads_on_without_the_store(failsafe: Cluster, number: signa
     """Two leases long; the leader stays when the store comes back, and nobody has lost a connection meanwhile."""
     leader = failsafe.wait_leader()
     session = failsafe.connect(leader)
-    with Witness(failsafe) as witness, Writer(failsafe) as writer:
+    with SplitBrainDetector(failsafe) as detector, Writer(failsafe) as writer:
         stop_store(failsafe, number)
         failsafe.wait("every member knows", lambda: all(active(failsafe, name) for name in failsafe.names))
         listed = failsafe.pgctl("list")  # with the command line's own file, which names an agent
@@ -82,7 +82,7 @@ def test_the_primary_leads_on_without_the_store(failsafe: Cluster, number: signa
     assert f"Primary {leader} accepts writes" in listed.stderr
     assert writer.failed == 0
     assert {one.member for one in writer.acknowledged} == {leader}
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
     with session.cursor() as cursor:
         cursor.execute("SELECT 1")
     session.close()
@@ -108,7 +108,7 @@ def test_a_primary_that_crashes_without_the_store_keeps_its_synchronous_standby(
 def test_one_silent_member_ends_the_leader_lock_in_time(failsafe: Cluster) -> None:
     """It may be one that still reaches the store: so nobody writes when the lease is over."""
     leader, silent = failsafe.wait_leader(), failsafe.replicas()[0]
-    with Witness(failsafe) as witness, Writer(failsafe) as writer:
+    with SplitBrainDetector(failsafe) as detector, Writer(failsafe) as writer:
         failsafe.signal_agent(silent, signal.SIGSTOP)
         stop_store(failsafe, signal.SIGSTOP)
         lease_end = time.monotonic() + TTL  # at the latest
@@ -119,7 +119,7 @@ def test_one_silent_member_ends_the_leader_lock_in_time(failsafe: Cluster) -> No
         writer.wait_more(20)
     note("store and a member gone in failsafe mode", writer)
     assert too_late == []
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 def test_a_leader_cut_off_with_its_promises_is_not_overtaken(failsafe: Cluster) -> None:

@@ -12,7 +12,7 @@ from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.primitives.units import Seconds
 from tests import process
 from tests.e2e.cluster import Cluster
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("each_store")]
@@ -21,13 +21,13 @@ pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("each_store")]
 def test_a_crashed_primary_is_back_without_loss(cluster: Cluster) -> None:
     """kill -9 of the postmaster: it is started again in place, with every acknowledged write."""
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         cluster.kill_server(leader)
         writer.wait_more(20)
         cluster.wait_healthy()
     note("crash of the primary", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
     assert cluster.leader() == leader
     assert writer.lost() == ()
 
@@ -54,7 +54,7 @@ def test_a_crashed_standby_is_back(cluster: Cluster) -> None:
 def _agent_dies(cluster: Cluster, number: signal.Signals) -> None:
     """Without its agent the primary is stopped before the lease ends; another leads; the old one comes back."""
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         cluster.signal_agent(leader, number)
         successor = cluster.wait_leader(other_than=leader)
@@ -63,7 +63,7 @@ def _agent_dies(cluster: Cluster, number: signal.Signals) -> None:
         cluster.heal()
     note(f"{number.name} of the leader's agent", writer)
     assert successor != leader
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 @pytest.mark.expiry
@@ -128,7 +128,7 @@ def test_an_agent_that_comes_back_adopts_its_server(build, number):
 @pytest.mark.expiry
 def test_a_lost_host_is_replaced_and_welcomed_back(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         cluster.lose_host(leader)
         successor = cluster.wait_leader(other_than=leader)
@@ -136,7 +136,7 @@ def test_a_lost_host_is_replaced_and_welcomed_back(cluster: Cluster) -> None:
         cluster.heal()
     note("host lost", writer)
     assert successor != leader
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
     assert cluster.leader() == successor
 
 

@@ -16,7 +16,7 @@ from pgctl.primitives.errors import StoreUnreachable
 from tests.e2e import editing
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.witness import Witness, overlaps
+from tests.e2e.split_brain import SplitBrainDetector, overlaps
 from tests.e2e.writer import Writer
 from tests.signals import send, send_all
 
@@ -96,13 +96,13 @@ def test_a_switchover_makes_its_candidate_synchronous_first(build: Build) -> Non
     (other,) = set(cluster.replicas()) - {usual}
     assert f"{other} will first be made a synchronous standby" in switch_to(cluster, other, "--dry-run")
     assert synchronous(cluster) == usual
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         assert "may be lost" not in switch_to(cluster, other)
         assert cluster.wait_leader(other_than=leader) == other
         synchronous(cluster)
         writer.wait_more(20)
-    assert writer.lost() == () and not overlaps(witness.spans)
+    assert writer.lost() == () and not overlaps(detector.spans)
 
 
 def test_a_switchover_disconnects_a_consumer_and_a_report_that_hold_it_up(build: Build) -> None:
@@ -308,7 +308,7 @@ def test_the_real_primary_leads_again_after_etcd_is_restored(build: Build, forme
     running = [name for name in cluster.names if name != old or former == "follows"]
     records = [Path(cluster.plan.data_dir(cluster.plan.node(name)), "pgctl.promotion.json") for name in running]
     cluster.wait("the promotion is recorded", lambda: all(map(Path.exists, records)))
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         cluster.store.kill()
         cluster.store.wait()
@@ -320,7 +320,7 @@ def test_the_real_primary_leads_again_after_etcd_is_restored(build: Build, forme
         cluster.wait("it leads again", lambda: cluster.leader() == new and cluster.writable(new))
         writer.wait_more(20)
         cluster.wait_healthy()
-    assert writer.lost() == () and not overlaps(witness.spans)
+    assert writer.lost() == () and not overlaps(detector.spans)
     assert f"the DCS has lost the promotion of {new}" in cluster.log(old)
 
 

@@ -9,7 +9,7 @@ import pytest
 from pgctl.cli.demo import files
 from tests.e2e import cluster as clusters
 from tests.e2e.served import ServedCluster, served
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.store("kubernetes")]
@@ -36,7 +36,7 @@ def restart_with(cluster: ServedCluster, *, leases: bool) -> None:
 
 
 def test_it_loses_nothing_and_never_has_two_primaries(cluster: ServedCluster) -> None:
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         for leases in (True, False):
             writer.wait_more(10)
             leader = cluster.wait_leader()
@@ -44,4 +44,4 @@ def test_it_loses_nothing_and_never_has_two_primaries(cluster: ServedCluster) ->
             assert cluster.wait_leader() != leader
             writer.wait_more(10)
     note(f"kubernetes: to a Lease and back, last leader {cluster.leader()}", writer)
-    assert writer.lost() == () and witness.overlaps == ()
+    assert writer.lost() == () and detector.overlaps == ()

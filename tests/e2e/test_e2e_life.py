@@ -9,7 +9,7 @@ from tests.contract.proxy import proxy
 from tests.e2e.cluster import START, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.editing import edit
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("each_store")]
@@ -40,7 +40,7 @@ def _switches(cluster: Cluster, candidate: str | None = None) -> None:
     """Under load: the candidate leads, nothing is lost, one server is writable at a time, all stream again."""
     before = cluster.wait_leader()
     wanted = candidate or cluster.replicas()[0]
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(20)
         done = cluster.pgctl("switchover", "--candidate", wanted, "--force")
         assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words()
@@ -49,7 +49,7 @@ def _switches(cluster: Cluster, candidate: str | None = None) -> None:
         cluster.wait_healthy()
     note(f"switchover {before} -> {wanted}", writer)
     assert writer.lost() == ()
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 def test_switchover_under_load(cluster: Cluster) -> None:

@@ -17,7 +17,7 @@ from tests.e2e import cluster as clusters
 from tests.e2e import patroni_peer
 from tests.e2e.editing import edit, section
 from tests.e2e.patroni_peer import PATRONI, PGCTL, MixedCluster
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [
@@ -174,7 +174,7 @@ def test_a_patroni_reads_where_a_reader_is_named(tmp_path_factory: pytest.TempPa
 
 def test_switchover_there_and_back(mixed: MixedCluster) -> None:
     """Ours to a Patroni leader, theirs to ours, at once and at a time: nothing acknowledged is lost."""
-    with Witness(mixed) as witness, Writer(mixed) as writer:
+    with SplitBrainDetector(mixed) as detector, Writer(mixed) as writer:
         writer.wait_more(20)
         _done(mixed.pgctl("switchover", "--candidate", OURS, "--force"))
         mixed.wait_healthy()
@@ -186,7 +186,7 @@ def test_switchover_there_and_back(mixed: MixedCluster) -> None:
         writer.wait_more(20)
     note("mixed switchover", writer)
     assert writer.lost() == ()
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
     theirs, ours = (json.loads(_done(run("history", "-f", "json"))) for run in (mixed.patronictl, mixed.pgctl))
     assert theirs == ours
     assert [row["New Leader"] for row in ours[-2:]] == [OURS, A_PATRONI]
@@ -447,7 +447,7 @@ def test_failsafe_mode_keeps_a_leader_of_either_kind(mixed: MixedCluster, leader
     assert mixed.store is not None
     mixed.raw_put("config", json.dumps({**mixed.document("config"), "failsafe_mode": True}))
     mixed.wait("the members are named", lambda: set(mixed.document("failsafe") or {}) == set(mixed.names))
-    with Witness(mixed) as witness, Writer(mixed) as writer:
+    with SplitBrainDetector(mixed) as detector, Writer(mixed) as writer:
         mixed.store.kill()
         mixed.store.wait(timeout=10)
         mixed.wait(
@@ -461,5 +461,5 @@ def test_failsafe_mode_keeps_a_leader_of_either_kind(mixed: MixedCluster, leader
         writer.wait_more(20)
     note("mixed cluster without the store", writer)
     assert {one.member for one in writer.acknowledged} == {leader}
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
     mixed.raw_put("config", json.dumps({**mixed.document("config"), "failsafe_mode": False}))

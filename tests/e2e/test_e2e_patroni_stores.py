@@ -14,7 +14,7 @@ from tests.e2e import cluster as clusters
 from tests.e2e import patroni_peer
 from tests.e2e.patroni_peer import PATRONI, PGCTL, MixedCluster
 from tests.e2e.served import outside
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
@@ -77,7 +77,7 @@ def test_switchover_there_and_back(mixed: MixedCluster) -> None:
     if mixed.wait_leader() != THEIRS:
         _done(mixed.pgctl("switchover", "--candidate", THEIRS, "--force"))
         mixed.wait_healthy()
-    with Witness(mixed) as witness, Writer(mixed) as writer:
+    with SplitBrainDetector(mixed) as detector, Writer(mixed) as writer:
         writer.wait_more(10)
         _done(mixed.patronictl("switchover", "--leader", THEIRS, "--candidate", OURS, "--force"))
         mixed.wait_healthy()
@@ -88,7 +88,7 @@ def test_switchover_there_and_back(mixed: MixedCluster) -> None:
         assert mixed.leader() == THEIRS
         writer.wait_more(10)
     note("mixed switchover", writer)
-    assert writer.lost() == () and witness.overlaps == ()
+    assert writer.lost() == () and detector.overlaps == ()
     histories = [json.loads(_done(run("history", "-f", "json"))) for run in (mixed.patronictl, mixed.pgctl)]
     assert histories[0] == histories[1] and [row["New Leader"] for row in histories[0][-2:]] == [OURS, THEIRS]
 
@@ -100,11 +100,11 @@ def test_a_lost_leader_is_followed_by_the_other_kind(mixed: MixedCluster, leader
     if mixed.wait_leader() != leader:
         _done(mixed.pgctl("switchover", "--candidate", leader, "--force"))
         mixed.wait_healthy()
-    with Witness(mixed) as witness, Writer(mixed) as writer:
+    with SplitBrainDetector(mixed) as detector, Writer(mixed) as writer:
         writer.wait_more(10)
         mixed.lose_host(leader)
         assert mixed.wait_leader(other_than=leader, timeout=90) == heir
         writer.wait_more(10)
         mixed.heal()
     note(f"mixed: {leader} lost", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()

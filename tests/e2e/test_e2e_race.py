@@ -5,7 +5,7 @@ import pytest
 from pgctl.model.member import State
 from tests.e2e.cluster import Cluster
 from tests.e2e.editing import tag
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
 
@@ -16,27 +16,27 @@ MEGABYTES = "SELECT count(pg_logical_emit_message(true, 'burst', repeat('x', 102
 def test_a_member_that_may_not_lead_is_passed_over(cluster: Cluster) -> None:
     leader, (barred, other) = cluster.wait_leader(), cluster.replicas()
     tag(cluster, barred, nofailover=True)
-    with Witness(cluster) as witness:
+    with SplitBrainDetector(cluster) as detector:
         cluster.lose_host(leader)
         cluster.end_lease(leader)
         assert cluster.wait_leader(other_than=leader) == other
         refused = cluster.pgctl("switchover", "--candidate", barred, "--force")
         assert refused.returncode == 1 and "nofailover" in refused.stderr, refused.stderr
         assert cluster.leader() == other
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 def test_of_two_that_have_the_same_the_preferred_one_leads(cluster: Cluster) -> None:
     leader, (second, first) = cluster.wait_leader(), cluster.replicas()
     tag(cluster, second, failover_priority=2)
     tag(cluster, first, failover_priority=3)
-    with Witness(cluster) as witness:
+    with SplitBrainDetector(cluster) as detector:
         cluster.lose_host(leader)
         cluster.end_lease(leader)
         assert cluster.wait_leader(other_than=leader) == first
         explained = cluster.pgctl("explain", first)
         assert explained.returncode == 0, explained.stderr
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 @pytest.mark.expiry

@@ -12,7 +12,7 @@ from tests.contract.launchers import LAUNCHERS
 from tests.contract.services import wait_for
 from tests.e2e import cluster as clusters
 from tests.e2e.served import ServedCluster, served
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = pytest.mark.e2e
@@ -45,14 +45,14 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path, timing: Mapping[str,
 @stores("etcd", "consul", "zookeeper", "endpoints")
 def test_switchover_under_load(cluster: ServedCluster) -> None:
     leader, wanted = cluster.wait_leader(), cluster.replicas()[0]
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(10)
         done = cluster.pgctl("switchover", "--candidate", wanted, "--force")
         assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words()
         writer.wait_more(10)
         cluster.wait_healthy()
     note(f"{cluster.kind}: switchover {leader} -> {wanted}", writer)
-    assert writer.lost() == () and witness.overlaps == ()
+    assert writer.lost() == () and detector.overlaps == ()
     listed = cluster.pgctl("list")
     assert listed.returncode == 0 and all(name in listed.stdout for name in cluster.names), listed.stderr
 
@@ -61,21 +61,21 @@ def test_switchover_under_load(cluster: ServedCluster) -> None:
 @stores("etcd", "zookeeper", "leases")
 def test_a_lost_host_is_replaced(cluster: ServedCluster) -> None:
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(10)
         cluster.lose_host(leader)
         cluster.wait_leader(other_than=leader)
         writer.wait_more(10)
         cluster.heal()
     note(f"{cluster.kind}: host lost", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 @pytest.mark.expiry
 @stores("consul", "kubernetes")
 def test_a_frozen_agent_loses_the_leader_lock_before_another_has_it(cluster: ServedCluster) -> None:
     leader = cluster.wait_leader()
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(10)
         cluster.signal_agent(leader, signal.SIGSTOP)
         cluster.wait_leader(other_than=leader)
@@ -83,7 +83,7 @@ def test_a_frozen_agent_loses_the_leader_lock_before_another_has_it(cluster: Ser
         assert not cluster.writable(leader)
         cluster.heal()
     note(f"{cluster.kind}: agent frozen", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 @pytest.mark.expiry
@@ -91,7 +91,7 @@ def test_a_frozen_agent_loses_the_leader_lock_before_another_has_it(cluster: Ser
 def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
     """A start may take longer than this short lease: then nobody writes meanwhile, and afterwards one does."""
     server = cluster.server_of_store
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(10)
         server.kill()
         server.start()
@@ -99,7 +99,7 @@ def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
         cluster.wait_healthy()
         writer.wait_more(10)
     note(f"{cluster.kind}: store restarted", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 @pytest.mark.expiry
@@ -107,7 +107,7 @@ def test_a_restarted_store_is_found_again(cluster: ServedCluster) -> None:
 def test_a_store_away_for_longer_than_the_lease_costs_the_leader_lock_and_no_more(cluster: ServedCluster) -> None:
     """Frozen, as a cut network would have it. The command line asks the members then, and says so with 4."""
     server = cluster.server_of_store
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         writer.wait_more(10)
         leader = cluster.wait_leader()
         server.signal(signal.SIGSTOP)
@@ -124,4 +124,4 @@ def test_a_store_away_for_longer_than_the_lease_costs_the_leader_lock_and_no_mor
         cluster.wait_healthy()
         writer.wait_more(10)
     note(f"{cluster.kind}: store away", writer)
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()

@@ -13,7 +13,7 @@ import pytest
 from pgctl.postgresql.process import postmaster as postmasters
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 from tests.signals import send_all
 
@@ -46,7 +46,7 @@ def standbys(cluster: Cluster) -> tuple[str, ...]:
 def survives(cluster: Cluster, count: int) -> None:
     """A standby restarts, one crashes, the primary moves, its host is lost: no acknowledged commit is."""
     cluster.wait("synchronous standbys are published", synchronous(cluster, count))
-    with Witness(cluster) as witness, Writer(cluster) as writer:
+    with SplitBrainDetector(cluster) as detector, Writer(cluster) as writer:
         for what, harm in (
             ("restart of a synchronous standby", lambda name: cluster.pgctl("restart", name, "--force")),
             ("kill -9 of a synchronous standby", cluster.kill_server),
@@ -68,7 +68,7 @@ def survives(cluster: Cluster, count: int) -> None:
         writer.wait_more(20)
     assert successor in listed
     assert writer.lost() == ()
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
     note("all of it", writer)
 
 

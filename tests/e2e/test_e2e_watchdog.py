@@ -18,7 +18,7 @@ import yaml
 from pgctl.cli.demo import plan as plans
 from tests.e2e import cluster as clusters
 from tests.e2e.cluster import Cluster
-from tests.e2e.witness import Witness
+from tests.e2e.split_brain import SplitBrainDetector
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
@@ -111,18 +111,18 @@ def test_only_the_leader_is_watched_and_pause_lets_go(watched: WatchedCluster) -
 def test_the_fence_is_faster_than_the_kernel(watched: WatchedCluster, number: signal.Signals) -> None:
     """The agent is dead or frozen: the server is stopped, the device closed in its place, and the machine not reset."""
     leader = watched.wait_leader()
-    with Kernel(watched) as kernel, Witness(watched) as witness:
+    with Kernel(watched) as kernel, SplitBrainDetector(watched) as detector:
         watched.signal_agent(leader, number)
         assert watched.wait_leader(other_than=leader) != leader
         watched.wait("the device is closed", lambda: watched.told(leader).endswith("V"))
     assert kernel.resets == []
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 def test_the_kernel_ends_what_no_guard_is_left_for(watched: WatchedCluster) -> None:
     """Agent frozen, fence dead, server writable: the machine is reset before anybody else leads."""
     leader = watched.wait_leader()
-    with Kernel(watched) as kernel, Witness(watched) as witness, Writer(watched) as writer:
+    with Kernel(watched) as kernel, SplitBrainDetector(watched) as detector, Writer(watched) as writer:
         watched.signal_agent(leader, signal.SIGSTOP)
         watched.kill_fence(leader)
         writer.wait_more(20)
@@ -130,7 +130,7 @@ def test_the_kernel_ends_what_no_guard_is_left_for(watched: WatchedCluster) -> N
         writer.wait_more(20)
     note("reset by the watchdog", writer)
     assert kernel.resets == [leader]
-    assert witness.overlaps == ()
+    assert detector.overlaps == ()
 
 
 def test_a_member_without_its_device_is_passed_over(watched: WatchedCluster) -> None:
@@ -162,7 +162,7 @@ def test_a_primary_that_cannot_reclaim_the_lock_after_a_pause_is_replaced(watche
     watched.device(leader).unlink()
     watched.start_agent(leader)
     watched.wait("its new agent tries to reclaim the lock", lambda: "cannot be used" in watched.log(leader))
-    with Witness(watched) as witness:
+    with SplitBrainDetector(watched) as detector:
         assert watched.pgctl("resume").returncode == 0
         watched.wait_leader(other_than=leader)
-    assert witness.overlaps == () and not watched.writable(leader)
+    assert detector.overlaps == () and not watched.writable(leader)

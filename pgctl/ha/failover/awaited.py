@@ -76,11 +76,11 @@ def _may_have_more(view: ReadView, peer: PeerStatus) -> bool:
     if own_data.stale(view):
         return _has_newer_data(view, peer)
     if view.cluster.synchronous:
-        return _lacks_witness(view) and _unheard_synchronous(view, peer)
+        return _no_current_member_answers(view) and _unheard_synchronous(view, peer)
     return not view.leads and peer in candidates.standing(view).awaited
 
 
-def _lacks_witness(view: ReadView) -> bool:
+def _no_current_member_answers(view: ReadView) -> bool:
     """Whether the data here may be stale, and no member answers that was up to date at the last write of `/status`."""
     known = max(view.cluster.status.optime, 1)
     return own_data.unverified(view) and all(peer.lacks(known) for peer in view.peers or ())

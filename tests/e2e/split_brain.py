@@ -1,4 +1,4 @@
-"""A witness of split brain: watches every server directly, knows nothing of leases, and proves overlaps.
+"""The detector of split brain polls every server directly, and proves that two were writable at once. It ignores leases.
 
 A primary goes back to recovery only by a restart. So all looks that found one life of a server (one postmaster start
 time) out of recovery span a time in which it was writable throughout. Two members whose spans share an instant were
@@ -44,11 +44,11 @@ def overlaps(spans: Sequence[Span]) -> tuple[Overlap, ...]:
     return tuple(Overlap(a, b) for a, b in pairs if a.begin < b.end and b.begin < a.end)
 
 
-class Witness:
+class SplitBrainDetector:
     """Looks at each server every few milliseconds, from `with` to its end."""
 
     look = LOOK
-    """Whether the server recovers, when it was started, and whatever else a heir asks."""
+    """Whether the server recovers, when it was started, and whatever else a subclass asks."""
 
     def __init__(self, cluster: Cluster, period: float = 0.005) -> None:
         self._cluster = cluster
@@ -57,7 +57,7 @@ class Witness:
         self._spans: dict[tuple[str, str], Span] = {}
         self._threads = [threading.Thread(target=self._watch, args=(name,), daemon=True) for name in cluster.names]
 
-    def __enter__(self) -> "Witness":
+    def __enter__(self) -> "SplitBrainDetector":
         for thread in self._threads:
             thread.start()
         return self

@@ -1,6 +1,6 @@
-"""The witness of split brain: it must see an overlap, and must not invent one."""
+"""The detector of split brain must see an overlap, and must not invent one."""
 
-from tests.e2e.witness import Overlap, Span, overlaps
+from tests.e2e.split_brain import Overlap, Span, overlaps
 
 
 def test_spans_that_share_an_instant_overlap() -> None:
