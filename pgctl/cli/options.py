@@ -14,10 +14,26 @@ from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import Format
 from pgctl.config import privileges, text_files
 from pgctl.primitives.errors import PgctlError, UsageError
-from pgctl.primitives.units import show_bytes
+from pgctl.primitives.units import parse_duration, show_bytes
 
 F = TypeVar("F", bound=Callable[..., Any])
 ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
+
+
+class Duration(click.FloatRange):
+    """A number of seconds, which may also be written with units, as in `90s` or `5m`."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            seconds = float(value)
+        except ValueError:
+            try:
+                seconds = parse_duration(value)
+            except ValueError as error:
+                self.fail(str(error), param, ctx)
+        return super().convert(seconds, param, ctx)
 
 
 def _set_format(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
@@ -87,7 +103,9 @@ clusters = click.argument("clusters", nargs=-1, metavar="[CLUSTER]...", shell_co
 cluster_and_members = click.argument(
     "words", nargs=-1, metavar="[CLUSTER] [MEMBER]...", shell_complete=choices.clusters_and_members
 )
-yes = click.option("--yes", is_flag=True, callback=_assume_yes, expose_value=False, help="Answer the question with yes.")
+yes = click.option(
+    "-y", "--yes", is_flag=True, callback=_assume_yes, expose_value=False, help="Answer the question with yes."
+)
 wait = click.option("--wait", is_flag=True, help="Wait until it is done.")
 dry_run = click.option(
     "--dry-run", is_flag=True, help="Change nothing: say what would happen, how long writes would wait, what could be lost."
@@ -100,6 +118,13 @@ scheduled = click.option(
 )
 extended = click.option("-e", "--extended", is_flag=True, help="Show empty columns, too.")
 timestamp = click.option("-t", "--timestamp", is_flag=True, help="Print the time first.")
+
+
+def cluster_and_member(command: F) -> F:
+    """Adds the arguments `[CLUSTER] [MEMBER]`, which the command passes to `target.cluster_and_member`."""
+    first = click.argument("cluster", required=False, metavar="[CLUSTER]", shell_complete=choices.clusters_and_members)
+    second = click.argument("member_argument", required=False, metavar="[MEMBER]", shell_complete=choices.members)
+    return first(second(command))
 
 
 def force(command: F) -> F:
@@ -145,7 +170,7 @@ def watch(command: F) -> F:
         "-w",
         "--watch",
         "interval",
-        type=click.FloatRange(min=0.1),
+        type=Duration(min=0.1),
         metavar="SECONDS",
         help="Show it again on every change, and after SECONDS at the latest. Ctrl-C ends it.",
     )

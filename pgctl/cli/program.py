@@ -10,6 +10,7 @@ import click
 import pgctl
 from pgctl.cli.command_table import CORE, all_commands, load_command, load_module, sections
 from pgctl.cli.context import CommandContext
+from pgctl.cli.options import Duration
 from pgctl.cli.output import messages
 from pgctl.config import privileges
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
@@ -149,7 +150,7 @@ _SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": _WIDEST
 @click.option("-k", "--insecure", is_flag=True, help="Do not verify the certificates of the members' REST APIs.")
 @click.option(
     "--timeout",
-    type=click.FloatRange(min=0, min_open=True),
+    type=Duration(min=0, min_open=True),
     metavar="SECONDS",
     help="Give up after so many seconds.",
 )

@@ -36,11 +36,50 @@ def read_target(
     try:
         return context.read_cluster(words[0]), tuple(words[1:])
     except NoSuchCluster as error:
-        hint = did_you_mean(words[0], [configured, *known]) or error.hint
-        raise PgctlError(
-            f'"{words[0]}" is neither a cluster nor a member of {configured}',
-            hint=f"{hint} Members of {configured}: {', '.join(known)}.",
-        ) from None
+        raise _unknown_word(words[0], configured, known, error) from None
+
+
+def cluster_and_member(
+    context: CommandContext, first: str | None, second: str | None, option: str | None
+) -> tuple[str | None, str | None]:
+    """Returns the names of the cluster and the member for a command that takes `[CLUSTER] [MEMBER]`.
+
+    `option` is the value of the option that also names the member, such as --candidate. A single word is a cluster if there
+    is one of that name, because scripts rely on that. Otherwise it is a member of the configured cluster. Raises UsageError
+    if two different members are named, and the errors of `read_target`.
+    """
+    cluster, member = first, second
+    if first is not None and second is None and _means_member(context, first):
+        cluster, member = None, first
+    if member is not None and option is not None and member != option:
+        raise UsageError(f'two members are named, "{member}" and "{option}"', hint="Name only one of them.")
+    return cluster, member or option
+
+
+def _means_member(context: CommandContext, word: str) -> bool:
+    """Whether the word names a member of the configured cluster, and no cluster. Raises PgctlError if it names neither."""
+    configured = context.configuration().scope
+    if not configured or word == configured:
+        return False
+    try:
+        context.read_cluster(word, journal=False)
+    except NoSuchCluster as error:
+        try:
+            known = sorted(registered(context.read_cluster(configured)))
+        except NoSuchCluster:
+            raise error from None
+        if word not in known:
+            raise _unknown_word(word, configured, known, error) from None
+        return True
+    return False
+
+
+def _unknown_word(word: str, configured: str, members: Sequence[str], error: NoSuchCluster) -> PgctlError:
+    hint = did_you_mean(word, [configured, *members]) or error.hint
+    return PgctlError(
+        f'"{word}" is neither a cluster nor a member of {configured}',
+        hint=f"{hint} Members of {configured}: {', '.join(members)}.",
+    )
 
 
 def has_role(cluster: Cluster, member: Member, role: str) -> bool:

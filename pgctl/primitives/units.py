@@ -20,6 +20,20 @@ Bytes = NewType("Bytes", int)
 
 _SIZE = {"B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
 _TIME = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
+_SPOKEN_TIME = {
+    word: seconds
+    for words, seconds in {
+        "m mins minute minutes": 60.0,
+        "sec secs second seconds": 1.0,
+        "hr hrs hour hours": 3600.0,
+        "day days": 86400.0,
+        "w week weeks": 604800.0,
+    }.items()
+    for word in words.split()
+}
+"""Units of time that people write, and that PostgreSQL does not know."""
+_DURATION_PART = r"(\d+(?:\.\d+)?|an?\b)\s*([a-z]+)\s*"
+"""A number and its unit. A duration has one or more of them, as in `1h30m`."""
 _NUMBER = re.compile(r"\s*([-+]?)(0[xX][0-9a-fA-F]+|\d+\.?\d*(?:[eE][-+]?\d+)?|\.\d+)\s*([A-Za-z]*)\s*\Z")
 
 
@@ -50,7 +64,10 @@ def _finite(value: int | float) -> float:
 
 
 def parse_seconds(value: str | int | float) -> Seconds:
-    """`30`, `"30"`, `"30s"`, `"5min"` in seconds; bare numbers are seconds. Raises ValueError."""
+    """Converts a duration in PostgreSQL's units, such as `30s` or `5min`, to seconds. Raises ValueError.
+
+    A bare number is a number of seconds.
+    """
     if isinstance(value, bool):
         raise ValueError("a duration cannot be true or false")
     if isinstance(value, (int, float)):
@@ -59,6 +76,28 @@ def parse_seconds(value: str | int | float) -> Seconds:
     if unit and unit not in _TIME:
         raise ValueError(f'"{unit}" is not a unit of time (use us, ms, s, min, h or d)')
     return Seconds(_finite(number * _TIME.get(unit, 1.0)))
+
+
+def parse_duration(value: str | int | float) -> Seconds:
+    """Converts a duration as people write it to seconds. Raises ValueError.
+
+    It reads all that `parse_seconds` does, and also `30m`, `1h30m`, `2 weeks` and `an hour`. PostgreSQL, Patroni and earlier
+    releases do not read those forms, so pass on the number and not the text.
+    """
+    try:
+        return parse_seconds(value)
+    except ValueError:
+        if not isinstance(value, str):
+            raise
+    text = value.strip().lower()
+    parts = re.findall(_DURATION_PART, text) if len(text) < 100 else []
+    units = _TIME | _SPOKEN_TIME
+    if not parts or re.sub(_DURATION_PART, "", text) or any(unit not in units for _, unit in parts):
+        raise ValueError(f'"{value}" is not a duration such as 90s, 30m, 1h30m or 7d')
+    if re.search(r"\d\s*M(?![A-Za-z])", value):
+        raise ValueError(f'"{value}" is ambiguous, because M can mean minutes, months or megabytes: write m or min')
+    counts = [float(number) if number[0].isdigit() else 1.0 for number, _ in parts]
+    return Seconds(sum(count * units[unit] for count, (_, unit) in zip(counts, parts, strict=True)))
 
 
 def parse_bytes(value: str | int | float) -> Bytes:

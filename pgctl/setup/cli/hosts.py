@@ -33,7 +33,7 @@ etcd = click.option(
     metavar="PATH",
     help="Run this etcd.  [default: that of the distribution]",
 )
-yes = click.option("--yes", is_flag=True, help="Ask nothing.")
+yes = click.option("-y", "--yes", is_flag=True, help="Ask nothing.")
 dry_run = click.option("--dry-run", is_flag=True, help="Change nothing: print each file and command.")
 
 

@@ -2,7 +2,7 @@
 
 import click
 
-from pgctl.cli import choices, options
+from pgctl.cli import choices, options, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast
 from pgctl.cli.operations import members as member_operations
@@ -18,7 +18,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 
 
 @options.command("switchover")
-@options.cluster
+@options.cluster_and_member
 @click.option(
     "--leader",
     "--primary",
@@ -42,6 +42,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 def switchover(
     context: CommandContext,
     cluster: str | None,
+    member_argument: str | None,
     leader: str | None,
     candidate: str | None,
     scheduled: str | None,
@@ -51,10 +52,12 @@ def switchover(
 ) -> ExitCode:
     """Make another member the leader, without losing data.
 
-    The leader's server is stopped first, and the new leader receives all of its WAL before it is promoted. The command
-    ends when all standbys stream again. It fails if another member than --candidate was promoted.
+    MEMBER is the new leader: `pgctl switchover db3` is the same as `pgctl switchover --candidate db3`. The leader's server
+    is stopped first, and the new leader receives all of its WAL before it is promoted. The command ends when all standbys
+    stream again. It fails if another member than the named one was promoted.
     """
     at = times.parse(scheduled, context.local_time())
+    cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
     found = context.read_cluster(cluster)
     request = FailoverRequest(
         leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss, allow_hazard=allow_hazard
@@ -63,17 +66,20 @@ def switchover(
 
 
 @options.command("failover")
-@options.cluster
-@click.option("--candidate", metavar="NAME", help="The new leader (required).", shell_complete=choices.members)
+@options.cluster_and_member
+@click.option("--candidate", metavar="NAME", help="The new leader, unless MEMBER names it.", shell_complete=choices.members)
 @options.dry_run
 @options.no_wait
 @options.force
-def failover(context: CommandContext, cluster: str | None, candidate: str | None, **how: bool) -> ExitCode:
+def failover(
+    context: CommandContext, cluster: str | None, member_argument: str | None, candidate: str | None, **how: bool
+) -> ExitCode:
     """Promote a member even if data may be lost.
 
     For a cluster without a leader, or to promote a member that `switchover` refuses. Transactions that the new leader
     has not received are lost. If a leader still runs, its server is stopped first.
     """
+    cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
     return _request(context, context.read_cluster(cluster), FailoverRequest(None, candidate), "failover", **how)
 
 

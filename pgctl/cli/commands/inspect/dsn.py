@@ -37,7 +37,7 @@ class _Client(NamedTuple):
 
 
 @options.command("dsn", formatted=False)
-@options.cluster
+@options.cluster_and_member
 @options.role_or_member
 @click.option(
     "--format",
@@ -64,6 +64,7 @@ class _Client(NamedTuple):
 def dsn(
     context: CommandContext,
     cluster: str | None,
+    member_argument: str | None,
     role: str | None,
     member: str | None,
     dsn_format: str,
@@ -79,6 +80,7 @@ def dsn(
     the timeouts that notice a lost host. For Django and Rails it is the lines of settings.py and database.yml. A driver that
     cannot work through the pooler is led past it. In Kubernetes a role's Service is named, if it has one.
     """
+    cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     if driver:
         if member or role == "any" or dsn_format != "libpq":
             raise UsageError("--for follows a role, in the driver's format", hint="Leave out --member, -r any and --format.")

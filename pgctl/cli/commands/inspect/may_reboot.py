@@ -2,7 +2,7 @@
 
 import click
 
-from pgctl.cli import choices, options
+from pgctl.cli import choices, options, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.output.formats import CommandOutput, Table
@@ -12,15 +12,16 @@ from pgctl.verdict import reboot
 
 
 @options.command("may-reboot")
-@options.cluster
+@options.cluster_and_member
 @click.option("-m", "--member", metavar="NAME", help="Whose host.  [default: this one]", shell_complete=choices.members)
-def may_reboot(context: CommandContext, cluster: str | None, member: str | None) -> ExitCode:
+def may_reboot(context: CommandContext, cluster: str | None, member_argument: str | None, member: str | None) -> ExitCode:
     """Say whether a host may go down now without an outage.
 
     For `pgctl may-reboot && systemctl reboot`. Exits with status 1 if the cluster needs the host: as a leader that no
     standby could replace, as a synchronous or the last standby, for the quorum of etcd, or for the clients' address. Exits
     with status 4 if the DCS does not answer. Changes and reserves nothing: take one host at a time.
     """
+    cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     scope = context.scope(cluster)
     name = member or _own_name(context, scope)
     reading = survey.read(context, scope)

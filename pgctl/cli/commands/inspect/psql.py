@@ -13,13 +13,14 @@ from pgctl.primitives.errors import ExitCode, explained
 
 
 @options.command("psql", formatted=False)
-@options.cluster
+@options.cluster_and_member
 @options.role_or_member
 @click.option("-U", "--username", metavar="NAME", help="The database user.  [default: as psql, else the agent's]")
 @click.option("-d", "--dbname", metavar="NAME", help="The database.  [default: as psql, else postgres]")
 def psql(
     context: CommandContext,
     cluster: str | None,
+    member_argument: str | None,
     role: str | None,
     member: str | None,
     username: str | None,
@@ -33,6 +34,7 @@ def psql(
     """
     files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
     login = session.login(context, username, None, dbname)
+    cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     found = context.read_cluster(cluster)
     servers = sorted(target.server_addresses(found, member, role), key=lambda server: server[0] != found.leader_name)
     hosts, ports = ",".join(host for _, host, _ in servers), ",".join(str(port) for _, _, port in servers)

@@ -21,7 +21,7 @@ _STANDBYS = ("replica", "standby", "standby-leader")
 
 
 @options.command("query", formatted=False)
-@options.cluster
+@options.cluster_and_member
 @click.option("-c", "--command", metavar="SQL", help="The SQL to run.")
 @click.option("-f", "--file", metavar="FILE", help="A file with the SQL to run.  [-: stdin]")
 @options.output_format("tsv", name="")
@@ -32,7 +32,7 @@ _STANDBYS = ("replica", "standby", "standby-leader")
 @options.role_or_member
 @click.option(
     "--statement-timeout",
-    type=click.FloatRange(min=0),
+    type=options.Duration(min=0),
     default=60.0,
     show_default=True,
     metavar="SECONDS",
@@ -42,6 +42,7 @@ _STANDBYS = ("replica", "standby", "standby-leader")
 def query(
     context: CommandContext,
     cluster: str | None,
+    member_argument: str | None,
     command: str | None,
     file: str | None,
     delimiter: str,
@@ -65,6 +66,7 @@ def query(
     password = prompt.ask_password() if ask_password else None
     show = context.show_value or _cell
     login = session.login(context, username, password, dbname)
+    cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     timeout = context.options.timeout or statement_timeout
 
     def draw() -> tuple[ExitCode, Cluster | None]:

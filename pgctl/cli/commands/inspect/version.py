@@ -20,13 +20,15 @@ _COLUMNS = ("Member", "Agent", "PostgreSQL", "Problem")
 def version(context: CommandContext, cluster: str | None, members: tuple[str, ...]) -> ExitCode:
     """Show the version of this program, or of each member.
 
-    If a cluster is named, the command shows the versions of its agents and servers.
+    If a cluster or members are named, the command shows the versions of their agents and servers.
     """
     if cluster is None:
         own = pgctl.__version__
         table = Table(("Program", "Version"), (("pgctl", own),))
         return context.print_output(CommandOutput((f"pgctl version {own}",), table, {"pgctl": own}))
-    selected = target.select_members(context.read_cluster(cluster), members)
+    cluster, member = target.cluster_and_member(context, cluster, None, None)
+    names = members if member is None else (member, *members)
+    selected = target.select_members(context.read_cluster(cluster), names)
     return context.print_output(render(member_operations.ask_status(context, selected)))
 
 
