@@ -12,7 +12,8 @@ extra_css: [images/site.css]
 theme:
   name: material
   font: false
-  features: [navigation.sections, navigation.footer, search.highlight]
+  # toc.integrate puts a page's headings into the menu. A second sidebar leaves no room for 110 columns at 1280 px.
+  features: [navigation.sections, navigation.footer, search.highlight, toc.integrate]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default, primary: blue grey}
     - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: blue grey}

@@ -11,7 +11,8 @@ def on_config(config):
 
 
 def on_page_content(html, **_):
-    """Pygments takes a line with the prompt `db1#` for output."""
+    """Makes each command bold, so that it stands out from its output. Pygments takes a line with `db1#` for output."""
+    html = re.sub(r'(<span class="gp">\$ </span>)(.*)', r"\1<b>\2</b>", html)
     return re.sub(r'<span class="go">(\w+# )(.*?)</span>', r'<span class="gp">\1</span><b>\2</b>', html)
 
 
