@@ -67,3 +67,12 @@ def test_recording_replaces_only_whole_output(tmp_path) -> None:
         command.printed = "first\n\nsecond"
     pages.record(page, [section])
     assert page.read_text() == PAGE.replace("stale", "first\n\nsecond")
+
+
+def test_recording_leaves_out_the_line_that_the_mark_omits(tmp_path) -> None:
+    text = PAGE.replace("gap=3", "gap=3 omits=Backups")
+    page = written(tmp_path, text)
+    (section,) = pages.read(page)
+    section.commands[1].printed = "Failover: ready\nBackups:  restorable from\n    yesterday\netcd:     3 of 3"
+    pages.record(page, [section])
+    assert page.read_text() == text.replace("stale", "Failover: ready\netcd:     3 of 3")

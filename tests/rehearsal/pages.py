@@ -2,12 +2,13 @@
 
 A mark holds for all `console` blocks up to the next one of its page:
 
-    <!-- rehearse: NAME gap=3 alerts=failover,degraded loses=60 -->
+    <!-- rehearse: NAME gap=3 alerts=failover,degraded loses=60 omits=Backups -->
     <!-- not rehearsed: REASON -->
 
 `gap` is the longest time without a commit, and `loses` that of the writes which may be lost, in seconds. An alert with `?`
-may be sent any number of times. A command's comment may say `on every host`, `on db2 and db3 too`, `until "WORDS"` or
-`exits with N`.
+may be sent any number of times. `omits` is the label of a line that is not recorded, because the rehearsal's cluster has a
+feature that the reader has not set up yet. A command's comment may say `on every host`, `on db2 and db3 too`,
+`until "WORDS"` or `exits with N`.
 """
 
 import os
@@ -59,6 +60,7 @@ class Section:
     gap: float = 2.0
     loses: float = 0.0
     alerts: tuple[str, ...] = ()
+    omits: str = ""
     commands: list[Command] = field(default_factory=list)
 
 
@@ -101,14 +103,18 @@ def _mark(text, page, sections, where):
     if re.fullmatch(r"<!-- not rehearsed: \S.* -->", text):
         return None
     alert = f"(?:{'|'.join(EVENTS)})\\??"
-    found = re.fullmatch(
-        rf"<!-- rehearse: ([a-z0-9-]+)((?: (?:gap|loses)=\d+(?:\.\d+)?| alerts={alert}(?:,{alert})*)*) -->", text
-    )
+    option = rf" (?:gap|loses)=\d+(?:\.\d+)?| alerts={alert}(?:,{alert})*| omits=\w+"
+    found = re.fullmatch(rf"<!-- rehearse: ([a-z0-9-]+)((?:{option})*) -->", text)
     if not found:
         raise ValueError(f"{where}: this is no mark: see {Path(__file__).name}")
     section = sections.setdefault(found[1], Section(page, found[1]))
     for key, value in (each.split("=") for each in found[2].split()):
-        setattr(section, key, tuple(value.split(",")) if key == "alerts" else float(value))
+        if key == "alerts":
+            section.alerts = tuple(value.split(","))
+        elif key == "omits":
+            section.omits = value
+        else:
+            setattr(section, key, float(value))
     return section
 
 
@@ -116,13 +122,20 @@ def record(page, played):
     """Puts these sections' output below the commands. What a line `...` has shortened stays, and apt's is left out."""
     ran = {(each.name, n, command.text): command for each in played for n, command in enumerate(each.commands)}
     places = [
-        (command, ran.get((each.name, n, command.text))) for each in read(page) for n, command in enumerate(each.commands)
+        (command, ran.get((each.name, n, command.text)), each.omits)
+        for each in read(page)
+        for n, command in enumerate(each.commands)
     ]
     lines = page.read_text().splitlines()
-    for command, run in sorted(places, key=lambda place: -place[0].end):
+    for command, run, omits in sorted(places, key=lambda place: -place[0].end):
         if run and run.printed is not None and "..." not in command.shown and not re.match(r"apt(-get)? ", command.text):
-            new = [(command.indent + line).rstrip() for line in run.printed.splitlines()]
+            new = [(command.indent + line).rstrip() for line in _without(omits, run.printed).splitlines()]
             lines[command.end : command.end + len(command.shown)] = new
             if run.target:
                 lines[command.end - 1] = re.sub(TARGET, run.target, lines[command.end - 1])
     page.write_text("".join(f"{line}\n" for line in lines))
+
+
+def _without(label, output):
+    """Returns the output without the line that has this label, and without the indented lines that continue it."""
+    return re.sub(rf"^{label}:.*\n?(?: +.*\n?)*", "", output, flags=re.MULTILINE) if label else output
