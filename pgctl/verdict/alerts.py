@@ -1,12 +1,16 @@
-"""When an alert is due, which member sends it, and what it says. Pure.
+"""This module decides when an alert is due, which member sends it, and what it says. It does no I/O.
 
 Alerts must also work without a leader and without the DCS, so they depend on neither. Every member polls the others and
-judges the cluster. Each publishes what it knows to have been reported, and adopts a later record from any other. The sender
-is chosen from the members that answer, by what they publish, so all choose the same one. An alert is sent at least once: a
-partition, or the loss of a sender just after it has sent, can repeat it.
+judges the cluster. Each publishes a record of what has been reported, and adopts a later record from any other member. The
+sender is chosen from the members that answer, by what they publish, so all of them choose the same one.
+
+An alert is sent at least once. A partition can repeat it, and so can the loss of a sender just after it has sent.
+
+A *trouble* is a finding that needs a person, or the level `down` or `unknown`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from enum import Enum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -19,189 +23,333 @@ from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading, Severity, own_fields
 
 WORSE_FOR = 20.0
-"""Seconds for which one trouble must last. A switchover or a restart is over sooner."""
+"""A trouble is reported once it has lasted this many seconds. A switchover or a restart is over sooner."""
 RESTLESS_FOR = 60.0
-"""Seconds for which shorter troubles must follow one another. A rolling restart is over sooner."""
+"""Shorter troubles are reported once they have followed one another for this many seconds. A rolling restart ends sooner."""
 BETTER_FOR = 60.0
-"""Seconds for which a recovery must last."""
+"""A recovery is reported once it has lasted this many seconds."""
 RELAPSE = 900.0
-"""Trouble that returns within so many seconds of a recovery must then stay away as long, so that alerts do not flap."""
-_RETRY = (5.0, 300.0)
-"""The first and the longest wait after a failed delivery."""
+"""If a trouble returns within this many seconds of a recovery, the next recovery must last as long. This stops flapping."""
+_FIRST_RETRY_WAIT = 5.0
+_LONGEST_RETRY_WAIT = 300.0
 _MOST_FINDINGS = 5
-_NEW_FOR = 120.0
-"""Seconds for which a cluster is so new that nothing can have been reported before its agents started."""
+_NEW_CLUSTER_FOR = 120.0
+"""A cluster counts as new for this many seconds: nothing can have been reported before its agents started."""
 
 
 class Record(NamedTuple):
-    """What has been reported. `failover` is the time of the last one in the event history; None before that was read."""
+    """A record says what has been reported so far, by any member."""
 
     serial: int = 0
     level: Level = Level.HEALTHY
     findings: frozenset[str] = frozenset()
     failover: str | None = None
+    """This is the time of the last known failover. It is "" without one, and None until the event history has been read."""
 
 
 class Alerting(NamedTuple):
-    """One member's state. Times are those of its monotonic clock."""
+    """One member keeps this state from poll to poll. The times are those of its monotonic clock."""
 
     record: Record = Record()
     reads_dcs: bool = True
     failure: str = ""
-    """Why its last delivery failed."""
+    """If this member's last delivery failed, this says why."""
     retry_at: float = 0.0
     retry_after: float = 0.0
     worse_since: float | None = None
     better_since: float | None = None
     recovered_at: float | None = None
     calm_for: float = BETTER_FOR
+    """The next recovery is reported once it has lasted this many seconds."""
     restarted: bool = False
     """Alerts were on when this agent started, so it may have forgotten a record."""
     troubles: Mapping[str, float] = MappingProxyType({})
-    """Each present trouble → since when it has lasted."""
+    """This maps each present trouble to the time at which it began."""
     is_sender: bool = False
 
 
 class Alert(NamedTuple):
-    """`kind` is `failover`, `test` or a level. `record` is what counts as reported once it is delivered."""
+    """An alert is one message to the receiver. Its `kind` is `failover`, `test` or a level."""
 
     kind: str
     cluster: str
     text: str
     record: Record = Record()
+    """This record counts as reported once the alert has been delivered."""
+
+
+class _Trend(Enum):
+    """A trend compares the cluster's present state with what was last reported."""
+
+    UNCHANGED = auto()
+    WORSE = auto()  # the level is worse, or a degraded cluster has a new finding
+    BETTER_LEVEL = auto()
+    FEWER_FINDINGS = auto()  # the level is the same
 
 
 def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerting, Alert | None]:
-    """The state after one poll, and the alert that this member has to send now."""
-    others = {each.name: published for each in reading.answers if (published := _published(own_fields(each)))}
-    others.pop(me, None)
-    state = _with_record(state, _latest((state.record, *(each.record for each in others.values()))), now)
-    verdict, failover = judge.judge(reading), _last_failover(reading)
-    last, seen = state.record, _keys(verdict)
-    if last.failover is None and reading.known is not None:  # what happened before alerts began is not news
-        last = last._replace(failover=failover.at if failover else "")
-        if state.restarted and not _is_new(reading):  # no member remembers, so any level is news
-            last = last._replace(level=Level.UNKNOWN)
-    better = verdict.level.number < last.level.number
-    more = verdict.level is Level.DEGRADED and not seen <= last.findings
-    worse = not better and (verdict.level is not last.level or more)
-    fewer = verdict.level is last.level and seen < last.findings
-    state = state._replace(
-        record=last,
-        reads_dcs=reading.cluster is not None,
-        worse_since=_since(state.worse_since, now) if worse else None,
-        better_since=_since(state.better_since, now) if better or fewer else None,
-        troubles={each: state.troubles.get(each, now) for each in _troubles(verdict)},
-    )
-    news = failover if failover is not None and failover.at > (last.failover or "") else None
-    old = {each for each, since in state.troubles.items() if now - since >= WORSE_FOR}
-    if worse:
-        lasted = bool(old - last.findings) or now - _since(state.worse_since, now) >= RESTLESS_FOR
-    elif verdict.level is Level.HEALTHY or fewer:
-        lasted = now - _since(state.better_since, now) >= state.calm_for
-    else:
-        lasted = bool(old) and now - _since(state.better_since, now) >= WORSE_FOR
-    # A new sender waits a poll: the former one may be sending, or only seem absent. A failover cannot wait.
-    was_sender, state = state.is_sender, state._replace(is_sender=_sends(me, {**others, me: state}))
-    if not (news or (lasted and was_sender)) or now < state.retry_at or not state.is_sender:
+    """Returns this member's state after one poll, and the alert that it has to send now, if there is one."""
+    others = _states_of_others(reading, me)
+    known_records = [state.record, *(other.record for other in others.values())]
+    state = _with_record(state, _latest_record(known_records), now)
+    state = _with_baseline(state, reading)
+
+    verdict = judge.judge(reading)
+    trend = _trend(verdict, state.record)
+    state = _with_timers(state, verdict, trend, now)
+
+    was_sender = state.is_sender
+    state = state._replace(reads_dcs=reading.cluster is not None)
+    state = state._replace(is_sender=_is_sender(me, {**others, me: state}))
+    if not state.is_sender or now < state.retry_at:
         return state, None
-    record = Record(last.serial + 1, verdict.level, seen, news.at if news else last.failover)
-    if news and verdict.level is Level.HEALTHY:  # a recovery has an alert of its own, once it has lasted
-        record = record._replace(level=last.level, findings=last.findings)
-    if fewer and not news:  # not worth an alert, but what has ended is news when it returns
+
+    if (failover := _unreported_failover(reading, state.record)) is not None:
+        return state, _failover_alert(failover, verdict, state.record, me, reading)
+    # A new sender waits for one poll, because the former one may be sending, or may only seem absent.
+    if not was_sender or not _has_lasted(state, verdict, trend, now):
+        return state, None
+    record = _next_record(state.record, verdict)
+    if trend is _Trend.FEWER_FINDINGS:
+        # That is not worth an alert. It is recorded, so that a finding that has ended is reported when it returns.
         return _with_record(state, record, now), None
-    text = _text(verdict, me, leader_change.describe(reading.known.journal, news) if news and reading.known else "")
-    if last.level is Level.UNKNOWN and not last.serial:
-        text = f"{reading.scope}: all agents that answer have restarted, as after a power cut.\n{text}"
-    return state, Alert("failover" if news else verdict.level, reading.scope, text, record)
-
-
-def _keys(verdict: Verdict) -> frozenset[str]:
-    """An error has a second key, so that a warning that becomes one is news."""
-    errors = (f"{each.check} {each.member} error" for each in verdict.needs_person if each.severity is Severity.ERROR)
-    return frozenset((*(f"{each.check} {each.member}" for each in verdict.needs_person), *errors))
-
-
-def _troubles(verdict: Verdict) -> frozenset[str]:
-    """Being degraded is no trouble besides its findings."""
-    return _keys(verdict) | ({verdict.level} - {Level.HEALTHY, Level.DEGRADED})
-
-
-def _is_new(reading: Reading) -> bool:
-    times = (json_values.timestamp(each.at)[0] for each in (reading.known.journal.events if reading.known else ()))
-    return not any(at is not None and (reading.now - at).total_seconds() > _NEW_FOR for at in times)
+    text = _with_restart_notice(_text(verdict, me), state.record, reading.scope)
+    return state, Alert(verdict.level, reading.scope, text, record)
 
 
 def delivered(state: Alerting, alert: Alert, now: float) -> Alerting:
+    """Returns this member's state after the receiver has accepted the alert."""
     return _with_record(state, alert.record, now)
 
 
 def failed(state: Alerting, why: str, now: float) -> Alerting:
-    """The alert stays due. A member whose delivery has not failed now goes first."""
-    wait = min(_RETRY[1], max(_RETRY[0], 2 * state.retry_after))
+    """Returns this member's state after a failed delivery. The alert stays due, and another member may become the sender."""
+    wait = min(_LONGEST_RETRY_WAIT, max(_FIRST_RETRY_WAIT, 2 * state.retry_after))
     return state._replace(failure=why, retry_at=now + wait, retry_after=wait)
 
 
 def trial(me: str, reading: Reading) -> Alert:
-    """The alert of `pgctl notify --test`."""
+    """Returns the alert that `pgctl notify --test` sends."""
     return Alert("test", reading.scope, f"This is a test of pgctl's alerts.\n{_text(judge.judge(reading), me)}")
 
 
+# --- what the members share -------------------------------------------------------------------------------------------
+
+
 def to_mapping(state: Alerting) -> dict[str, object]:
-    """What a member publishes in its detailed status."""
+    """Returns the part of the state that a member publishes in its detailed status."""
     record = state.record._asdict() | {"findings": sorted(state.record.findings)}
     return {**record, "reads_dcs": state.reads_dcs, "failure": state.failure}
 
 
-def _published(own: Mapping[str, object]) -> Alerting | None:
-    """None for a member that sends no alerts, such as Patroni."""
-    found = json_values.mapping(own.get("alerts"))
-    if found is None:
-        return None
-    level = next((level for level in Level if level == found.get("level")), Level.HEALTHY)
-    failover = found.get("failover")
-    findings, serial = frozenset(json_values.texts(found.get("findings"))), json_values.integer(found.get("serial")) or 0
-    record = Record(serial, level, findings, failover if isinstance(failover, str) else None)
-    return Alerting(record, json_values.flag(found.get("reads_dcs")), json_values.text(found.get("failure")) or "")
+def _from_mapping(published: Mapping[str, object]) -> Alerting:
+    """Reads the state that another member has published."""
+    failover = published.get("failover")
+    record = Record(
+        serial=json_values.integer(published.get("serial")) or 0,
+        level=next((level for level in Level if level == published.get("level")), Level.HEALTHY),
+        findings=frozenset(json_values.texts(published.get("findings"))),
+        failover=failover if isinstance(failover, str) else None,
+    )
+    return Alerting(
+        record,
+        reads_dcs=json_values.flag(published.get("reads_dcs")),
+        failure=json_values.text(published.get("failure")) or "",
+    )
 
 
-def _latest(records: tuple[Record, ...]) -> Record:
-    """Of equally recent records, the one to which more is news: an agent that has just started must not hide a failover."""
-    return min(records, key=lambda each: (-each.serial, each.failover is None, each.failover or "", -each.level.number))
+def _states_of_others(reading: Reading, me: str) -> dict[str, Alerting]:
+    """Returns the state of each other member that has answered. One that sends no alerts, such as Patroni, is left out."""
+    states = {}
+    for answer in reading.answers:
+        published = json_values.mapping(own_fields(answer).get("alerts"))
+        if published is not None and answer.name != me:
+            states[answer.name] = _from_mapping(published)
+    return states
+
+
+def _is_sender(me: str, members: Mapping[str, Alerting]) -> bool:
+    """Returns whether it is this member's turn to send.
+
+    A member whose deliveries work goes first, and then one that reads the DCS, because it knows more. If no member can
+    deliver, all those that know as much as the first one keep trying.
+    """
+
+    def rank(name: str) -> tuple[bool, bool, str]:
+        return bool(members[name].failure), not members[name].reads_dcs, name
+
+    first = min(members, key=rank)
+    all_have_failed = bool(members[first].failure)
+    knows_as_much = members[me].reads_dcs or not members[first].reads_dcs
+    return first == me or (all_have_failed and knows_as_much)
+
+
+# --- the record of what has been reported -----------------------------------------------------------------------------
+
+
+def _latest_record(records: Iterable[Record]) -> Record:
+    """Returns the record with the highest serial number.
+
+    Among equals, the one that leaves more to report wins, so that an agent that has just started cannot hide a failover.
+    """
+
+    def rank(record: Record) -> tuple[int, bool, str, int]:
+        return -record.serial, record.failover is None, record.failover or "", -record.level.number
+
+    return min(records, key=rank)
 
 
 def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
-    """The state once `record` has been reported, by any member."""
-    if record.serial == state.record.serial:
+    """Returns the state after any member has reported `record`. A new record starts the timers again."""
+    previous = state.record
+    if record.serial == previous.serial:
         return state._replace(record=record)
     if record.level is Level.HEALTHY:
         return Alerting(record, state.reads_dcs, recovered_at=now)
-    if record.level is state.record.level and record.findings < state.record.findings:
+    if record.level is previous.level and record.findings < previous.findings:
         return Alerting(record, state.reads_dcs, state.failure, recovered_at=now)
-    relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE
-    return Alerting(record, state.reads_dcs, calm_for=RELAPSE if relapse else state.calm_for)
+    is_relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE
+    return Alerting(record, state.reads_dcs, calm_for=RELAPSE if is_relapse else state.calm_for)
 
 
-def _since(since: float | None, now: float) -> float:
-    return now if since is None else since
+def _with_baseline(state: Alerting, reading: Reading) -> Alerting:
+    """Completes the record when the event history is first read. A failover from before that time is not reported."""
+    if state.record.failover is not None or reading.known is None:
+        return state
+    failover = _last_failover(reading)
+    record = state.record._replace(failover=failover.at if failover else "")
+    if state.restarted and not _cluster_is_new(reading):
+        # No member remembers what was reported last, so the present level is reported even if it is `healthy`.
+        record = record._replace(level=Level.UNKNOWN)
+    return state._replace(record=record)
 
 
-def _sends(me: str, members: Mapping[str, Alerting]) -> bool:
-    """A member that reads the DCS knows more than one that does not. If no delivery works, each keeps trying."""
-    first = min(members, key=lambda name: (bool(members[name].failure), not members[name].reads_dcs, name))
-    return first == me or (bool(members[first].failure) and members[me].reads_dcs >= members[first].reads_dcs)
+def _next_record(reported: Record, verdict: Verdict) -> Record:
+    """Returns the record that follows `reported` once the verdict has been reported."""
+    return Record(reported.serial + 1, verdict.level, _finding_keys(verdict), reported.failover)
+
+
+def _cluster_is_new(reading: Reading) -> bool:
+    """Returns whether the event history has only recent events."""
+    times = (json_values.timestamp(event.at)[0] for event in _events(reading))
+    return all(time is None or (reading.now - time).total_seconds() <= _NEW_CLUSTER_FOR for time in times)
+
+
+# --- what has changed, and for how long -------------------------------------------------------------------------------
+
+
+def _finding_keys(verdict: Verdict) -> frozenset[str]:
+    """Returns a key for each finding that needs a person.
+
+    An error has a second key, so that a warning is reported again when it becomes an error.
+    """
+    keys = set()
+    for finding in verdict.needs_person:
+        keys.add(f"{finding.check} {finding.member}")
+        if finding.severity is Severity.ERROR:
+            keys.add(f"{finding.check} {finding.member} error")
+    return frozenset(keys)
+
+
+def _troubles(verdict: Verdict) -> frozenset[str]:
+    """Returns a key for each present trouble. The level `degraded` has none, because its findings stand for it."""
+    if verdict.level in (Level.HEALTHY, Level.DEGRADED):
+        return _finding_keys(verdict)
+    return _finding_keys(verdict) | {verdict.level}
+
+
+def _trend(verdict: Verdict, reported: Record) -> _Trend:
+    """Compares the verdict with what was last reported."""
+    if verdict.level is not reported.level:
+        return _Trend.BETTER_LEVEL if verdict.level.number < reported.level.number else _Trend.WORSE
+    findings = _finding_keys(verdict)
+    if verdict.level is Level.DEGRADED and findings - reported.findings:
+        return _Trend.WORSE
+    return _Trend.FEWER_FINDINGS if findings < reported.findings else _Trend.UNCHANGED
+
+
+def _with_timers(state: Alerting, verdict: Verdict, trend: _Trend, now: float) -> Alerting:
+    """Starts a timer for the trend and for each trouble that is new, and drops the timers of what has ended."""
+    is_better = trend in (_Trend.BETTER_LEVEL, _Trend.FEWER_FINDINGS)
+    return state._replace(
+        worse_since=_since(state.worse_since, now) if trend is _Trend.WORSE else None,
+        better_since=_since(state.better_since, now) if is_better else None,
+        troubles={trouble: state.troubles.get(trouble, now) for trouble in _troubles(verdict)},
+    )
+
+
+def _since(began: float | None, now: float) -> float:
+    """Returns when a timer began. One that was not running begins now."""
+    return now if began is None else began
+
+
+def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) -> bool:
+    """Returns whether the change since the last report has lasted long enough to count."""
+    if trend is _Trend.UNCHANGED:
+        return False
+    lasting_troubles = {trouble for trouble, began in state.troubles.items() if now - began >= WORSE_FOR}
+    if trend is _Trend.WORSE:
+        unreported_troubles = lasting_troubles - state.record.findings
+        worse_for = now - _since(state.worse_since, now)
+        return bool(unreported_troubles) or worse_for >= RESTLESS_FOR
+    better_for = now - _since(state.better_since, now)
+    if verdict.level is Level.HEALTHY or trend is _Trend.FEWER_FINDINGS:
+        return better_for >= state.calm_for
+    # The level is better, but not `healthy`. What remains may be a passing stage of the recovery, so it must last too.
+    return bool(lasting_troubles) and better_for >= WORSE_FOR
+
+
+# --- failovers --------------------------------------------------------------------------------------------------------
+
+
+def _events(reading: Reading) -> tuple[Event, ...]:
+    """Returns the event history as it was last read."""
+    return reading.known.journal.events if reading.known else ()
 
 
 def _last_failover(reading: Reading) -> Event | None:
-    found = (each for each in reading.known.journal.events if each.what == "failover") if reading.known else ()
-    return max((each for each in found if not each.failed and not each.restored_to), key=lambda each: each.at, default=None)
+    """Returns the last failover that succeeded. The promotion that ends a point-in-time recovery does not count."""
+    failovers = (event for event in _events(reading) if event.what == "failover")
+    succeeded = (event for event in failovers if not event.failed and not event.restored_to)
+    return max(succeeded, key=lambda event: event.at, default=None)
+
+
+def _unreported_failover(reading: Reading, reported: Record) -> Event | None:
+    """Returns the last failover if no member has reported it yet."""
+    failover = _last_failover(reading)
+    if failover is None or failover.at <= (reported.failover or ""):
+        return None
+    return failover
+
+
+def _failover_alert(failover: Event, verdict: Verdict, reported: Record, me: str, reading: Reading) -> Alert:
+    """Returns the alert about a failover, which also says how the cluster is now."""
+    record = _next_record(reported, verdict)._replace(failover=failover.at)
+    if verdict.level is Level.HEALTHY:
+        # The recovery stays unreported, so that it gets an alert of its own once it has lasted.
+        record = record._replace(level=reported.level, findings=reported.findings)
+    description = leader_change.describe(reading.known.journal, failover) if reading.known else ""
+    text = _with_restart_notice(_text(verdict, me, description), reported, reading.scope)
+    return Alert("failover", reading.scope, text, record)
+
+
+# --- the text ---------------------------------------------------------------------------------------------------------
 
 
 def _text(verdict: Verdict, me: str, failover: str = "") -> str:
-    """What happened, how the cluster is now, and what to do."""
+    """Returns the text of an alert: what happened, how the cluster is now, and what to do."""
     lines = [f"{verdict.scope}: {failover}."] if failover else []
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
     lines += [f"{label}: {text}" for label, text in verdict.lines if label == judge.COMMITS]
     for finding in verdict.needs_person[:_MOST_FINDINGS]:
         lines += finding.summary
-    return escape_lines("\n".join((*lines, f"As seen by {me}.")))
+    lines.append(f"As seen by {me}.")
+    return escape_lines("\n".join(lines))
+
+
+def _with_restart_notice(text: str, reported: Record, scope: str) -> str:
+    """Puts a line before the text if this is the first alert since all agents have restarted."""
+    record_was_lost = reported.level is Level.UNKNOWN and reported.serial == 0
+    if not record_was_lost:
+        return text
+    return f"{scope}: all agents that answer have restarted, as after a power cut.\n{text}"
