@@ -1,4 +1,4 @@
-"""Judges a cluster: do writes work, would a failover work and what could it lose, and what needs a person."""
+"""This module judges a cluster: whether writes work, whether a failover would work, and what needs a person."""
 
 from datetime import datetime
 from enum import StrEnum
@@ -19,24 +19,25 @@ from pgctl.verdict.checks import Extension, Finding, Impact
 from pgctl.verdict.reading import Reading, Severity, own_fields
 
 COMMITS = "Commits"
-"""The label of the line that says that commits have only one copy."""
+"""This label marks the line that says that commits have only one copy."""
 
 
 class Level(StrEnum):
-    """From best to worst. The position is the exit code of a Nagios plugin."""
+    """The levels are listed from best to worst."""
 
     HEALTHY = "healthy"
-    DEGRADED = "degraded"  # it serves, and something needs a person
-    DOWN = "down"  # it accepts no writes; a standby cluster has no leader
-    UNKNOWN = "unknown"  # no answer says whether it accepts writes
+    DEGRADED = "degraded"  # the cluster serves, and something needs a person
+    DOWN = "down"  # the cluster accepts no writes, or a standby cluster has no leader
+    UNKNOWN = "unknown"  # no answer says whether the cluster accepts writes
 
     @property
     def number(self) -> int:
+        """Returns the level's position in the list, which is also the exit code of a Nagios plugin."""
         return list(Level).index(self)
 
 
 class Writes(NamedTuple):
-    """Whether the cluster accepts writes, with the reason if not, or with a warning."""
+    """This says whether the cluster accepts writes. `why` gives the reason if it does not, and may be a warning if so."""
 
     work: bool
     why: str = ""
@@ -44,7 +45,7 @@ class Writes(NamedTuple):
 
 
 class Failover(NamedTuple):
-    """Who would take over by itself, best first, and whether it has every acknowledged commit."""
+    """This names the candidates of an automatic failover, best first, and says whether it would keep every commit."""
 
     text: str
     candidates: tuple[str, ...] = ()
@@ -52,7 +53,7 @@ class Failover(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """`lines` are (label, text) for the subjects other than failover. The findings are split by their `Impact`."""
+    """The verdict is all that the views and the alerts say about a cluster. Its findings are split by their `Impact`."""
 
     scope: str
     level: Level
@@ -60,6 +61,7 @@ class Verdict(NamedTuple):
     writes: Writes
     failover: Failover
     lines: tuple[tuple[str, str], ...] = ()
+    """Each line is a label and a text, about a subject other than failover."""
     problems: tuple[Finding, ...] = ()
     risks: tuple[Finding, ...] = ()
     advice: tuple[Finding, ...] = ()
@@ -70,230 +72,296 @@ class Verdict(NamedTuple):
 
     @property
     def needs_person(self) -> tuple[Finding, ...]:
-        """The most urgent first. Without writes, what is wrong with the standbys is a consequence, or can wait."""
+        """Returns the problems and the risks, the most urgent first."""
 
-        def place(finding: Finding) -> tuple[bool, bool]:
-            return finding.severity is not Severity.ERROR, finding.check == "standby" and not self.writes.work
+        def rank(finding: Finding) -> tuple[bool, bool]:
+            # While writes do not work, a finding about a standby is a consequence of that, or is less important.
+            can_wait = finding.check == "standby" and not self.writes.work
+            return finding.severity is not Severity.ERROR, can_wait
 
-        return tuple(sorted((*self.problems, *self.risks), key=place))
+        return tuple(sorted((*self.problems, *self.risks), key=rank))
 
 
 def extensions() -> tuple[Extension, ...]:
-    """What the features add to the verdict."""
+    """Returns the checks and lines that the features add to the verdict."""
     return features.load("verdict", "EXTENSION")
 
 
 def judge(reading: Reading) -> Verdict:
-    """The verdict on the cluster, as far as it was read."""
-    added = extensions()
-    table = checks.merged(check for each in added for check in each.checks)
+    """Returns the verdict on the cluster, as far as it was read."""
+    feature_extensions = extensions()
+    table = checks.merged(check for extension in feature_extensions for check in extension.checks)
     findings = checks.evaluate(table, reading)
-    problems, risks, advice = (tuple(each for impact, each in findings if impact is wanted) for wanted in Impact)
-    of_features = (line for each in added for line in each.lines(reading))
-    lines = (*_commits(reading), *scheduled.lines(reading), *of_features, *_fast_failover(reading), *_dcs(reading))
-    found = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
-    if (unknown := _unknown(reading, found.writes)) is not None:
-        ready = Failover("unknown: the agents give no answer") if found.failover.candidates else found.failover
-        return found._replace(level=Level.UNKNOWN, summary=unknown, writes=Writes(False, "that is unknown"), failover=ready)
-    level = _level(reading, found)
-    return found._replace(level=level, summary=_summary(reading, found, level))
+    problems, risks, advice = (tuple(finding for impact, finding in findings if impact is wanted) for wanted in Impact)
+    lines = (
+        *_commits_line(reading),
+        *scheduled.lines(reading),
+        *(line for extension in feature_extensions for line in extension.lines(reading)),
+        *_fast_failover_line(reading),
+        *_dcs_line(reading),
+    )
+    # The level and the summary follow from the other fields, so they are filled in last.
+    draft = Verdict(reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice)
+    if (why_unknown := _why_writes_unknown(reading, draft.writes)) is not None:
+        return _as_unknown(draft, why_unknown)
+    level = _level(reading, draft)
+    return draft._replace(level=level, summary=_summary(reading, draft, level))
 
 
 def document(verdict: Verdict) -> dict[str, object]:
-    """The verdict for programs."""
+    """Returns the verdict as the JSON document that programs read."""
     by_impact = zip(Impact, (verdict.problems, verdict.risks, verdict.advice), strict=True)
-    failover = verdict.failover
     return {
         "cluster": verdict.scope,
         "level": verdict.level,
         "summary": verdict.summary,
         "writes": {"work": verdict.writes.work, "why": verdict.writes.why},
-        "failover": {"ready": bool(failover.candidates), **failover._asdict()},
+        "failover": {"ready": bool(verdict.failover.candidates), **verdict.failover._asdict()},
         "lines": dict(verdict.lines),
-        "findings": [{**finding._asdict(), "impact": impact} for impact, found in by_impact for finding in found],
+        "findings": [{**finding._asdict(), "impact": impact} for impact, findings in by_impact for finding in findings],
     }
 
 
-def _unknown(reading: Reading, found: Writes) -> str | None:
-    """Why nothing can be said of writes. The DCS lists a lost leader for a ttl, so only its bad news is evidence."""
-    heard, leader = any(answer.body for answer in reading.answers), reading.by_name.get(reading.last_leader)
+# --- the level and the summary ----------------------------------------------------------------------------------------
+
+
+def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
+    """Returns why the reading does not show whether writes work, or None if it does."""
+    any_agent_answers = any(answer.body for answer in reading.answers)
     if reading.cluster is not None:
-        if not found.work and _standby_leader(reading) is None:
+        # The DCS lists a lost leader for a ttl. So it can prove that the cluster is down, but not that it serves.
+        if _is_down(reading, writes):
             return None
+        leader = reading.by_name.get(reading.last_leader)
         if leader is not None and leader.refused:
             return f"The agent of {leader.name} refuses this command: {leader.problem}."
-        return None if heard else f"The DCS lists {reading.last_leader} as the leader, but no agent answers."
-    if not heard:
-        unasked = "The DCS does not answer. To see whether writes work, run this on a host with a running agent."
-        return "Neither the DCS nor any agent answers." if reading.answers else unasked
-    all_asked = reading.last is not None and all(each.name in reading.by_name for each in reading.last.members)
-    serves = found.work or found.primary or _standby_leader(reading)
-    return None if serves or all_asked else "The DCS does not answer, and the other members were not asked."
+        return None if any_agent_answers else f"The DCS lists {reading.last_leader} as the leader, but no agent answers."
+    if not reading.answers:
+        return "The DCS does not answer. To see whether writes work, run this on a host with a running agent."
+    if not any_agent_answers:
+        return "Neither the DCS nor any agent answers."
+    all_were_asked = reading.last is not None and all(member.name in reading.by_name for member in reading.last.members)
+    leader_runs = writes.primary is not None or not _is_down(reading, writes)
+    return None if leader_runs or all_were_asked else "The DCS does not answer, and the other members were not asked."
 
 
-def _level(reading: Reading, found: Verdict) -> Level:
-    if not found.writes.work and _standby_leader(reading) is None:
+def _as_unknown(draft: Verdict, summary: str) -> Verdict:
+    """Returns the verdict with the level `unknown`, and without any claim that writes or a failover would work."""
+    if draft.failover.candidates:
+        draft = draft._replace(failover=Failover("unknown: the agents give no answer"))
+    return draft._replace(level=Level.UNKNOWN, summary=summary, writes=Writes(False, "that is unknown"))
+
+
+def _is_down(reading: Reading, writes: Writes) -> bool:
+    """Returns whether the cluster does not serve. A standby cluster serves without writes, as long as its leader runs."""
+    return not writes.work and _standby_leader(reading) is None
+
+
+def _level(reading: Reading, draft: Verdict) -> Level:
+    if _is_down(reading, draft.writes):
         return Level.DOWN
-    return Level.DEGRADED if found.needs_person else Level.HEALTHY
+    return Level.DEGRADED if draft.needs_person else Level.HEALTHY
 
 
-def _summary(reading: Reading, found: Verdict, level: Level) -> str:
+def _summary(reading: Reading, draft: Verdict, level: Level) -> str:
+    """Returns the sentence that follows the level in the headline."""
     if level is Level.DOWN:
-        return "The standby cluster has no leader." if _follows(reading) else f"No writes: {found.writes.why}."
-    leader = found.writes.primary or _standby_leader(reading)
-    who = f"{'Primary' if found.writes.work else 'Standby leader'} {leader.name if leader else reading.last_leader}"
+        return "The standby cluster has no leader." if _is_standby_cluster(reading) else f"No writes: {draft.writes.why}."
+    leader = draft.writes.primary or _standby_leader(reading)
+    role = "Primary" if draft.writes.work else "Standby leader"
+    name = leader.name if leader else reading.last_leader
     if level is Level.DEGRADED:
-        first, *more = found.needs_person
-        serves = "accepts writes" if found.writes.work else "runs"
-        problem = first.problem.replace(f"{first.member}: ", f"on {first.member}: ", 1) if first.member else first.problem
-        return f"{who} {serves}, but {problem}{f' (and {len(more)} more)' if more else ''}."
+        serves = "accepts writes" if draft.writes.work else "runs"
+        return f"{role} {name} {serves}, but {_most_urgent_problem(draft)}."
     since = leader_since(reading.known, leader.name) if reading.known and leader else None
-    span = f" for {show_span((reading.now - since).total_seconds())}" if since else ""
-    return f"{who}{span}{f', timeline {leader.timeline}' if leader and leader.timeline else ''}."
+    duration = f" for {show_span((reading.now - since).total_seconds())}" if since else ""
+    timeline = f", timeline {leader.timeline}" if leader and leader.timeline else ""
+    return f"{role} {name}{duration}{timeline}."
 
 
-def _follows(reading: Reading) -> bool:
+def _most_urgent_problem(draft: Verdict) -> str:
+    """Returns the most urgent finding as the end of a sentence, with the number of the others."""
+    most_urgent, *others = draft.needs_person
+    problem = most_urgent.problem
+    if most_urgent.member:
+        problem = problem.replace(f"{most_urgent.member}: ", f"on {most_urgent.member}: ", 1)
+    return f"{problem} (and {len(others)} more)" if others else problem
+
+
+def _is_standby_cluster(reading: Reading) -> bool:
     return reading.known is not None and reading.known.settings.standby_cluster is not None
 
 
 def _standby_leader(reading: Reading) -> PeerStatus | None:
-    return _running_as(reading, Role.STANDBY_LEADER) if _follows(reading) else None
+    """Returns the leader of a standby cluster, if its server runs."""
+    return _member_running_as(reading, Role.STANDBY_LEADER) if _is_standby_cluster(reading) else None
 
 
-def _running_as(reading: Reading, role: Role) -> PeerStatus | None:
-    found = (each for each in reading.statuses.values() if each.role == role and each.state == State.RUNNING)
-    return min(found, key=lambda each: each.name != reading.last_leader, default=None)
+def _member_running_as(reading: Reading, role: Role) -> PeerStatus | None:
+    """Returns a member whose server runs in that role. If there are several, the last known leader is preferred."""
+    running = (status for status in reading.statuses.values() if status.role == role and status.state == State.RUNNING)
+    return min(running, key=lambda status: status.name != reading.last_leader, default=None)
 
 
 # --- writes -----------------------------------------------------------------------------------------------------------
 
 
 def writes(reading: Reading) -> Writes:
-    """Whether the cluster accepts writes now. The servers know better than the DCS, which lists a lost leader for a ttl."""
-    cluster, leader = reading.known, reading.last_leader
-    if (primary := _running_as(reading, Role.PRIMARY)) is not None:
-        why = _not_serving(primary) or (_commits_wait(cluster, primary) if cluster is not None else None)
-        why = why or proxies.blocked(reading)
-        return Writes(why is None, why or "", primary)
-    if _follows(reading):
+    """Returns whether the cluster accepts writes now.
+
+    The members' answers count before the DCS, because the DCS lists a lost leader for a ttl.
+    """
+    if (primary := _member_running_as(reading, Role.PRIMARY)) is not None:
+        obstacle = _why_not_serving(primary) or _why_commits_wait(reading.known, primary) or proxies.blocked(reading)
+        return Writes(obstacle is None, obstacle or "", primary)
+    if _is_standby_cluster(reading):
         return Writes(False, "this cluster follows another one")
+
+    leader_name = reading.last_leader
+    leader = reading.statuses.get(leader_name)
     if reading.listening:
-        return Writes(True, f"the agent of {leader} is unreachable, and its server answers")
-    status = reading.statuses.get(leader)
-    if status is None and reading.cluster is None and any(answer.failsafe for answer in reading.answers):
-        return Writes(True, f"{leader} continues in failsafe mode")  # it has just asked this member
+        return Writes(True, f"the agent of {leader_name} is unreachable, and its server answers")
+    # A standby reports failsafe mode only if the leader has just asked for its promise, so the leader still runs.
+    in_failsafe_mode = reading.cluster is None and any(answer.failsafe for answer in reading.answers)
+    if leader is None and in_failsafe_mode:
+        return Writes(True, f"{leader_name} continues in failsafe mode")
     if reading.cluster is not None and reading.cluster.leader is None:
-        lost = f", and {leader} is unreachable" if leader and _lost(status) else ""
-        return Writes(False, f"there is no leader{' in maintenance mode' if reading.cluster.settings.pause else ''}{lost}")
-    if status is None or _lost(status):
-        return Writes(False, f"{leader} is unreachable" if leader else "no server runs as a primary")
-    state = "read-only" if status.state == State.RUNNING else status.state
-    return Writes(False, _not_serving(status) or f"the server of {leader} {states.predicate(state)}")
+        maintenance = " in maintenance mode" if reading.cluster.settings.pause else ""
+        unreachable = f", and {leader_name} is unreachable" if leader_name and _is_unreachable(leader) else ""
+        return Writes(False, f"there is no leader{maintenance}{unreachable}")
+    if leader is None or _is_unreachable(leader):
+        return Writes(False, f"{leader_name} is unreachable" if leader_name else "no server runs as a primary")
+    state = "read-only" if leader.state == State.RUNNING else leader.state
+    return Writes(False, _why_not_serving(leader) or f"the server of {leader_name} {states.predicate(state)}")
 
 
-def _lost(status: PeerStatus | None) -> bool:
+def _is_unreachable(status: PeerStatus | None) -> bool:
     return status is None or not status.state
 
 
-def _not_serving(primary: PeerStatus) -> str | None:
-    """Why a primary that runs commits nothing, by its own probe."""
-    own = own_fields(primary)
+def _why_not_serving(primary: PeerStatus) -> str | None:
+    """Returns why a running primary commits nothing, if its own agent has noticed that."""
+    reported = own_fields(primary)
     if primary.probe_failure:
-        return f"{primary.name} runs and does not serve: {json_values.fields(own.get('probe')).get('why')}"
-    ids = json_values.record(Wraparound, own.get("wraparound"))
-    return f"{primary.name} refuses writes to prevent {ids.ids} wraparound" if ids.stopped else None
+        return f"{primary.name} runs and does not serve: {json_values.fields(reported.get('probe')).get('why')}"
+    wraparound = json_values.record(Wraparound, reported.get("wraparound"))
+    return f"{primary.name} refuses writes to prevent {wraparound.ids} wraparound" if wraparound.stopped else None
 
 
-def _commits_wait(cluster: Cluster, primary: PeerStatus) -> str | None:
-    """A message if commits wait for a missing synchronous standby. Only the primary's own answer shows that."""
-    wanted = cluster.settings.synchronous and (cluster.sync.standbys or cluster.settings.synchronous_mode_strict)
-    there = any(row.get("sync_state") in ("sync", "quorum") for row in json_values.rows(primary.body.get("replication")))
-    return "commits wait for a synchronous standby, and none is there" if wanted and primary.body and not there else None
+def _why_commits_wait(cluster: Cluster | None, primary: PeerStatus) -> str | None:
+    """Returns a message if commits wait for a missing synchronous standby. Only the primary's own answer shows that."""
+    if cluster is None or not cluster.settings.synchronous or not primary.body:
+        return None
+    needs_standby = bool(cluster.sync.standbys) or cluster.settings.synchronous_mode_strict
+    standbys = json_values.rows(primary.body.get("replication"))
+    has_standby = any(standby.get("sync_state") in ("sync", "quorum") for standby in standbys)
+    return "commits wait for a synchronous standby, and none is there" if needs_standby and not has_standby else None
 
 
 # --- failover ---------------------------------------------------------------------------------------------------------
 
 
 def failover(reading: Reading) -> Failover:
-    """What an automatic failover would do if the leader's host were lost now, with all that runs on it."""
+    """Predicts what an automatic failover would do if the leader's host were lost now, with all that runs on it."""
     cluster = reading.cluster
     if cluster is None:
         return Failover("not possible while the DCS does not answer")
     if cluster.settings.pause:
         return Failover("off: the cluster is in maintenance mode")
     outcome = reading.outcome(cluster)
-    if not outcome.blockers:
+    if not outcome.blockers:  # every standby has an entry there, even an eligible one
         return Failover("not possible: there is no standby")
     if not outcome.candidates:
-        reasons = (f"{name} {each.text}" for name, each in sorted(outcome.blockers.items()) if each)
+        reasons = (f"{name} {blocker.text}" for name, blocker in sorted(outcome.blockers.items()) if blocker)
         return Failover("not possible: " + "; ".join(reasons))
     if cluster.alarms:
         return Failover(f"not possible: {cluster.alarms[0].problem}")
     if cluster.leader_name and (shortfall := reading.quorum_without(cluster.leader_name)):
         return Failover(f"not possible if the host of {cluster.leader_name} is lost: {shortfall}")
-    fetch = f" with the last WAL of {outcome.source}" if outcome.source else ""
-    wait = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
-    ready, leader = f"ready, to {' or '.join(outcome.candidates)}{fetch}{wait}", reading.by_name.get(reading.last_leader)
-    best = reading.statuses.get(outcome.candidates[0])
-    if best is not None and (hazard := hazards.of_promotion(cluster, best, leader)):
-        return Failover(
-            f"{ready} ({_loss(cluster, outcome)}), but {best.name} {hazard}", outcome.candidates, outcome.lossless
-        )
-    if outcome.lossless and leader and inspection.of(leader).subscriptions:
-        return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
-    if outcome.lossless and leader and inspection.of(leader).unlogged_tables:
-        return Failover(f"{ready} (synchronous, but unlogged tables are emptied)", outcome.candidates)
-    return Failover(f"{ready} ({_loss(cluster, outcome)})", outcome.candidates, outcome.lossless)
+    return _ready_failover(reading, cluster, outcome)
 
 
-def _loss(cluster: Cluster, outcome: Outcome) -> str:
+def _ready_failover(reading: Reading, cluster: Cluster, outcome: Outcome) -> Failover:
+    """Describes a failover that would work: who would be promoted, and what could be lost."""
+    wal_source = f" with the last WAL of {outcome.source}" if outcome.source else ""
+    awaited = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
+    ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
+    loss = _describe_loss(cluster, outcome)
+
+    leader = reading.by_name.get(reading.last_leader)
+    candidate = reading.statuses.get(outcome.candidates[0])
+    if candidate is not None and (hazard := hazards.of_promotion(cluster, candidate, leader)):
+        return Failover(f"{ready} ({loss}), but {candidate.name} {hazard}", outcome.candidates, outcome.lossless)
+    if outcome.lossless and leader is not None:
+        # Synchronous replication does not protect these two kinds of data.
+        if inspection.of(leader).subscriptions:
+            return Failover(f"{ready} (synchronous, but rows of a subscription may be lost)", outcome.candidates)
+        if inspection.of(leader).unlogged_tables:
+            return Failover(f"{ready} (synchronous, but unlogged tables are emptied)", outcome.candidates)
+    return Failover(f"{ready} ({loss})", outcome.candidates, outcome.lossless)
+
+
+def _describe_loss(cluster: Cluster, outcome: Outcome) -> str:
+    """Says which commits the failover could lose, and why."""
     if outcome.lossless:
         return "synchronous: no data loss"
     loss = f"{show_bytes(outcome.behind)} of WAL would be lost" if outcome.behind else "the last commits may be lost"
-    lowered = cluster.synchronous and cluster.local_commits
-    return f"{lowered} lowers synchronous_commit: {loss}" if lowered else f"asynchronous: {loss}"
+    if cluster.synchronous and cluster.local_commits:
+        return f"{cluster.local_commits} lowers synchronous_commit: {loss}"
+    return f"asynchronous: {loss}"
 
 
-def _commits(reading: Reading) -> tuple[tuple[str, str], ...]:
+# --- the other lines --------------------------------------------------------------------------------------------------
+
+
+def _commits_line(reading: Reading) -> tuple[tuple[str, str], ...]:
     primary = promotion.sole_copy(reading)
     return ((COMMITS, f"have only one copy, on {primary}: no standby is synchronous"),) if primary else ()
 
 
-def _fast_failover(reading: Reading) -> tuple[tuple[str, str], ...]:
+def _fast_failover_line(reading: Reading) -> tuple[tuple[str, str], ...]:
     cluster = reading.cluster
     if cluster is None or not cluster.settings.fast_failover:
         return ()
-    why, silence = fast_failover.obstacle(cluster), show_seconds(cluster.settings.silence)
-    return (("Fast failover", f"not in effect: {why}" if why else f"in effect, after {silence} of silence"),)
+    if obstacle := fast_failover.obstacle(cluster):
+        return (("Fast failover", f"not in effect: {obstacle}"),)
+    return (("Fast failover", f"in effect, after {show_seconds(cluster.settings.silence)} of silence"),)
 
 
-def _dcs(reading: Reading) -> tuple[tuple[str, str], ...]:
+def _dcs_line(reading: Reading) -> tuple[tuple[str, str], ...]:
     if reading.cluster is None:
         return (("DCS", "does not answer"),)
     answering = sum(not vote.problem for vote in reading.votes)
     return (("etcd", f"{answering} of {len(reading.votes)} members"),) if reading.votes else ()
 
 
-# --- since when -------------------------------------------------------------------------------------------------------
+# --- the last change of the leader ------------------------------------------------------------------------------------
 
 
 def last_change(cluster: Cluster) -> Event | None:
-    """How the cluster got its leader. A leader that only reclaims its lock, as after an outage of the DCS, is no change."""
-    found: Event | None = None
+    """Returns the event by which the cluster got its leader.
+
+    A leader that only reclaims its lock, as after an outage of the DCS, makes no change. If the event history has no such
+    event, the last promotion in `/history` is returned.
+    """
+    change: Event | None = None
     for event in sorted(cluster.journal.events, key=lambda event: event.at):
-        reclaimed = event.what == "lead" and found is not None and _new_leader(event) == _new_leader(found)
-        if event.what in events.LEADER_CHANGES and not event.failed and not reclaimed:
-            found = event
-    if found is None and cluster.history.lines:
-        last = cluster.history.lines[-1]
-        return Event(last.timestamp, "promotion", target=last.leader, timeline=last.timeline + 1)
-    return found
+        same_leader = change is not None and _new_leader(event) == _new_leader(change)
+        only_reclaimed = event.what == "lead" and same_leader
+        if event.what in events.LEADER_CHANGES and not event.failed and not only_reclaimed:
+            change = event
+    if change is None and cluster.history.lines:
+        line = cluster.history.lines[-1]
+        return Event(line.timestamp, "promotion", target=line.leader, timeline=line.timeline + 1)
+    return change
 
 
 def leader_since(cluster: Cluster, name: str) -> datetime | None:
-    """When that member became the leader, if that is known."""
+    """Returns when that member became the leader, if that is known."""
     change = last_change(cluster)
-    return json_values.timestamp(change.at)[0] if change is not None and _new_leader(change) == name else None
+    if change is None or _new_leader(change) != name:
+        return None
+    return json_values.timestamp(change.at)[0]
 
 
 def _new_leader(event: Event) -> str:
