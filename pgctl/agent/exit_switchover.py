@@ -13,6 +13,7 @@ from contextlib import suppress
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.model.cluster import Cluster
+from pgctl.model.events import BY_AGENT_EXIT
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
@@ -21,7 +22,7 @@ log = logging.getLogger(__name__)
 
 LONGEST = 20.0
 """Seconds. Service managers wait at least 30 s before they kill a process."""
-REQUESTED_BY = "the end of its agent"
+REQUESTED_BY = BY_AGENT_EXIT
 _WITHDRAW_WITHIN = Seconds(3.0)
 
 

@@ -11,7 +11,7 @@ Patroni ignores the key. The event history is limited in events and in bytes, be
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pgctl.model.values import json_values
 from pgctl.primitives import units
@@ -23,8 +23,13 @@ MAX_RECENT_EVENTS = 3
 
 LEADER_CHANGES = frozenset({"recorded", "bootstrap", "switchover", "failover", "promotion", "lead", "upgrade"})
 """Events that change the cluster's leader or timeline."""
+STOPS = frozenset({"demotion", "stop"})
+"""Events in which an agent stops its server."""
 MINOR = frozenset({"joined", "gone", "start", "stop", "clone"})
 """Events that are dropped first when the event history is full."""
+
+BY_AGENT_EXIT = "the end of its agent"
+"""The stored value of `by` for the switchover that a leader's agent requests when it shuts down."""
 
 
 class Refused(NamedTuple):
@@ -80,6 +85,8 @@ class Event(NamedTuple):
     """Of a failover: the new leader is proven to have every commit that waited for a standby, as all do by default."""
     restored_to: str = ""
     """The recovery target, if the promotion ends a point-in-time recovery."""
+    crashed: bool = False
+    """Of a start: the server had not been shut down cleanly."""
 
 
 class Reported(NamedTuple):
@@ -143,10 +150,10 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     at, what = json_values.text(document.get("at")), json_values.text(document.get("what"))
     if not at or not what:
         return None
-    words = {name: json_values.text(document.get(key)) or "" for name, key in _WORDS.items()}
+    words: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _WORDS.items()}
     timeline, refused = json_values.timeline(document.get("timeline")), _refused(document.get("refused_s"))
-    synchronous = document.get("synchronous") is True
-    return Event(at, what, timeline=timeline, refused=refused, lost=_lost(document), synchronous=synchronous, **words)
+    event = Event(at, what, timeline=timeline, refused=refused, lost=_lost(document))._replace(**words)
+    return event._replace(synchronous=document.get("synchronous") is True, crashed=document.get("crashed") is True)
 
 
 _SAME = ("member", "rule", "by", "why", "failed", "poolers", "disconnected", "cause", "restored_to")
@@ -164,6 +171,8 @@ def to_mapping(event: Event) -> dict[str, object]:
         written["refused_s"] = least if least == most else [least, most]
     if event.synchronous:
         written["synchronous"] = True
+    if event.crashed:
+        written["crashed"] = True
     if event.lost is not None:
         written["lost_bytes"] = event.lost.size
     if event.lost is not None and event.lost.commits is not None:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import split_hint
 
 HIDDEN = "(hidden)"
 LONGEST = 500
@@ -63,7 +64,7 @@ def clean(text: str, secrets: Iterable[str] = ()) -> str:
 
 def of_failure(failure: str, secrets: Iterable[str] = ()) -> Quote:
     """Returns the quote of a job's error, which is given as `PgctlError.with_hint`."""
-    message, _, hint = failure.partition("  hint: ")
+    message, hint = split_hint(failure)
     return Quote(Subject.JOB, clean(message, secrets), hint=clean(hint))
 
 

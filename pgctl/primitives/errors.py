@@ -9,6 +9,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum
 
+_BEFORE_HINT = "  hint: "
+"""Separates an error from its hint where both are sent or stored as one line. Members of every release rely on it."""
+
 
 class ExitCode(IntEnum):
     """The exit status of a process of ours; the same numbers for every command."""
@@ -37,7 +40,13 @@ class PgctlError(Exception):
     @property
     def with_hint(self) -> str:
         """All of it as one line, for logs and for other members."""
-        return f"{self}  hint: {self.hint}" if self.hint else str(self)
+        return f"{self}{_BEFORE_HINT}{self.hint}" if self.hint else str(self)
+
+
+def split_hint(line: str) -> tuple[str, str]:
+    """Returns the error and the hint of a line that `PgctlError.with_hint` has made."""
+    error, _, hint = line.partition(_BEFORE_HINT)
+    return error, hint
 
 
 class ConfigError(PgctlError):

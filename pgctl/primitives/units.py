@@ -179,6 +179,13 @@ def show_span(seconds: float) -> str:
     return f"{round(seconds / 86400)} days"
 
 
+def show_duration(seconds: float) -> str:
+    """A measured duration in a sentence: `0.04 s`, `0.3 s`, `27 s`, `4 min`."""
+    if seconds >= 9.95:
+        return show_span(seconds)
+    return f"{round(seconds, 2 if seconds < 0.1 else 1):g} s"
+
+
 def show_seconds(duration: float) -> str:
     """A duration for people: `0.3s`, `27s`, `4min`, `2.5h`."""
     for limit, unit, size in ((120.0, "s", 1.0), (7200.0, "min", 60.0), (172800.0, "h", 3600.0)):

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.model import leader_change
+from pgctl.model import event_text
 from pgctl.model.events import Event
 from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
@@ -328,7 +328,7 @@ def _failover_alert(failover: Event, verdict: Verdict, reported: Record, me: str
     if verdict.level is Level.HEALTHY:
         # The recovery stays unreported, so that it gets an alert of its own once it has lasted.
         record = record._replace(level=reported.level, findings=reported.findings)
-    description = leader_change.describe(reading.known.journal, failover) if reading.known else ""
+    description = event_text.of_failover(reading.known.journal, failover) if reading.known else ""
     text = _with_restart_notice(_text(verdict, me, description), reported, reading.scope)
     return Alert("failover", reading.scope, text, record)
 
@@ -338,7 +338,7 @@ def _failover_alert(failover: Event, verdict: Verdict, reported: Record, me: str
 
 def _text(verdict: Verdict, me: str, failover: str = "") -> str:
     """Returns the text of an alert: what happened, how the cluster is now, and what to do."""
-    lines = [f"{verdict.scope}: {failover}."] if failover else []
+    lines = [f"{verdict.scope}: {failover}"] if failover else []
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
     lines += [f"{label}: {text}" for label, text in verdict.lines if label == judge.COMMITS]
     for finding in verdict.needs_person[:_MOST_FINDINGS]:

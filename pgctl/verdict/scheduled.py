@@ -1,25 +1,32 @@
-"""A switchover that is scheduled for later: when it is due, and whether it would work. Pure."""
+"""A switchover that is scheduled or under way: what it will do, and whether a scheduled one would work. Pure."""
 
 from collections.abc import Iterator
 from datetime import UTC
 
-from pgctl.model import failover_checks
+from pgctl.model import failover_checks, request_conflicts
 from pgctl.model.cluster import Cluster
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.verdict.reading import Fact, Reading
 
 
-def _describe(reading: Reading) -> str | None:
+def _describe(request: FailoverRequest) -> str:
+    kind = f"a switchover from {request.leader}" if request.switchover else "a requested failover"
+    return f"{kind} to {request.candidate or 'the best standby'}"
+
+
+def _scheduled(reading: Reading) -> str | None:
     request = reading.cluster.failover_request if reading.cluster else None
     if request is None or request.scheduled_at is None or request.scheduled_at <= reading.now:
         return None
-    due = request.scheduled_at.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    return f"a switchover from {request.leader} to {request.candidate or 'the best standby'} at {due}"
+    return f"{_describe(request)} at {request.scheduled_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def lines(reading: Reading) -> Iterator[tuple[str, str]]:
-    """Yields the line of `pgctl status` for a scheduled switchover."""
-    if (switchover := _describe(reading)) is not None:
+    """Yields the line that `pgctl status` and the status page show for a switchover that is scheduled or under way."""
+    if (switchover := _scheduled(reading)) is not None:
         yield "Scheduled", switchover
+    if reading.cluster is not None and (request := request_conflicts.under_way(reading.cluster, reading.now)):
+        yield "Under way", _describe(request)
 
 
 def obstacles(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
@@ -27,6 +34,6 @@ def obstacles(cluster: Cluster, reading: Reading) -> Iterator[Fact]:
     answers = reading.by_name if any(answer.body for answer in reading.answers) else None
     if rejections := failover_checks.against_scheduled(cluster, reading.now, answers):
         reasons = "; ".join(each.own_text or each.text for each in rejections)
-        evidence = " ".join(filter(None, (f"There is {_describe(reading)}.", *(each.hint for each in rejections))))
+        evidence = " ".join(filter(None, (f"There is {_scheduled(reading)}.", *(each.hint for each in rejections))))
         remedy = f"fix that before the switchover is due, or cancel it: {reading.command('flush', 'switchover')}"
         yield Fact(f"the scheduled switchover would fail now: {reasons}", evidence, remedy)

@@ -153,7 +153,7 @@ def test_an_orderly_end_of_the_leader_hands_over(cluster: Cluster) -> None:
     note("orderly end of the leader", writer)
     assert writer.lost() == ()
     events = cluster.pgctl("history", "--events").stdout
-    assert re.search(rf"switchover +{leader} -> .*by the end of its agent", events), events
+    assert re.search(rf"switchover +The primary moved from {leader} .*because it was shutting down", events), events
 
 
 def test_a_diverged_primary_rejoins_by_rewind(cluster: Cluster) -> None:
@@ -163,7 +163,7 @@ def test_a_diverged_primary_rejoins_by_rewind(cluster: Cluster) -> None:
     cluster.heal()
     assert cluster.query(leader, "SELECT count(*) FROM diverged") == [(0,)]
     assert "rewind" in cluster.log(leader)
-    cluster.wait("the journal says what was lost", lambda: re.search(r"; lost \d+ transaction", lost(cluster)))
+    cluster.wait("the journal says what was lost", lambda: re.search(r"cluster lost \d+ transaction", lost(cluster)))
     assert re.search(r"\| \d+ transaction", cluster.pgctl("history").stdout)
     assert re.search(r"gives up what only this server has: \d+ transaction", cluster.log(leader))
 

@@ -58,7 +58,7 @@ def test_clients_see_no_error_when_the_primary_moves_or_restarts(cluster: Cluste
     assert not pooler.paused()
     assert "/app paused" in cluster.log(former) and "/app paused" in cluster.log(leader)
     events = cluster.pgctl("history", "--events").stdout
-    assert f"poolers: 127.0.0.1:{pooler.port}/app paused" in events
+    assert f"hold their clients (127.0.0.1:{pooler.port}/app paused" in events
 
 
 def test_the_doctor_tries_the_login_at_the_pooler(cluster: Cluster, pooler: Pooler, tmp_path: Path) -> None:

@@ -7,11 +7,14 @@ import pytest
 
 from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, readings
+from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import RETIRED
 from pgctl.ha.types import effects as e
 from pgctl.ha.types import jobs
 from pgctl.ha.types.view import Decision, JobState
+from pgctl.model import event_text, leader_change
 from pgctl.model import lsn as lsns
+from pgctl.model.events import STOPS, Journal
 from pgctl.model.server_config import LogicalPlan, ServerConfig, SlotPlan
 from tests.scenarios import play, reader
 
@@ -162,3 +165,15 @@ def test_a_job_carries_the_number_of_the_request_that_it_fulfils() -> None:
     restarts = {("RestartRequest", "Restart"), ("RestartRequest", "Rewind")}
     assert fulfilled >= {*restarts, ("ReinitRequest", "Rebuild"), ("RecoverRequest", "Recover")}
     assert {pair for pair in fulfilled if pair[0] == "RestartRequest"} == restarts
+
+
+def test_no_event_is_shown_with_the_sentence_of_its_rule() -> None:
+    """A new rule that stops a server needs a reason in `leader_change`, and any other may need one in `event_text`."""
+    for _, decision in play.every():
+        own = decision.memory.of(OwnEvents)
+        begun = (*own.recent_events, *([own.open_event.event] if own.open_event else []))
+        for event in (each for each in begun if each.rule == decision.rule):
+            text = event_text.describe(Journal(), event)
+            assert event.what in event_text.WORDINGS
+            assert decision.sentence not in text and decision.rule not in text, text
+            assert event.what not in STOPS or event.rule in leader_change.STOP_REASONS, event

@@ -13,7 +13,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.members import Heard, answered
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model import events, health
+from pgctl.model import event_text, health
 from pgctl.model import lsn as lsns
 from pgctl.model.cluster import Cluster
 from pgctl.model.events import Reported
@@ -103,7 +103,9 @@ def overview(snapshot: AgentSnapshot, heard: Heard, now: Instant, wall: Wall, ma
     if snapshot.cluster_read_at is not None:
         document["store_read_at"] = date(snapshot.cluster_read_at)
     document["standby_cluster"] = cluster.settings.standby_cluster is not None
-    document["last_change"] = events.to_mapping(change) if (change := judge.last_change(cluster)) else None
+    document["last_change"] = (
+        event_text.document(cluster.journal, change) if (change := judge.last_change(cluster)) else None
+    )
     document["takeover"] = _takeover(cluster, heard, known, now)
     end = max((each.lsn for each in statuses.values() if each.primary and each.lsn), default=cluster.status.optime)
     listed = {str(each["name"]): each for each in _mappings(stored["members"])}

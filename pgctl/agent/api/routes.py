@@ -22,7 +22,7 @@ from pgctl.agent.api.validation import table
 from pgctl.agent.api.validation.request import AcceptedCommand, ChangeRequest, Route, Routes
 from pgctl.agent.shared.command_queue import JSON, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.model import events, forecast
+from pgctl.model import event_text, forecast
 from pgctl.model.cluster import Cluster
 from pgctl.model.documents import cluster as cluster_documents
 from pgctl.model.failover_checks import rejections
@@ -229,7 +229,7 @@ _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
     schema.CLUSTER: documents.cluster,
     schema.HISTORY: lambda cluster: json_values.load(cluster_documents.write_history(cluster.history)),
     schema.EVENTS: lambda cluster: [
-        events.to_mapping(event) for event in sorted(cluster.journal.events, key=lambda event: event.at)
+        event_text.document(cluster.journal, event) for event in sorted(cluster.journal.events, key=lambda event: event.at)
     ],
     schema.CONFIG: lambda cluster: None if cluster.config is None else program_settings.without_secrets(cluster.config),
 }

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput, Narrow, Table
-from pgctl.model import events, leader_change
-from pgctl.model.events import LEADER_CHANGES, Event, Journal
+from pgctl.model import event_text, events, leader_change
+from pgctl.model.events import Event, Journal
 from pgctl.model.history import HistoryLine
 from pgctl.model.leader_change import time_of
 
@@ -29,8 +29,11 @@ _COLUMNS = (
     "Lost Transactions",
     "Poolers",
 )
-_WIDE = 130
-_SUMMARY = ("TL", "Began (UTC)", "How", "Downtime", "Lost")
+_SUMMARY = ("TL", "Began", "How", "Downtime", "Lost")
+_SUMMARY_TSV = ("TL", "Began (UTC)", "How", "Downtime", "Lost")
+_ROOM_FOR_TIME = 100
+_ROOM_FOR_LOSS = 150
+_NARROW_LOSS = 15
 
 
 def render(journal: Journal, since: datetime | None, limit: int | None) -> CommandOutput:
@@ -38,13 +41,13 @@ def render(journal: Journal, since: datetime | None, limit: int | None) -> Comma
     selected = [event for event in sorted(journal.events, key=time_of) if since is None or time_of(event) >= since]
     selected = selected[-limit:] if limit else selected
     if not journal.known:
-        lines = ["no event history: the leader's agent has not written one yet, or is not pgctl's"]
+        lines = ["There is no event history. The leader's agent has not written one yet, or the leader runs Patroni."]
     elif not selected:
-        lines = ["no event"]
+        lines = ["No event is recorded for this time."]
     else:
-        lines = ["times are UTC, by the clock of each member", *(_line(journal, event) for event in selected)]
+        lines = [_line(journal, event) for event in selected]
     table = Table(_COLUMNS, tuple(_row(event) for event in selected))
-    return CommandOutput(tuple(lines), table, [events.to_mapping(event) for event in selected])
+    return CommandOutput(tuple(lines), table, [event_text.document(journal, event) for event in selected])
 
 
 def beginnings(lines: Sequence[HistoryLine], journal: Journal) -> list[Event]:
@@ -59,23 +62,30 @@ def beginnings(lines: Sequence[HistoryLine], journal: Journal) -> list[Event]:
 
 def timelines(lines: Sequence[HistoryLine], journal: Journal) -> CommandOutput:
     """Returns how each timeline began, as far as the event history still knows."""
-    rows, value = [], []
+    for_people: list[tuple[str, ...]] = []
+    for_tsv: list[tuple[str, ...]] = []
+    documents = []
     for event in beginnings(lines, journal):
-        time, cause = time_of(event), leader_change.cause(journal, event)
+        cause = leader_change.cause(journal, event)
         story = f"{event.what} {_who(event)}".strip() + (f": {cause}" if cause else "")
-        began = f"{time.astimezone(UTC):%Y-%m-%d %H:%M}" if time.year > 1 else event.at
-        downtime, lost = leader_change.downtime(event.refused), leader_change.loss(event)
-        rows.append((str(event.timeline), began, story, downtime, lost))
-        value.append(events.to_mapping(event) | {"cause": cause, "downtime": downtime, "lost": lost})
-    table = Table(_SUMMARY, tuple(rows), frozenset({0}), narrow=Narrow(prose=2))
-    return CommandOutput((_with_short_losses(table) if rows else NO_CHANGE,), table, value)
+        downtime = leader_change.downtime(event.refused)
+        lost = leader_change.loss(event)
+        began = _fit(event_text.show_time(event), len("00:00:00 UTC"), below=_ROOM_FOR_TIME)
+        for_people.append((str(event.timeline), began, story, downtime, _fit(lost, _NARROW_LOSS, below=_ROOM_FOR_LOSS)))
+        for_tsv.append((str(event.timeline), _minute(event), story, downtime, lost))
+        documents.append(events.to_mapping(event) | {"cause": cause, "downtime": downtime, "lost": lost})
+    table = Table(_SUMMARY, tuple(for_people), frozenset({0}), narrow=Narrow(prose=2))
+    return CommandOutput((table if for_people else NO_CHANGE,), Table(_SUMMARY_TSV, tuple(for_tsv)), documents)
 
 
-def _with_short_losses(table: Table) -> Table:
-    """Fitting a table wraps only one column, which a long loss would squeeze on a narrow terminal."""
-    if not 0 < formats.terminal_width() < _WIDE:
-        return table
-    return table._replace(rows=tuple((*row[:-1], textwrap.fill(row[-1], len("no acknowledged"))) for row in table.rows))
+def _fit(cell: str, width: int, *, below: int) -> str:
+    """Wraps a cell on a terminal of fewer than `below` columns, where it would squeeze the column of prose."""
+    return textwrap.fill(cell, width, break_on_hyphens=False) if 0 < formats.terminal_width() < below else cell
+
+
+def _minute(event: Event) -> str:
+    time = time_of(event)
+    return f"{time.astimezone(UTC):%Y-%m-%d %H:%M}" if time.year > 1 else event.at
 
 
 def _row(event: Event) -> tuple[str, ...]:
@@ -86,26 +96,10 @@ def _row(event: Event) -> tuple[str, ...]:
 
 
 def _line(journal: Journal, event: Event) -> str:
-    time = time_of(event)
-    at = f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S}" if time.year > 1 else event.at
-    why = leader_change.cause(journal, event) if event.what == "failover" and not event.by else event.why
-    parts = (
-        _who(event),
-        f"timeline {event.timeline}" if event.timeline and event.what in (*LEADER_CHANGES, "timeline") else "",
-        *leader_change.consequences(event),
-        f"poolers: {event.poolers}" if event.poolers else "",
-        f"disconnected {event.disconnected}" if event.disconnected else "",
-        f"failed: {event.failed}" if event.failed else "",
-        f"by {event.by}" if event.by else "",
-        why if why != f"from {event.source}" else "",
-        event.rule,
-    )
-    return f"{at}  {event.what:<12} {'; '.join(filter(None, parts))}".rstrip()
+    return f"{event_text.show_time(event)}  {event.what:<12} {event_text.describe(journal, event)}"
 
 
 def _who(event: Event) -> str:
-    if event.what == "unfulfilled":
-        return f"request for another leader{f', {event.target}' if event.target else ''}"
-    if event.target and event.source != event.target:
-        return f"{event.source} -> {event.target}" if event.source else event.target
-    return f"{event.member} from {event.source}" if event.source not in ("", event.member) else event.member
+    if event.source not in ("", event.target):
+        return f"{event.source} -> {event.target}" if event.target else event.member
+    return event.target or event.member

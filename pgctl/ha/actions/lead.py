@@ -42,6 +42,7 @@ from pgctl.model.lsn import Lsn
 from pgctl.model.server import Phase
 from pgctl.model.server_config import SlotPlan, StopMode
 from pgctl.model.sync import SyncState
+from pgctl.primitives.errors import split_hint
 from pgctl.primitives.units import show_bytes, show_seconds
 
 SOON = 0.5
@@ -67,7 +68,7 @@ def wait_soon(view: View) -> Plan:
 def wait_for_retry(view: View) -> Plan:
     retries = view.recall(Retries)
     left = max(0.05, retries.retry_at - view.now)
-    failure = retries.last_failure.partition("  hint: ")[0]  # the hint is among the member's problems
+    failure = split_hint(retries.last_failure)[0]  # the hint is among the member's problems
     return replace(reconcile.quiet(view), wake_in=left, reason=f"{failure}; next try in {left:.1f}s")
 
 
@@ -204,7 +205,7 @@ def start_primary(view: View) -> Plan:
     """Starts the primary again, and closes the request of a switchover that failed: one outage is enough."""
     closed: reconcile.Effects = ()
     if was_read(view) and failover_requests.handing_over(view):
-        closed = failover_requests.close(view, f"{switchover.why_failed(view)}, and starts again")
+        closed = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
     guarded = (*reconcile.fence(view, armed=True), *next_step.rewrite_sync(view), *closed)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
     return Plan((*guarded, StartJob(job)), view.memory.put(Handover()))

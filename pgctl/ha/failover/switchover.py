@@ -69,7 +69,7 @@ def why_failed(view: View) -> str:
     control = view.server.control
     if control is None or not control.cleanly_stopped:
         return f"{view.me} did not stop cleanly in time"
-    return f"{view.me} stopped for it, and {target(view)} did not get the last of the WAL"
+    return f"{target(view)} did not get the last of the WAL from {view.me} in time"
 
 
 def target(view: View) -> str:

@@ -18,7 +18,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model import events
 from pgctl.model.cluster import Cluster
-from pgctl.model.events import LEADER_CHANGES, Event, Journal, Refused, Reported
+from pgctl.model.events import LEADER_CHANGES, STOPS, Event, Journal, Refused, Reported
 from pgctl.model.server import Phase
 from pgctl.model.values import json_values
 from pgctl.model.values.json_values import timestamp
@@ -27,7 +27,6 @@ _DRIFT = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
 _UNHEARD = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
-STOPS = frozenset({"demotion", "stop"})
 
 
 class RecordedConfig(NamedTuple):

@@ -13,7 +13,7 @@ from pgctl.ha.failover import request as failover_requests
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob
-from pgctl.ha.types.jobs import Clone, Job, Promote, Rewind, StartPrimary, Stop
+from pgctl.ha.types.jobs import Clone, Job, Promote, Rebuild, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model import holdups
@@ -68,7 +68,7 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == "upgrade":
         return events  # which is over when the new version serves
     if job is not None:
-        event = _event(view, job)._replace(rule=rule, why=why)
+        event = _event(view, job)._replace(rule=rule, why=job.why if isinstance(job, Rebuild) else why)
         return events._replace(open_event=OpenEvent(event, view.now))
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
         former = vacancy.former_leader or ""
@@ -115,7 +115,10 @@ def _event(view: View, job: Job) -> Event:
             fell = view.server.phase is Phase.PRIMARY
             by = request.by if request and due and job.handover else ""
             return event._replace(what="demotion" if fell else "stop", by=by)
-        case Clone(source=source) | Rewind(source=source):
+        case StartPrimary():
+            control = view.server.control
+            return event._replace(crashed=control is not None and not control.cleanly_stopped)
+        case Clone(source=source) | Rebuild(source=source) | Rewind(source=source):
             return event._replace(source=source.name if source else "")
     return event
 

@@ -283,7 +283,9 @@ def test_events_are_those_of_the_journal() -> None:
     event = Event("2026-01-01T00:00:00+00:00", "failover", "b", "a", "b", 3, refused=Refused(1.0, 2.5))
     earlier = Event("2025-12-31T23:59:59+00:00", "start", "c")  # of a member whose clock is behind
     reading = cluster()._replace(journal=Journal((event, earlier), known=True))
-    assert body(snapshot(standby(), reading), "/events") == [events.to_mapping(each) for each in (earlier, event)]
+    shown = body(snapshot(standby(), reading), "/events")
+    texts = [each.pop("text") for each in shown]
+    assert shown == [events.to_mapping(each) for each in (earlier, event)] and texts[0] == "The server on c was started."
     assert get(NEVER_READ, "/events").status == 503
 
 

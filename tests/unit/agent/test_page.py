@@ -3,6 +3,7 @@
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 from typing import Any
@@ -14,6 +15,7 @@ from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.config.sections import Credentials
 from pgctl.model.documents import tags
 from pgctl.model.events import Event, Journal, Refused
+from pgctl.model.failover_request import FailoverRequest
 from pgctl.model.member import MemberName
 from pgctl.model.values.etcd_status import EtcdStatus
 from tests.unit.agent import browser, site
@@ -70,7 +72,9 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
     assert page.evaluate("document.title").startswith("✕ prod: Writes: no, since ")
     assert page.evaluate("document.querySelector('link').href") != icon
     shown = page.evaluate(TEXT)
-    assert "b is unreachable" in shown and "a or c can take over within" in shown and "Last failover: c → b" in shown
+    assert (
+        "b is unreachable" in shown and "a or c can take over within" in shown and "c was lost, so b was promoted" in shown
+    )
     assert page.errors == []
     agent.server.stop()
     page.wait_for(HEADLINE, lambda text: text == "The agent of a is unreachable")
@@ -88,7 +92,11 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
         (
             site.leaderless,
             "Writes: no, since ",
-            ["b was the last leader. No standby can take over.", "a cannot: it is 2 GB behind", "--candidate a"],
+            [
+                "b was the last leader. No standby can take over.",
+                "a cannot take over, because it is 2 GB behind",
+                "--candidate a",
+            ],
         ),
         (site.paused, "Writes: yes", ["No standby takes over in maintenance mode.", "pgctl resume prod"]),
         (site.alone, "Writes: yes", ["There is no standby that could take over."]),
@@ -96,7 +104,7 @@ def test_it_follows_the_cluster_and_says_when_the_agent_is_gone(page: Browser, a
             site.lagging,
             "Writes: yes",
             [
-                "c cannot: it is 20 GB behind",
+                "c cannot take over, because it is 20 GB behind",
                 "b has 4 GB left for its data",
                 "7\xa0h ago",
                 "pgctl restart prod --pending",
@@ -121,6 +129,18 @@ def test_each_state_is_told_and_fits_a_phone(
     page.call("Emulation.clearDeviceMetricsOverride")
 
 
+def test_a_switchover_is_shown_while_it_is_scheduled_and_while_it_runs(page: Browser, agent: Agent) -> None:
+    cluster = site.cluster("a", "b", "c", leader="b")
+    request = FailoverRequest("b", "c", datetime(2099, 1, 4, 2, tzinfo=UTC))
+    agent.sees(cluster._replace(failover_request=request), server=site.own_standby())
+    page.open(f"http://{agent.address}/ui")
+    shown = page.wait_for(TEXT, lambda text: "A switchover from b to c at 2099-01-04 02:00:00 UTC is scheduled." in text)
+    assert "pgctl flush prod switchover" in shown
+    agent.sees(cluster._replace(failover_request=request._replace(scheduled_at=None)), server=site.own_standby())
+    shown = page.wait_for(TEXT, lambda text: "A switchover from b to c is under way." in text)
+    assert "is scheduled" not in shown and "follow it" not in shown and page.errors == []
+
+
 def test_who_has_a_vote_in_etcd_and_does_not_answer(page: Browser, agent: Agent) -> None:
     agent.state.votes = (EtcdStatus("a", "", version="3.4.23"), EtcdStatus("b", ""), EtcdStatus("c", "", "timed out"))
     page.open(f"http://{agent.address}/ui")
@@ -138,12 +158,18 @@ def test_whatever_a_name_holds_is_text_and_nobody_else_is_asked(page: Browser, a
     more = first._replace(
         name=MemberName("d"), api_url="javascript:alert(1)", tags=tags.read({"zone": "<b>\x1b[31m\u202eeast"})
     )
-    event = Event("2026-01-01T00:00:00+00:00", "failover", odd, "b", odd, 3, refused=Refused(0.5, 2.0), why="<svg onload=x>")
+    event = Event("2026-01-01T00:00:00+00:00", "failover", odd, "b", odd, 3, refused=Refused(0.5, 2.0), by="<svg onload=x>")
     agent.sees(cluster._replace(members=(first, leader, last, more), journal=Journal((event,), known=True)))
     page.open(f"http://{agent.address}/ui")
     page.wait_for(TEXT, lambda text: f"{odd}: </script>" in text)
     shown = page.evaluate(TEXT)
-    for text in (odd, "</script><script>document.title", r"zone: <b>\x1b[31m\u202eeast", f"b → {odd}", "<svg onload=x>"):
+    for text in (
+        odd,
+        "</script><script>document.title",
+        r"zone: <b>\x1b[31m\u202eeast",
+        f"{odd} was promoted",
+        "<svg onload=x>",
+    ):
         assert text in shown, text
     quoted = odd.replace("'", r"'\''")
     page.evaluate(

@@ -5,6 +5,7 @@ import pytest
 from pgctl.model import events, leader_change
 from pgctl.model.events import Event, Journal, LostWal, Refused
 
+KEPT = "nothing (all acknowledged commits kept)"
 FAILOVER = Event("2030-01-02T00:00:20+00:00", "failover", "b", "a", "b", 3, why="it has the most WAL")
 HOST_LOST = FAILOVER._replace(cause="a's host was lost", synchronous=True, refused=Refused(18.1, 19.1))
 
@@ -13,25 +14,25 @@ HOST_LOST = FAILOVER._replace(cause="a's host was lost", synchronous=True, refus
     ("synchronous", "lost", "said"),
     [
         (False, None, "unknown"),
-        (True, None, "no acknowledged commit"),
+        (True, None, KEPT),
         (False, LostWal(0, 0), "nothing"),
-        (False, LostWal(120, 0), "no acknowledged commit (120 B of WAL)"),
+        (False, LostWal(120, 0), "only uncommitted work (120 B of WAL)"),
         (False, LostWal(120), "at least 120 B of WAL"),
-        (True, LostWal(120), "at least 120 B of WAL, but no synchronous commit"),
-        (True, LostWal(120, 2), "2 transactions (120 B of WAL), but no synchronous commit"),
+        (True, LostWal(120), "at least 120 B of WAL; all synchronous commits kept"),
+        (True, LostWal(120, 2), "2 transactions (120 B of WAL); all synchronous commits kept"),
     ],
 )
-def test_no_acknowledged_commit_is_said_only_where_it_is_proven(synchronous, lost, said):
+def test_commits_are_said_to_be_kept_only_where_that_is_proven(synchronous, lost, said):
     assert leader_change.loss(FAILOVER._replace(synchronous=synchronous, lost=lost)) == said
 
 
 def test_the_cause_is_what_happened_and_never_the_election():
-    stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", why="the disk completes no write")
+    stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", rule="lead.20", why="the sentence of the rule")
     assert leader_change.cause(Journal(), FAILOVER) == "a was lost"
-    assert leader_change.cause(Journal((stop,)), HOST_LOST) == "a was stopped: the disk completes no write"
+    assert leader_change.cause(Journal((stop,)), HOST_LOST) == (
+        "the server on a was stopped because its agent could not renew the leader lock in time"
+    )
     assert leader_change.cause(Journal((stop,)), HOST_LOST._replace(by="al")) == "requested by al"
-    told = "; a's host was lost; 18s to 19s of write downtime; lost no acknowledged commit"
-    assert leader_change.describe(Journal(), HOST_LOST).endswith(told)
 
 
 @pytest.fixture
@@ -43,12 +44,12 @@ def failed_over(prod):
 
 def test_the_summary_is_there_in_every_format(failed_over):
     assert "a's host was lost" not in failed_over.run("history").stdout
-    cells = ["3", "2030-01-02 00:00", "failover a -> b: a's host was lost", "18s to 19s", "no acknowledged commit"]
+    cells = ["3", "2030-01-02 00:00", "failover a -> b: a's host was lost", "18s to 19s", KEPT]
     assert failed_over.run("history", "--summary", "-f", "tsv").stdout.splitlines()[-1].split("\t") == cells
-    assert all(cell in failed_over.run("history", "--summary").stdout for cell in cells)
+    assert all(cell in failed_over.run("history", "--summary").stdout for cell in (*cells, "2030-01-02 00:00:20 UTC"))
     before, last = failed_over.rows("history", "--summary")
     assert (before["timeline"], before["downtime"], before["lost"]) == (2, "unknown", "unknown")
-    assert (last["cause"], last["refused_s"], last["lost"]) == ("a's host was lost", [18.1, 19.1], "no acknowledged commit")
+    assert (last["cause"], last["refused_s"], last["lost"]) == ("a's host was lost", [18.1, 19.1], KEPT)
 
 
 @pytest.mark.parametrize("only", [("-n", "1"), ("--since", "2030-01-01T12:00Z")])

@@ -114,7 +114,7 @@ def test_trouble_that_comes_and_goes_does_not_flap():
 def test_another_member_reports_the_failover_and_the_returning_one_does_not_repeat_it():
     members, after = Members(), failed_over()
     assert members.live(120, after, lost="a") == [("b", "failover")]
-    assert "failover from a to b" in members.texts[0] and "a was lost; 7s to 9s of write downtime" in members.texts[0]
+    assert "failover from a to b" in members.texts[0] and "Writes paused for 7 s to 9 s." in members.texts[0]
     members.states["a"] = Alerting()
     assert members.live(120, after) == [("a", "healthy")]
 

@@ -5,7 +5,7 @@ function verdict() {
   const {writes, leader, leads, standby_cluster: follows} = known.overview
   if (known.failures) return unanswered()
   if (follows) {
-    const text = leads ? "Standby cluster: well" : "Standby cluster: no leader"
+    const text = leads ? "Standby cluster: running" : "Standby cluster: no leader"
     const facts = [`It accepts no writes, because it follows another cluster. ${leading()}`, takeover()]
     return {level: leads ? worst() : "bad", text, facts}
   }
@@ -19,7 +19,7 @@ function verdict() {
 function unanswered() {
   const {name = location.host, members = []} = known.overview ?? {}
   const last = known.answered
-  const since = last && `Since ${clock(last)}, ${span(ago(last))} ago. What stands below is from then.`
+  const since = last && `Since ${clock(last)}, ${span(ago(last))} ago. The details below are from that time.`
   const others = members.length > 1 && "The names below lead to the other members' pages."
   const text = `The agent of ${name} ${known.problem ? "refuses to answer" : "is unreachable"}`
   return {level: "gone", text, facts: [known.problem, since, others], command: "systemctl status pgctl-agent", on: name}
@@ -37,7 +37,7 @@ function takeover() {
   const {leads, writes, pause, store_read: read, takeover: found, own, name, verdict: {failover}} = known.overview
   if (!found) return ""
   const able = found.members.filter(each => !each.why).map(each => each.name)
-  const unable = found.members.filter(each => each.why).map(each => `${each.name} cannot: it ${each.why}.`)
+  const unable = found.members.filter(each => each.why).map(each => `${each.name} cannot take over, because it ${each.why}.`)
   if (!found.members.length) return "There is no standby that could take over."
   if (pause) return "No standby takes over in maintenance mode."
   if (!read) return "No standby takes over while the DCS cannot be read."
@@ -52,14 +52,23 @@ function takeover() {
 
 const worst = () => ({healthy: "good", degraded: "warn"})[known.overview.verdict.level] ?? "bad"
 
-/** Such as the backups. etcd has its own place, below the members. */
+/** Such as the backups. A switchover has its own place below these, and etcd has one below the members. */
 const subjects = () => Object.entries(known.overview.verdict.lines)
-  .filter(([label]) => !["etcd", "DCS"].includes(label)).map(([label, text]) => sentence(`${label}: ${text}`))
+  .filter(([label]) => !["etcd", "DCS", "Scheduled", "Under way"].includes(label)).map(([label, text]) => sentence(`${label}: ${text}`))
+
+/** {text, facts, command} for a switchover that is under way or scheduled, or null. */
+function switchover() {
+  if (known.failures) return null
+  const {scope, verdict: {lines: {"Under way": running, Scheduled: scheduled}}} = known.overview
+  if (running) return {text: sentence(`${running} is under way`), facts: ["Writes pause until the new primary is promoted."]}
+  if (!scheduled) return null
+  return {text: sentence(`${scheduled} is scheduled`), facts: ["To cancel it:"], command: command("flush", scope, "switchover")}
+}
 
 /** What else is wrong, the worst first. */
 function findings() {
   if (known.failures) return []
-  const {name, verdict, scheduled_switchover: planned, own} = known.overview
+  const {name, verdict, own} = known.overview
   const found = verdict.findings.map(({impact, severity, problem, evidence, remedy, cause}) => ({
     level: impact === "advice" ? "note" : severity === "error" ? "bad" : "warn",
     text: problem.replace(/^(the|no|changed|there) /, word => word[0].toUpperCase() + word.slice(1)),
@@ -70,7 +79,6 @@ function findings() {
     found.unshift({level: "bad", text: `The agent of ${name} is stuck`, facts, command: "systemctl restart pgctl-agent", on: name})
   }
   if (own.failsafe) found.push({level: "note", text: "Failsafe mode: the leader continues while all members agree"})
-  if (planned) found.push({level: "note", text: `A switchover${planned.to ? ` to ${planned.to}` : ""} is planned for ${planned.at}`})
   const order = ["bad", "warn", "note"]
   return found.sort((a, b) => order.indexOf(a.level) - order.indexOf(b.level))
 }

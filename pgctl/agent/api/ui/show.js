@@ -3,6 +3,9 @@
 const LEAST_TOP = 16 * 1024 * 1024  // bytes: a line that stays below one WAL segment stays low
 const SPAN = 600  // seconds
 const MOST_EVENTS = 12
+const MOST_IN_A_ROW = 4  // events of one kind whose sentences are shown
+/** The kinds of event whose names do not speak for themselves. */
+const HEADINGS = {recorded: "first seen", lead: "leader lock", unfulfilled: "not carried out", gone: "left", pause: "paused", resume: "resumed"}
 const CHANGES = ["recorded", "bootstrap", "switchover", "failover", "promotion", "lead"]  // of the leader
 
 /** An element with its attributes and children. Text is only ever text. */
@@ -43,13 +46,14 @@ function icon(level, fill = "currentColor") {
 
 function show() {
   const found = verdict(), {scope, name} = known.overview ?? {}
-  const seen = name && `as ${name} sees it, ${clock(known.answered)} UTC`
+  const seen = name && `as ${name} sees it, ${clock(known.answered)}`
   // Only the headline is read out when it changes; the seconds below it change all the time.
   const headline = make("div", {role: "status"}, make("h1", {}, icon(found.level), make("span", {}, found.text)))
   const place = make("p", {class: "place quiet"}, make("span", {}, make("b", {}, scope ?? "")), make("span", {}, seen ?? ""))
   renew(document.querySelector("header"), make("header", {class: found.level}, place, headline, details(found), lastChange()))
   const [urgent, notes] = [false, true].map(wanted => findings().filter(each => (each.level === "note") === wanted))
-  renew(document.querySelector("main"), make("main", {}, findingList(urgent), memberTable(), store(), findingList(notes), eventTable()))
+  const planned = [switchover()].filter(Boolean).map(each => ({...each, level: "note"}))
+  renew(document.querySelector("main"), make("main", {}, findingList([...planned, ...urgent]), memberTable(), store(), findingList(notes), eventTable()))
   renew(document.querySelector("footer"), make("footer", {}, doing()))
   document.title = visible(`${SIGNS[found.level]} ${scope ? `${scope}: ` : ""}${found.text}`)
   const drawn = new XMLSerializer().serializeToString(icon(found.level, COLOURS[found.level]))
@@ -77,9 +81,8 @@ function details({facts = [], command, on, remedy = "", cause = ""}) {
 function lastChange() {
   const change = known.overview?.last_change
   if (!change) return null
-  const when = Date.parse(change.at) ? ` at ${clock(change.at)}, ${span(ago(change.at))} ago` : ""
-  const what = change.what === "recorded" ? "First seen" : `Last ${change.what}`
-  return make("p", {class: "quiet"}, `${what}: ${[`${who(change)}${when}`, ...effects({...change, why: ""})].filter(Boolean).join("; ")}.`)
+  const when = Date.parse(change.at) ? `, ${span(ago(change.at))} ago` : ""
+  return make("p", {class: "quiet"}, `Last change of leader${when}: ${change.text}`)
 }
 
 // --- members ---
@@ -204,49 +207,24 @@ function grouped(events) {
 }
 
 function eventRow(group) {
-  const event = group.at(-1), {at, what} = event
-  const names = [...new Set(group.map(each => each.member).filter(Boolean))]
-  const joined = ["joined", "gone"].includes(what)
-  const again = joined && names.length > 1 ? `${names.length} members ${what}` : `${what}, ${group.length} times`
-  const all = () => [list(names, "and"), ...new Set(group.flatMap(effects))].slice(0, 6)
-  const told = group.length === 1 ? [who(event), ...effects(event)] : all()
+  const {at, what} = group.at(-1), heading = HEADINGS[what] ?? what
+  const members = new Set(group.map(each => each.member).filter(Boolean)).size
+  const again = ["joined", "gone"].includes(what) && members > 1 ? `${members} members ${heading}` : `${heading}, ${group.length} times`
+  const sentences = [...new Set(group.map(each => each.text).reverse())].slice(0, MOST_IN_A_ROW)
   const time = Date.parse(at)
-  return row(CHANGES.includes(what) ? "major" : "", group.length === 1 ? what : again,
+  return row(CHANGES.includes(what) ? "major" : "", group.length === 1 ? heading : again,
     cell("when", "", time ? `${span(ago(at))} ago` : "", make("small", {}, time ? clock(at) : at)),
-    cell("details", "", told.filter(Boolean).join("; ")))
+    cell("details", "", sentences.map(text => make("div", {}, text))))
 }
 
-function who({member = "", from, to}) {
-  if (to && from !== to) return from ? `${from} → ${to}` : to
-  return from && from !== member ? `${member} from ${from}` : member
-}
-
-function effects({what, from, timeline, refused_s: refused, lost_bytes: lost, failed, by, why}) {
-  return [
-    CHANGES.includes(what) && timeline && `timeline ${timeline}`,
-    refused !== undefined && `${interruption(refused)} of write downtime`,
-    lost && `${bytes(lost)} of WAL lost`,
-    failed && `failed: ${failed}`,
-    by && `by ${by}`,
-    why !== `from ${from}` && why,
-  ].filter(Boolean)
-}
-
-/** Known exactly, or between two times, of which the longer may be unknown. */
-function interruption(refused) {
-  if (!Array.isArray(refused)) return span(refused)
-  const [least, most] = refused
-  return most === null ? `${span(least)} or more` : `${span(least)} to ${span(most)}`
-}
-
-/** What this member is at. */
+/** What this member's agent is busy with, and where to read why. */
 function doing() {
   if (!known.overview) return []
-  const {name, sentence: rule, reason, since_s: since, job} = known.overview.own
-  const busy = job && !job.ended && `${job.name} for ${span(job.for_s)}`
+  const {scope, own: {name, job}} = known.overview
+  const busy = job && !job.ended && `The agent of ${name} has been running the job "${job.name}" for ${span(job.for_s)}`
   return [
-    make("p", {}, `${name} has had this rule for ${span(Math.round(since))}: ${rule}${reason ? ` (${reason})` : ""}`),
-    busy && make("p", {}, `Under way: ${busy}${job.progress ? `: ${job.progress}` : ""}`),
-    make("p", {}, "All times are UTC, by this member's clock."),
+    busy && make("p", {}, `${busy}${job.progress ? ` (${job.progress})` : ""}.`),
+    prose(`\`${command("explain", scope)}\` shows what each agent is doing, and why.`),
+    make("p", {}, "Times are by the clocks of the members."),
   ]
 }

@@ -20,7 +20,7 @@ const ago = time => Math.max(0, Math.round((Date.now() - known.ahead - Date.pars
 /** The time alone for what is not a day old. */
 function clock(time) {
   const written = new Date(Date.parse(time)).toISOString()
-  return ago(time) < 86400 ? written.slice(11, 19) : written.slice(0, 16).replace("T", " ")
+  return `${ago(time) < 86400 ? written.slice(11, 19) : written.slice(0, 19).replace("T", " ")} UTC`
 }
 
 function list(names, last) {
