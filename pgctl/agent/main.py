@@ -16,7 +16,8 @@ from functools import partial
 from pgctl import __version__
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
-from pgctl.agent.wiring import Agent, store_section
+from pgctl.agent.this_host import store_section
+from pgctl.agent.wiring import Agent
 from pgctl.config import check, load, local, machine, privileges, sample, table
 from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration

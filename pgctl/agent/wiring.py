@@ -14,19 +14,16 @@ from functools import partial
 from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import exit_switchover, extension, inspector, leadership, notifier, reload, shutdown
-from pgctl.agent.api.server import RestServer
+from pgctl.agent import exit_switchover, extension, inspector, leadership, notifier, reload, shutdown, this_host
 from pgctl.agent.api.validation.table import ROUTES
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
 from pgctl.agent.fencing import other_fences
-from pgctl.agent.fencing.fence import Fence
-from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.loop import Loop
 from pgctl.agent.notifier import Notifier
 from pgctl.agent.services import Platform, Services
 from pgctl.agent.shared.command_queue import CommandQueue
-from pgctl.agent.shared.failsafe_promise import PromiseFile, SharedPromise
+from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.wakeup import Wakeup
@@ -52,10 +49,6 @@ from pgctl.model import settings as settings_table
 from pgctl.model.cluster import Cluster
 from pgctl.model.member import MemberName
 from pgctl.model.settings import Settings
-from pgctl.postgresql.config import settings_copy
-from pgctl.postgresql.process import postmaster as postmasters
-from pgctl.postgresql.server import Server
-from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,
@@ -97,7 +90,7 @@ class Agent:
         extensions: extension.Extension = FEATURES,
     ) -> None:
         """Constructs all parts, and starts none. The default `platform` is this host. Raises ConfigError."""
-        platform = platform or this_host(configuration, environment)
+        platform = platform or this_host.platform(configuration, environment, extensions)
         self._extensions = extensions
         self._configuration = configuration
         self._set_up_logs = set_up_logs
@@ -271,7 +264,7 @@ class Agent:
         last, kind = self._configuration.store, fresh.store.kind
         if not reload.same_store(fresh.store, last):
             return last, (f"{kind}: {reload.RESTART_AGENT}",)
-        section = store_section(fresh)
+        section = this_host.store_section(fresh)
         try:
             with closing(factory.open_store(section, self.services.clock)) as trial:
                 trial.snapshot(budget=Seconds(min(_STORE_TRIAL, self.driver.settings.ttl / 6)))
@@ -330,33 +323,6 @@ class Agent:
         self.services.server.close()
 
 
-def this_host(configuration: Configuration, environment: Mapping[str, str]) -> Platform:
-    """The real clock, DCS, server, network and guards. Raises ConfigError."""
-    clock = SystemClock()
-    section = configuration.agent
-    data_dir = configuration.postgres.data_dir
-    return Platform(
-        clock,
-        factory.open_store(store_section(configuration), clock),
-        Server(
-            configuration.postgres,
-            section.scope,
-            clock,
-            name=section.name,
-            environment=environment,
-            probes=FEATURES.probes,
-            clone_methods=FEATURES.clone_methods,
-        ),
-        MemberClient.of_member(configuration.ctl, clock),
-        Fence(section.run_dir, data_dir),
-        Watchdog(configuration.watchdog, section.run_dir, clock),
-        PromiseFile(section.run_dir),
-        RestServer,
-        postmasters.ServesLately(Path(data_dir) / "postmaster.pid", clock),
-        settings_copy.read(Path(data_dir)),
-    )
-
-
 def first_settings(configuration: Configuration, kept: Mapping[str, object] | None) -> Settings:
     """The settings until the DCS is read: those that are `kept` in the data directory, else those of a new cluster."""
     bootstrap = configuration.bootstrap
@@ -382,10 +348,6 @@ def host_of(configuration: Configuration) -> MemberConfig:
         two_passwords=bool(postgres.replication.previous_password),
         warnings=tuple(filter(None, (configuration.rest.warning,))),
     )
-
-
-def store_section(configuration: Configuration) -> StoreSection:
-    return configuration.store._replace(scope=configuration.agent.scope, member=configuration.agent.name)
 
 
 def make_run_dir(path: str, *, in_pod: bool = False) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pgctl.agent import main, wiring
+from pgctl.agent import main, this_host, wiring
 from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.agent.system import systemd
 from pgctl.config import local
@@ -145,7 +145,7 @@ def test_what_the_core_is_told_of_this_host(file: Path) -> None:
     assert (host.name, host.conn_url) == ("a", "postgres://192.0.2.7:5999/app")
     assert host.proxy_url == "postgres://[2001:db8::1]:6000/app"
     assert host.bootstrap is None
-    section = wiring.store_section(local.read(str(file), {}))
+    section = this_host.store_section(local.read(str(file), {}))
     assert (section.kind, section.scope, section.member) == ("sqlite", "prod", "a")
 
 

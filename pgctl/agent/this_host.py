@@ -1,0 +1,53 @@
+"""This module builds the `Platform` of a real host from the configuration. The simulator builds one of its own."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from pgctl.agent.api.server import RestServer
+from pgctl.agent.extension import Extension
+from pgctl.agent.fencing.fence import Fence
+from pgctl.agent.fencing.watchdog import Watchdog
+from pgctl.agent.services import Platform
+from pgctl.agent.shared.failsafe_promise import PromiseFile
+from pgctl.config.sections import Configuration, StoreSection
+from pgctl.dcs import factory
+from pgctl.postgresql.config import settings_copy
+from pgctl.postgresql.process import postmaster as postmasters
+from pgctl.postgresql.server import Server
+from pgctl.primitives.clock import SystemClock
+from pgctl.rest.client import MemberClient
+
+
+def platform(configuration: Configuration, environment: Mapping[str, str], extensions: Extension) -> Platform:
+    """Returns the real clock, DCS, server, network, fence and watchdog. Raises ConfigError.
+
+    The server gets the probes and the clone methods of `extensions`.
+    """
+    clock = SystemClock()
+    section = configuration.agent
+    data_dir = configuration.postgres.data_dir
+    return Platform(
+        clock=clock,
+        store=factory.open_store(store_section(configuration), clock),
+        server=Server(
+            configuration.postgres,
+            section.scope,
+            clock,
+            name=section.name,
+            environment=environment,
+            probes=extensions.probes,
+            clone_methods=extensions.clone_methods,
+        ),
+        client=MemberClient.of_member(configuration.ctl, clock),
+        fence=Fence(section.run_dir, data_dir),
+        watchdog=Watchdog(configuration.watchdog, section.run_dir, clock),
+        promise_file=PromiseFile(section.run_dir),
+        rest_server=RestServer,
+        serves=postmasters.ServesLately(Path(data_dir) / "postmaster.pid", clock),
+        kept_settings=settings_copy.read(Path(data_dir)),
+    )
+
+
+def store_section(configuration: Configuration) -> StoreSection:
+    """Returns the configuration's section for the DCS, with the names of the cluster and of this member filled in."""
+    return configuration.store._replace(scope=configuration.agent.scope, member=configuration.agent.name)
