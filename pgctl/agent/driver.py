@@ -58,7 +58,7 @@ from pgctl.ha.types.effects import (
     WriteConf,
 )
 from pgctl.ha.types.jobs import Job, Rebuild, Stop
-from pgctl.ha.types.view import ShowView
+from pgctl.ha.types.view import Lease, ShowView
 from pgctl.model.cluster import Cluster
 from pgctl.model.peer_status import PeerStatus
 from pgctl.model.server import Phase, ServerState
@@ -123,16 +123,19 @@ class Driver:
 
     def begin(self) -> None:
         """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
+        lease = self._services.lease.read()
         self._until = Instant(self._services.clock.now() + self.settings.ttl / 3)
-        if self._lease_lasts():
-            lease = self._services.lease.read()
-            self._until = Instant(min(self._until, lease.deadline - 2 * leadership.margin(lease, self.settings)))
+        if self._lease_lasts(lease):
+            must_stop_at = lease.deadline - 2 * leadership.margin(lease, self.settings)
+            self._until = Instant(min(self._until, must_stop_at))
 
-    def _lease_lasts(self) -> bool:
-        """Whether there is a lease to hurry for. After its deadline the fence has stopped the server, and short budgets
-        would only keep a slow DCS from ever being read again.
+    def _lease_lasts(self, lease: Lease) -> bool:
+        """Returns whether this member has a lease that is worth hurrying for.
+
+        After the lease's deadline the fence has stopped the server. Short budgets would then only keep a slow DCS from
+        ever being read again.
         """
-        return self._services.lease.read().left(self._services.clock.now()) > 0
+        return lease.left(self._services.clock.now()) > 0
 
     def may_write(self) -> bool:
         """Whether a server may be made writable now. Any thread may ask."""
@@ -318,7 +321,7 @@ class Driver:
 
     def _reading(self) -> Seconds:
         """The budget for reading the DCS. In failsafe mode a leader keeps half of the cycle's time to ask the members."""
-        asks = self.settings.failsafe_mode and self._lease_lasts()
+        asks = self.settings.failsafe_mode and self._lease_lasts(self._services.lease.read())
         return self._budget(min(self.settings.retry_timeout, self.settings.ttl / 6) if asks else None)
 
     def _log_notes(self, notes: tuple[str, ...]) -> None:

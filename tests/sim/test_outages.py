@@ -28,7 +28,7 @@ def has_no_patience_with_a_slow_dcs(monkeypatch):
         return budget(replace(pulse, deadline=max(pulse.deadline, pulse.now + 0.001)), margin)
 
     monkeypatch.setattr(lease_renewal, "budget", budget)
-    monkeypatch.setattr(Driver, "_lease_lasts", lambda self: self._services.lease.read().held)
+    monkeypatch.setattr(Driver, "_lease_lasts", lambda self, lease: lease.held)
     monkeypatch.setattr(Endpoints, "_patience", property(lambda self: {}, lambda self, value: None), raising=False)
 
 
